@@ -23,6 +23,12 @@ pub struct Trigger {
     pub is_constraint: bool,
     pub deferral: Deferral,
     pub firing: TriggerFiring,
+    /// REFERENCING OLD TABLE: the name under which its function reads the rows as they were before the statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_table: Option<String>,
+    /// REFERENCING NEW TABLE.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_table: Option<String>,
 }
 
 /// When a trigger fires in relation to its event.

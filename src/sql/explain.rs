@@ -8,6 +8,7 @@
 mod coordinated;
 mod describe;
 mod exchange;
+mod outer_columns;
 mod render;
 mod shown;
 mod words;
@@ -25,6 +26,8 @@ use std::collections::BTreeMap;
 pub struct Options<'a> {
     /// What the optimizer expects.
     pub costs: bool,
+    /// In JSON, the result columns that an outer join may fill with NULLs.
+    pub verbose: bool,
     /// What happened.
     pub measured: Option<&'a Measurements>,
     pub subplans: Option<&'a SubplanMeasurements>,
@@ -55,9 +58,8 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
             }
             SubplanRuns::Never => continue,
         }
-        let estimate = options.costs.then_some(&subplan.estimate);
-        let shown = shown::node(&subplan.plan, estimate, &mut options.subplan_cursor(number));
-        lines.extend(render::lines(&shown, options.timing, 1));
+        let plans = shown::subplan(number, subplan, options);
+        lines.extend(plans.iter().flat_map(|shown| render::lines(shown, options.timing, 1)));
     }
     lines.extend(options.summary.iter().map(|(label, value)| match label.ends_with("Time") {
         true => format!("{label}: {value:.3} ms"),
@@ -73,11 +75,12 @@ pub fn json(statement: &Statement, options: &Options<'_>) -> String {
         .iter()
         .enumerate()
         .filter(|(_, subplan)| !matches!(subplan.runs, SubplanRuns::Slot | SubplanRuns::Never));
-    let subplans = shown.map(|(number, subplan)| {
-        let estimate = options.costs.then_some(&subplan.estimate);
-        (number, subplan.kind, shown::node(&subplan.plan, estimate, &mut options.subplan_cursor(number)))
+    let subplans = shown.flat_map(|(number, subplan)| {
+        shown::subplan(number, subplan, options).into_iter().map(move |shown| (number, subplan.kind, shown))
     });
-    render::json(&shown::statement(statement, options), subplans.collect(), options)
+    let plan = shown::statement(statement, options);
+    let plan = if options.verbose { outer_columns::with_summary(plan, statement) } else { plan };
+    render::json(&plan, subplans.collect(), options)
 }
 
 /// A physical plan alone, for tests.

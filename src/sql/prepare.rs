@@ -10,7 +10,7 @@ use super::{
         PointRead, Statement, Subplan, SubplanRuns, Update,
         estimate::Estimate,
         expressions::{data_type, needs_coordinator},
-        logical::{BoundSubplan, Logical},
+        logical::Logical,
         statistics::Statistics,
         write::{Change, PreludeStep, WritePlan},
     },
@@ -25,16 +25,11 @@ use std::sync::Arc;
 
 /// Binds, optimizes and plans a statement. `parameter_types` are those that the client declared.
 pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Option<DataType>]) -> Result<Statement> {
-    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
+    let BoundStatement { mut bound, parameters, subplans, dependencies, reads_sizes, needs } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
         let known = &WithCatalog(bind);
-        optimize::join_existence(bound.plan_mut(), &mut subplans, known);
-        let plan = |bound: BoundSubplan| {
-            let (plan, estimate) = optimize::query(bound.plan, known);
-            Subplan { plan, kind: bound.kind, runs: bound.runs, is_volatile: bound.is_volatile, estimate }
-        };
-        let subplans: Arc<[Subplan]> = subplans.into_iter().map(plan).collect();
+        let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
         let multi_use = match dependencies.iter().filter(is_multi).count() {
             0 => MultiUse::None,
@@ -245,7 +240,9 @@ fn fields_of(utility: &Utility) -> Vec<Field> {
         Utility::ShowListing(listing) => {
             super::system::show::columns(listing).iter().copied().map(text_field).collect()
         }
-        Utility::Execute { explain: Some(_), .. } => vec![text_field("QUERY PLAN")],
+        Utility::Execute { within: Some(within), .. } => {
+            Vec::from_iter(within.plan_type.map(|data_type| Field { data_type, ..text_field("QUERY PLAN") }))
+        }
         Utility::Show(None) => ["name", "setting", "description"].map(text_field).into(),
         _ => Vec::new(),
     }

@@ -53,8 +53,7 @@ pub enum Utility {
     Execute {
         name: String,
         arguments: Vec<super::expr::Expr>,
-        /// EXPLAIN with its options, if that stands before it.
-        explain: Option<String>,
+        within: Option<Box<Enclosing>>,
     },
     /// DECLARE name CURSOR FOR statement text.
     Declare {
@@ -122,6 +121,15 @@ impl Utility {
                 | Utility::Analyze { .. }
         )
     }
+}
+
+/// The statement that an EXECUTE is part of: EXPLAIN or CREATE TABLE AS. The prepared statement's text goes between its parts.
+#[derive(Clone, Debug)]
+pub struct Enclosing {
+    pub before: String,
+    pub after: &'static str,
+    /// The type of EXPLAIN's column.
+    pub plan_type: Option<DataType>,
 }
 
 /// A table to be analyzed, and which of its columns (none: all).

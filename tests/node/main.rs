@@ -74,6 +74,7 @@ mod seeds;
 mod shell;
 mod show;
 mod sql;
+mod sqlx;
 mod start;
 mod storage;
 mod subqueries;

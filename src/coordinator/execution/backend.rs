@@ -5,7 +5,13 @@ use super::{
     statistics_views::{Counters, timestamp},
 };
 use crate::{
-    base::{ids::IndexId, sqlstate::SqlState, value::Value},
+    base::{
+        ids::IndexId,
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::Relation,
     coordinator::state::{cluster_activity::ClusterActivity, shared::Core},
     error::{Error, Result},
@@ -19,6 +25,8 @@ pub async fn serve(execution: &mut Execution<'_>, call: BackendCall) -> Result<V
 }
 
 async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Result<Value> {
+    let own = || core.session_activity(session.process_id);
+    let client = || own()?.client_address();
     match call {
         BackendCall::BlockingSessions(waiter) => {
             let waits = core.shard.kv().blocking_sessions().await?.into_iter();
@@ -45,6 +53,11 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             .await
         }
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),
+        BackendCall::ClientAddress => client().map_or(Ok(Value::Null), |address| {
+            text::parse(&address.ip().to_canonical().to_string(), DataType::of(TypeKind::Inet))
+        }),
+        BackendCall::ClientPort => Ok(client().map_or(Value::Null, |address| Value::Int4(address.port().into()))),
+        BackendCall::Statement => Ok(own().and_then(|own| own.statement_text()).map_or(Value::Null, Value::text)),
     }
 }
 

@@ -37,8 +37,8 @@ pub async fn run_explain(
     change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
 ) -> Result<Vec<String>> {
     let shape = explain.shape;
-    let (costs, timing) = (shape.costs, shape.timing);
-    let mut options = sql::explain::Options { costs, timing, ..sql::explain::Options::default() };
+    let (costs, verbose, timing) = (shape.costs, shape.verbose, shape.timing);
+    let mut options = sql::explain::Options { costs, verbose, timing, ..sql::explain::Options::default() };
     let measured = if shape.analyze {
         let (rows, took, watch) = run_to_the_end(execution, explain, values, change).await?;
         let topology = execution.connection.core.shard.control().topology();

@@ -65,6 +65,8 @@ pub struct TriggerCall<'a> {
     pub event: TriggerEvent,
     pub old: Option<Vec<Value>>,
     pub new: Option<Vec<Value>>,
+    /// The transition tables by name, each an array of the table's row type.
+    pub tables: Vec<(String, Value)>,
 }
 
 impl<'a> TriggerCall<'a> {
@@ -75,7 +77,16 @@ impl<'a> TriggerCall<'a> {
         event: TriggerEvent,
         (old, new): (Option<Vec<Value>>, Option<Vec<Value>>),
     ) -> Self {
-        TriggerCall { trigger, relation: table.id.0, schema: table.schema, name: &table.name, event, old, new }
+        TriggerCall {
+            trigger,
+            relation: table.id.0,
+            schema: table.schema,
+            name: &table.name,
+            event,
+            old,
+            new,
+            tables: Vec::new(),
+        }
     }
 }
 

@@ -45,7 +45,8 @@ pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, ca
     }
     let parameters =
         if matches!(code.body, Body::Program(_)) { with_outputs(&code.routine, arguments) } else { arguments };
-    let value = Typed { value: run(routines, execution, &code, parameters, result).await?, data_type: result };
+    let value =
+        Typed { value: run(routines, execution, &code, (parameters, Vec::new()), result).await?, data_type: result };
     if !code.routine.returns_set {
         check_domain(routines, execution, &value, code.routine.result.domain).await?;
     }
@@ -70,7 +71,7 @@ fn with_outputs(routine: &Routine, arguments: Vec<Typed>) -> Vec<Typed> {
 /// Runs the body of DO.
 pub async fn run_block(routines: &Routines, execution: &mut Execution<'_>, text: Arc<str>) -> Result<Value> {
     let code = Code::of_block(execution.connection, &text).await?;
-    run(routines, execution, &code, Vec::new(), DataType::of(TypeKind::Void)).await
+    run(routines, execution, &code, (Vec::new(), Vec::new()), DataType::of(TypeKind::Void)).await
 }
 
 /// Runs the function of a trigger.
@@ -110,8 +111,10 @@ pub async fn fire(
             data_type: DataType::array_of(TypeKind::Text),
         },
     ];
+    let data_type = DataType { array: true, ..row_type };
+    let tables = call.tables.into_iter().map(|(name, value)| (name, Typed { value, data_type })).collect();
     routines.trigger_depth.update(|depth| depth + 1);
-    let returned = run(routines, execution, &code, variables, row_type).await;
+    let returned = run(routines, execution, &code, (variables, tables), row_type).await;
     routines.trigger_depth.update(|depth| depth - 1);
     let Value::Record(values) = returned? else { return Ok(None) };
     Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
@@ -122,7 +125,7 @@ async fn run(
     routines: &Routines,
     outer: &mut Execution<'_>,
     code: &Code,
-    parameters: Vec<Typed>,
+    (parameters, tables): (Vec<Typed>, Vec<(String, Typed)>),
     result: DataType,
 ) -> Result<Value> {
     let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
@@ -142,7 +145,7 @@ async fn run(
             Body::Sql(statements) => run_statements(&mut execution, code, statements, parameters, result).await,
             Body::Program(program) => {
                 let execution = Execution { connection: execution.connection, state: execution.state };
-                Frame::new(routines, execution, (code, program), parameters, result).run().await
+                Frame::new(routines, execution, (code, program), parameters, result).with_tables(tables).run().await
             }
         }
     };
@@ -182,7 +185,7 @@ async fn run_statements(
     let mut rows = ResultSet::new(execution);
     for (number, parsed) in statements.iter().enumerate() {
         let running = async {
-            let plan = code.plan(execution, number, &types, || Ok(parsed.clone())).await?;
+            let plan = code.plan(execution, (number, &[][..]), &types, || Ok(parsed.clone())).await?;
             let mut reader = RowReader::open(execution, code, &plan, values.clone()).await?;
             if number + 1 < statements.len() || result.kind == TypeKind::Void {
                 return reader.finish(execution).await.map(|_| None);

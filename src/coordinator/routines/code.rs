@@ -35,12 +35,21 @@ pub enum Body {
     Program(Program),
 }
 
+/// What a plan was made for.
+struct PlanKey {
+    /// That of its statement.
+    number: usize,
+    /// The types of its parameters, which vary with records and polymorphic arguments.
+    types: Vec<DataType>,
+    /// The names of the transition tables that it reads, which vary with the trigger.
+    tables: Vec<String>,
+}
+
 /// What a session has prepared of a routine.
 pub struct Code {
     pub routine: Arc<Routine>,
     pub body: Body,
-    /// By the number of their statement and the types of its parameters, which vary with records and polymorphic arguments.
-    plans: RefCell<Vec<(usize, Vec<DataType>, Rc<CachedPlan>)>>,
+    plans: RefCell<Vec<(PlanKey, Rc<CachedPlan>)>>,
     /// Types by their names, as of a catalog and a search path.
     types: RefCell<BTreeMap<String, (CatalogStamp, Rc<[String]>, DeclaredType)>>,
 }
@@ -92,22 +101,31 @@ impl Code {
         self.routine.volatility == RoutineVolatility::Volatile
     }
 
-    /// The plan of a statement of a PL/pgSQL body.
-    pub async fn plan_of(&self, execution: &Execution<'_>, sql: &Sql, types: &[DataType]) -> Result<Rc<CachedPlan>> {
-        let parse =
-            || Ok(Script::with_variables(&sql.text, sql.variables.clone())?.next()?.unwrap_or_else(Parsed::empty));
-        self.plan(execution, sql.number, types, parse).await
+    /// The plan of a statement of a PL/pgSQL body. Its last parameters are the transition tables of these names.
+    pub async fn plan_of(
+        &self,
+        execution: &Execution<'_>,
+        sql: &Sql,
+        types: &[DataType],
+        tables: &[String],
+    ) -> Result<Rc<CachedPlan>> {
+        let parse = || {
+            let variables = sql.variables.clone().with_tables(sql.slots.len(), tables);
+            Ok(Script::with_variables(&sql.text, variables)?.next()?.unwrap_or_else(Parsed::empty))
+        };
+        self.plan(execution, (sql.number, tables), types, parse).await
     }
 
     /// The plan of a statement by its number.
     pub async fn plan(
         &self,
         execution: &Execution<'_>,
-        number: usize,
+        (number, tables): (usize, &[String]),
         types: &[DataType],
         parse: impl FnOnce() -> Result<Parsed>,
     ) -> Result<Rc<CachedPlan>> {
-        if let Some((.., plan)) = self.plans.borrow().iter().find(|(own, with, _)| *own == number && with == types) {
+        let fits = |key: &PlanKey| key.number == number && key.types == types && key.tables == tables;
+        if let Some((_, plan)) = self.plans.borrow().iter().find(|(key, _)| fits(key)) {
             return Ok(plan.clone());
         }
         let planning = async {
@@ -120,7 +138,7 @@ impl Code {
         if plans.len() >= PLANS_MAX {
             plans.remove(0);
         }
-        plans.push((number, types.to_vec(), plan.clone()));
+        plans.push((PlanKey { number, types: types.to_vec(), tables: tables.to_vec() }, plan.clone()));
         Ok(plan)
     }
 

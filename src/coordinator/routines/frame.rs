@@ -19,9 +19,12 @@ use crate::{
     sql::{
         execute::memory::Held,
         expr::{self, Context, Expr},
-        parse::Script,
+        parse::{Script, names_in},
         plan::{Body, Node, Statement},
-        routines::program::{Declared, Program, Rows, Sql, Target},
+        routines::{
+            program::{Declared, Program, Rows, Sql, Target},
+            variables::Variables,
+        },
     },
 };
 use std::{rc::Rc, sync::Arc};
@@ -43,6 +46,8 @@ pub struct Frame<'a> {
     pub code: &'a Code,
     pub program: &'a Program,
     slots: Vec<Slot>,
+    /// The transition tables of its trigger, by name.
+    tables: Vec<(String, Typed)>,
     held: Held,
     /// The type of its value, or of each of its rows.
     pub result: DataType,
@@ -73,7 +78,33 @@ impl<'a> Frame<'a> {
         slots.resize_with(program.variables.len(), || Slot::new(Typed::null(DataType::of(TypeKind::Record))));
         slots[program.found] = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
         let (held, rows) = (execution.connection.core.shard.scratch().budget().hold(0), ResultSet::new(&execution));
-        Frame { routines, execution, code, program, slots, held, result, rows, row_count: 0, place: None, caught: None }
+        Frame {
+            routines,
+            execution,
+            code,
+            program,
+            slots,
+            tables: Vec::new(),
+            held,
+            result,
+            rows,
+            row_count: 0,
+            place: None,
+            caught: None,
+        }
+    }
+
+    pub fn with_tables(self, tables: Vec<(String, Typed)>) -> Frame<'a> {
+        Frame { tables, ..self }
+    }
+
+    /// The transition tables that a text names. Others are left out, because parameters are sent to every fragment.
+    async fn tables_in(&self, text: &str) -> Result<(Vec<String>, Vec<Typed>)> {
+        if self.tables.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let names = Box::pin(self.execution.connection.preemptible().run(|| Ok(names_in(text)))).await?;
+        Ok(self.tables.iter().filter(|(name, _)| names.contains(name)).cloned().unzip())
     }
 
     /// Runs the body, and gives the function's result.
@@ -227,8 +258,9 @@ impl<'a> Frame<'a> {
 
     /// The plan of a statement, and the values of its parameters.
     pub async fn prepare(&mut self, sql: &Sql) -> Result<(Rc<CachedPlan>, Vec<Value>)> {
-        let (types, values) = split(sql.slots.iter().map(|slot| self.get(*slot).clone()));
-        Ok((self.code.plan_of(&self.execution, sql, &types).await?, values))
+        let (names, tables) = self.tables_in(&sql.text).await?;
+        let (types, values) = split(sql.slots.iter().map(|slot| self.get(*slot).clone()).chain(tables));
+        Ok((self.code.plan_of(&self.execution, sql, &types, &names).await?, values))
     }
 
     /// The value of an expression.
@@ -295,12 +327,15 @@ impl<'a> Frame<'a> {
         for value in using {
             parameters.push(self.evaluate(value).await?);
         }
-        let (types, values) = split(parameters);
+        let (names, tables) = self.tables_in(&text).await?;
+        let variables = Variables::default().with_tables(parameters.len(), &names);
+        let (types, values) = split(parameters.into_iter().chain(tables));
         // Trees and plans take many times the memory of their text.
         let mut memory = self.execution.connection.core.shard.scratch().budget().hold(0);
         let preemptible = self.execution.connection.preemptible();
         memory.grow(preemptible.run(|| Ok(crate::sql::parse::memory_bytes(&text, usize::MAX))).await?)?;
-        let (mut script, mut last) = (preemptible.run(|| Script::new(&text)).await?, None::<RowReader>);
+        let (mut script, mut last) =
+            (preemptible.run(|| Script::with_variables(&text, variables)).await?, None::<RowReader>);
         while let Some(parsed) = preemptible.run(|| script.next()).await? {
             if let Some(earlier) = last.take() {
                 earlier.finish(&mut self.execution).await?;

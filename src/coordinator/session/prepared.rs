@@ -74,7 +74,7 @@ impl Prepared {
         }
         let forwards = matches!(
             statement.body,
-            Body::Utility(Utility::Execute { explain: None, .. } | Utility::Fetch { moves: false, .. })
+            Body::Utility(Utility::Execute { within: None, .. } | Utility::Fetch { moves: false, .. })
         );
         drop(statement);
         Ok(Prepared {
@@ -187,7 +187,7 @@ fn is_query(parsed: &Parsed, statement: &Statement) -> bool {
 /// The statement whose rows an EXECUTE or a FETCH returns.
 fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prepared> {
     match &statement.body {
-        Body::Utility(Utility::Execute { name, explain: None, .. }) => session.prepared.get(name).map(Rc::as_ref),
+        Body::Utility(Utility::Execute { name, within: None, .. }) => session.prepared.get(name).map(Rc::as_ref),
         Body::Utility(Utility::Fetch { name, moves: false, .. }) => {
             session.portals.get(name).map(|portal| portal.prepared.as_ref())
         }

@@ -65,8 +65,8 @@ pub(super) async fn run_utility(
             let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
             session.add_statement(name, statement, &oids).await?;
         }
-        Utility::Execute { name, arguments, explain } => {
-            return execute_prepared(session, (name, explain.as_deref()), arguments, values, prepared).await;
+        Utility::Execute { name, arguments, within } => {
+            return execute_prepared(session, (name, within.as_deref()), arguments, values, prepared).await;
         }
         Utility::Declare { .. } => Box::pin(declare_cursor(session, utility, values, prepared)).await?,
         Utility::Fetch { name, travel, moves: false } => return start_fetch(session, name, *travel, prepared).await,
@@ -300,7 +300,7 @@ pub(super) fn text_rows(session: &mut Session, rows: Vec<Vec<String>>, columns: 
 /// EXECUTE name (arguments).
 async fn execute_prepared(
     session: &mut Session,
-    (name, explain): (&str, Option<&str>),
+    (name, within): (&str, Option<&sql::utility::Enclosing>),
     arguments: &[sql::expr::Expr],
     parameters: Vec<Value>,
     execute: &Prepared,
@@ -310,8 +310,9 @@ async fn execute_prepared(
     if matches!(prepared.plan().last().body, Body::Utility(Utility::Execute { .. })) {
         return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
     }
-    if let Some(explain) = explain {
-        let parsed = session.parse_one(&format!("{explain} {}", prepared.parsed().text)).await?;
+    if let Some(sql::utility::Enclosing { before, after, .. }) = within {
+        // The text may end in a comment.
+        let parsed = session.parse_one(&format!("{before} {}\n{after}", prepared.parsed().text)).await?;
         let oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();
         prepared = Rc::new(Box::pin(Prepared::new(session, parsed, &oids)).await?);
     } else {

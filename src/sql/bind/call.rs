@@ -275,8 +275,12 @@ impl Binder<'_> {
             let message = format!("function {name} requires WITHIN GROUP or OVER");
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let mut resolved =
-            function::resolve(name, &types).map_err(|error| self.at(with_suggestion(error, name), span))?;
+        let mut resolved = match function::resolve(name, &types) {
+            Ok(resolved) => resolved,
+            Err(error) => {
+                return self.unlisted_call(name, arguments, self.at(with_suggestion(error, name), span), span);
+            }
+        };
         if matches!(resolved.function, Function::Greatest | Function::Least) {
             self.require_ordering(resolved.result, span)?;
         }

@@ -117,6 +117,9 @@ impl Binder<'_> {
             let (plan, columns, hidden) = self.cte_rows(&name, place)?;
             return self.aliased(plan, columns, &name, alias).map(|source| with_hidden(source, hidden));
         }
+        if let Some((plan, columns)) = self.transition_table(&name)? {
+            return self.aliased(plan, columns, &name, alias);
+        }
         if self.relation(&name).is_none()
             && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
         {
@@ -127,13 +130,10 @@ impl Binder<'_> {
         let Stored { plan, columns, oid, table } = self.stored_source(&name)?;
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
         let namespace = namespace.with_oid(oid);
-        Ok((
-            plan,
-            match table {
-                Some(table) => namespace.with_hidden(&table),
-                None => namespace,
-            },
-        ))
+        match table {
+            Some(table) => self.with_row_identity((plan, namespace.with_hidden(&table)), &table),
+            None => Ok((plan, namespace)),
+        }
     }
 
     /// The plan of a subquery or WITH query, and its columns by the names that the alias gives them.

@@ -157,11 +157,12 @@ impl Binder<'_> {
 
     /// The target's rows with those of other tables beside them.
     fn beside(&mut self, target: &Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Source> {
+        let rows = if target.is_view() { target.rows() } else { self.with_row_identity(target.rows(), &target.table)? };
         if tables.is_empty() {
-            return Ok(target.rows());
+            return Ok(rows);
         }
         let others = self.from(tables)?;
-        self.cross(target.rows(), others, JoinKind::Inner, span)
+        self.cross(rows, others, JoinKind::Inner, span)
     }
 
     /// Binds WHERE and RETURNING, and chooses where the rows are changed.

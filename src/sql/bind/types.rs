@@ -22,7 +22,8 @@ const FRACTION_DIGITS_MAX: u64 = 6;
 const MODIFIER_OFFSET: i32 = 4;
 /// Types that PostgreSQL has and distdb lacks.
 const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
-    tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange";
+    tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange,\
+    anyrange,anymultirange,regdictionary,xid8,pg_snapshot,txid_snapshot";
 
 impl Binder<'_> {
     /// The type that a type name means, built in or user-defined.

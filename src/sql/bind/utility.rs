@@ -14,7 +14,7 @@ use crate::{
             AnalyzeTree, SetScope, Tree, UtilityTree,
             session_commands::{SessionTree, setting_text},
         },
-        utility::{AnalyzeTable, Listing, Utility},
+        utility::{AnalyzeTable, Enclosing, Listing, Utility},
     },
 };
 use sqlparser::ast;
@@ -61,8 +61,8 @@ impl Binder<'_> {
                 Utility::Prepare { name: name.clone(), types: types?, statement: statement.clone() }
             }
             UtilityTree::Execute { name, arguments } => self.execute(name, arguments, None)?,
-            UtilityTree::Session(SessionTree::ExplainExecute { explain, name, arguments }) => {
-                self.execute(name, arguments, Some(explain.clone()))?
+            UtilityTree::Session(SessionTree::EnclosedExecute { within, name, arguments }) => {
+                self.execute(name, arguments, Some(within.clone()))?
             }
             UtilityTree::Vacuum { tables, analyze, verbose } => {
                 if !analyze && tables.iter().any(|tree| !tree.columns.is_empty()) {
@@ -82,14 +82,14 @@ impl Binder<'_> {
     }
 
     /// Literals without a type keep it open: the statement that is executed decides.
-    fn execute(&mut self, name: &str, trees: &[ast::Expr], explain: Option<String>) -> Result<Utility> {
+    fn execute(&mut self, name: &str, trees: &[ast::Expr], within: Option<Box<Enclosing>>) -> Result<Utility> {
         let namespace = Namespace::default();
         let scope = Scope { namespace: &namespace, clause: Clause::Execute };
         let mut arguments = Vec::with_capacity(trees.len());
         for tree in trees {
             arguments.push(self.expression(tree, scope)?);
         }
-        Ok(Utility::Execute { name: name.to_owned(), arguments, explain })
+        Ok(Utility::Execute { name: name.to_owned(), arguments, within })
     }
 
     fn analyzed(&mut self, trees: &[AnalyzeTree]) -> Result<Vec<AnalyzeTable>> {

@@ -48,10 +48,13 @@ const MODULES: &[&[Entry]] = &[
     functions::reflection::ENTRIES,
     functions::regexp::entries::ENTRIES,
     functions::routines::ENTRIES,
+    functions::row_identity::ENTRIES,
     functions::sequences::ENTRIES,
     functions::series::ENTRIES,
+    functions::server::ENTRIES,
     functions::statistics::ENTRIES,
     functions::text_search::ENTRIES,
+    functions::type_facts::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,
 ];

@@ -49,6 +49,9 @@ pub fn tokens(source: &Source, tokens: Vec<TokenWithSpan>) -> Result<(Vec<TokenW
     };
     while let Some(token) = rewriter.input.front() {
         fiber::charge(TOKEN_UNITS);
+        if let Token::Word(word) = &token.token {
+            source.note_word(&word.value);
+        }
         match &token.token {
             Token::Word(word) if word.quote_style.is_none() => rewriter.word()?,
             _ => rewriter.punctuation()?,
@@ -100,6 +103,10 @@ impl Rewriter<'_> {
                 self.skip(1);
                 return Ok(());
             }
+            "*" if self.behind(1) == "." && self.is_row_an_operand() => {
+                self.bracket_row();
+                return Ok(());
+            }
             "(" | "[" => self.joins_around.push(std::mem::take(&mut self.joins)),
             ")" | "]" => self.joins = self.joins_around.pop().unwrap_or_default(),
             "," => self.joins.open.clear(),
@@ -118,6 +125,26 @@ impl Rewriter<'_> {
         }
         let close = self.closing(0);
         close + 1 == self.input.len() || matches!(self.ahead(close + 1), "on" | "returning")
+    }
+
+    fn is_row_an_operand(&self) -> bool {
+        self.ahead(1) == "is" || self.input.get(1).is_some_and(|next| next.token == Token::DoubleColon)
+    }
+
+    /// Passes on the `*` of `t.*::text` or `t.* IS NULL`, with parentheses around the row. Without them `sqlparser` ends an item of
+    /// the select list, or an argument, at the star.
+    fn bracket_row(&mut self) {
+        let is_word = |back: usize| {
+            let token = self.output.len().checked_sub(back).map(|index| &self.output[index].token);
+            matches!(token, Some(Token::Word(_)))
+        };
+        let parts = (1..=3).take_while(|part| self.behind(2 * part - 1) == "." && is_word(2 * part)).count();
+        let (first, span) = (self.output.len() - 2 * parts, self.span(0));
+        self.pass();
+        if parts > 0 {
+            self.output.insert(first, tokens::at(Token::LParen, self.output[first].span));
+            self.output.push(tokens::at(Token::RParen, span));
+        }
     }
 
     fn follows_name(&self) -> bool {

@@ -2,11 +2,15 @@
 
 use super::{Tree, UtilityTree, roles, utility::Reader};
 use crate::{
-    base::{lock_mode::LockMode, sqlstate::SqlState},
+    base::{
+        lock_mode::LockMode,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
     error::{Error, Result},
     sql::{
         settings::stored::{AlterSettings, Change},
-        utility::Utility,
+        utility::{Enclosing, Utility},
     },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
@@ -23,9 +27,9 @@ pub enum SessionTree {
     },
     /// DECLARE, with the tree of its query, from which the types of its parameters follow.
     Declare(Box<Utility>, Box<Tree>),
-    /// With the text of EXPLAIN and its options.
-    ExplainExecute {
-        explain: String,
+    /// EXPLAIN EXECUTE or CREATE TABLE AS EXECUTE.
+    EnclosedExecute {
+        within: Box<Enclosing>,
         name: String,
         arguments: Vec<ast::Expr>,
     },
@@ -120,22 +124,31 @@ fn declare(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
     Ok(SessionTree::Declare(Box::new(Utility::Declare { name, scroll, is_held, statement }), query))
 }
 
-/// The options are checked when they are parsed again, in front of the prepared statement's text.
 fn explain_execute(reader: &mut Reader<'_, '_>) -> Result<Option<SessionTree>> {
     let length = match reader.peek(1) {
         "(" => (2..EXPLAIN_TOKENS_MAX).find(|ahead| reader.peek(*ahead) == ")").map(|last| last + 1),
         _ => (1..4).find(|ahead| !matches!(reader.peek(*ahead), "analyze" | "analyse" | "verbose")),
     };
-    let Some(length) = length.filter(|length| reader.peek(*length) == "execute") else { return Ok(None) };
-    let ((), explain) = reader.text_of(|reader| {
-        (0..length).for_each(|_| reader.parser.advance_token());
-        Ok(())
-    })?;
+    if length.is_none_or(|length| reader.peek(length) != "execute") {
+        return Ok(None);
+    }
+    let (options, before) = reader.text_of(Reader::explain_options)?;
+    let is_json = options.iter().rfind(|(name, _)| name == "format").is_some_and(|(_, format)| format == "json");
+    let plan_type = Some(DataType::of(if is_json { TypeKind::Json } else { TypeKind::Text }));
+    let (name, arguments) = execute(reader)?;
+    Ok(Some(SessionTree::EnclosedExecute {
+        within: Box::new(Enclosing { before, after: "", plan_type }),
+        name,
+        arguments,
+    }))
+}
+
+/// `EXECUTE name [(arguments)]`
+pub(super) fn execute(reader: &mut Reader<'_, '_>) -> Result<(String, Vec<ast::Expr>)> {
     reader.expect_word("execute")?;
     let name = reader.identifier()?;
     let has_arguments = reader.peek(0) == "(";
-    let arguments = if has_arguments { reader.parenthesized(|it| it.list(Reader::expression))? } else { Vec::new() };
-    Ok(Some(SessionTree::ExplainExecute { explain, name, arguments }))
+    Ok((name, if has_arguments { reader.parenthesized(|it| it.list(Reader::expression))? } else { Vec::new() }))
 }
 
 fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<Utility> {

@@ -5,7 +5,11 @@
 
 use crate::sql::routines::variables::Variables;
 use sqlparser::tokenizer::{Location, Span};
-use std::{collections::BTreeSet, ops::Range};
+use std::{
+    collections::BTreeSet,
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 /// A script's text.
 #[derive(Debug)]
@@ -15,11 +19,32 @@ pub struct Source {
     pub(super) unicode_folded: BTreeSet<String>,
     /// What its names may mean beside columns, if it is part of a function's body.
     pub(in crate::sql) variables: Variables,
+    /// Set by the parser, which shares the source with the statements before.
+    names_row_identity: AtomicBool,
 }
 
 impl Source {
+    /// The hidden column that identifies a row. Scans have it only where the text names it.
+    pub(in crate::sql) const ROW_IDENTITY: &'static str = "ctid";
+
     pub fn new(text: &str) -> Source {
-        Source { text: text.to_owned(), unicode_folded: BTreeSet::new(), variables: Variables::default() }
+        Source {
+            text: text.to_owned(),
+            unicode_folded: BTreeSet::new(),
+            variables: Variables::default(),
+            names_row_identity: AtomicBool::new(false),
+        }
+    }
+
+    /// The parser shows it every word.
+    pub(super) fn note_word(&self, word: &str) {
+        if word == Source::ROW_IDENTITY {
+            self.names_row_identity.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(in crate::sql) fn names_row_identity(&self) -> bool {
+        self.names_row_identity.load(Ordering::Relaxed)
     }
 
     pub fn text(&self) -> &str {

@@ -31,9 +31,8 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         return Err(Error::unsupported("FROM in a constraint trigger"));
     }
     let deferral = if is_constraint { deferral(reader)? } else { Deferral::NotDeferrable };
-    if reader.next_is("referencing") {
-        return Err(Error::unsupported("a trigger with transition tables").with_hint("Use a trigger FOR EACH ROW."));
-    }
+    let has_tables = !is_constraint && reader.accept("referencing");
+    let (old_table, new_table) = if has_tables { transition_tables(reader)? } else { (None, None) };
     let for_each_row = level(reader, is_constraint)?;
     let condition = reader.accept("when").then(|| reader.parenthesized(Reader::expression_text)).transpose()?;
     reader.expect_word("execute")?;
@@ -56,6 +55,8 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         is_constraint,
         deferral,
         firing: TriggerFiring::Origin,
+        old_table,
+        new_table,
     };
     Ok(Some(Tree::edit(CreateTrigger { trigger, replaces, relation, function, columns, condition })))
 }
@@ -86,6 +87,27 @@ fn events(reader: &mut Reader<'_, '_>) -> Result<(Vec<TriggerEvent>, Vec<String>
     }
     events.sort_unstable();
     Ok((events, columns))
+}
+
+/// What follows REFERENCING: the names of the old and the new rows.
+fn transition_tables(reader: &mut Reader<'_, '_>) -> Result<(Option<String>, Option<String>)> {
+    let (mut old, mut new) = (None, None);
+    while old.is_none() && new.is_none() || matches!(reader.peek(0), "old" | "new") {
+        let (side, name) = match reader.accept("old") {
+            true => ("OLD", &mut old),
+            false => reader.expect_word("new").map(|()| ("NEW", &mut new))?,
+        };
+        if reader.next_is("row") {
+            return Err(Error::unsupported("ROW in a REFERENCING clause").with_hint("Use OLD TABLE or NEW TABLE."));
+        }
+        reader.expect_word("table")?;
+        reader.accept("as");
+        if name.replace(reader.identifier()?).is_some() {
+            let message = format!("{side} TABLE cannot be specified multiple times");
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+    }
+    Ok((old, new))
 }
 
 fn deferral(reader: &mut Reader<'_, '_>) -> Result<Deferral> {

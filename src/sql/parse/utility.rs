@@ -250,7 +250,8 @@ impl Reader<'_, '_> {
         Ok(Tree::Sql(statement))
     }
 
-    fn explain(&mut self) -> Result<Tree> {
+    /// The word EXPLAIN, and its options.
+    pub(super) fn explain_options(&mut self) -> Result<Vec<(String, String)>> {
         self.parser.next_token();
         let mut options = Vec::new();
         if !operand::is_subquery(self.parser) && self.parser.consume_token(&Token::LParen) {
@@ -269,7 +270,12 @@ impl Reader<'_, '_> {
             let message = format!("EXPLAIN option {} requires ANALYZE", name.to_uppercase());
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        if let word @ ("execute" | "declare" | "create" | "refresh") = dialect::peek(self.parser, 0)
+        Ok(options)
+    }
+
+    fn explain(&mut self) -> Result<Tree> {
+        let options = self.explain_options()?;
+        if let word @ ("declare" | "create" | "refresh") = dialect::peek(self.parser, 0)
             && !matches!(dialect::peek(self.parser, 1), "index" | "unique" | "schema" | "database")
         {
             let error = Error::unsupported(format_args!("EXPLAIN {}", word.to_uppercase()));
@@ -297,13 +303,7 @@ impl Reader<'_, '_> {
     }
 
     fn execute(&mut self) -> Result<UtilityTree> {
-        self.parser.next_token();
-        let name = self.identifier()?;
-        let mut arguments = Vec::new();
-        if self.parser.consume_token(&Token::LParen) {
-            arguments = self.parser.parse_comma_separated(Parser::parse_expr).map_err(|error| self.syntax(error))?;
-            self.expect(&Token::RParen)?;
-        }
+        let (name, arguments) = super::session_commands::execute(self)?;
         Ok(UtilityTree::Execute { name, arguments })
     }
 

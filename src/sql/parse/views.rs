@@ -125,8 +125,8 @@ fn from_query(reader: &mut Reader<'_, '_>, persistence: Persistence, is_material
     let (name, columns) = (reader.qualified_name()?, column_names(reader)?);
     let (_, options) = reader.text_of(table::table_options)?;
     reader.expect_word("as")?;
-    if reader.next_is("execute") {
-        return Err(Error::unsupported("CREATE TABLE AS EXECUTE").with_hint("Write the query in place of EXECUTE."));
+    if reader.next_is("execute") && !is_materialized_view {
+        return from_prepared(reader);
     }
     let (text, with_data) = (reader.query_text()?, with_data(reader)?);
     let query = part(reader, &text)?;
@@ -136,6 +136,17 @@ fn from_query(reader: &mut Reader<'_, '_>, persistence: Persistence, is_material
         is_materialized_view, name, is_temporary, is_unlogged, if_not_exists, columns, options, query, with_data,
     };
     Ok(Tree::edit(create))
+}
+
+/// What follows CREATE TABLE … AS if that is EXECUTE. Only the session knows the query.
+fn from_prepared(reader: &mut Reader<'_, '_>) -> Result<Tree> {
+    let offset = |at: usize| reader.source.offset(reader.parser.token_at(at).span.start);
+    let before = reader.source.text().get(offset(0)..offset(reader.mark())).unwrap_or_default().to_owned();
+    let (name, arguments) = super::session_commands::execute(reader)?;
+    let after = if with_data(reader)? { "" } else { "WITH NO DATA" };
+    let within = Box::new(crate::sql::utility::Enclosing { before, after, plan_type: None });
+    let tree = super::session_commands::SessionTree::EnclosedExecute { within, name, arguments };
+    Ok(Tree::Utility(super::UtilityTree::Session(tree)))
 }
 
 /// A query as a statement of its own, which sees the variables of the function that it may be in.

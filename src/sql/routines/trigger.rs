@@ -76,6 +76,9 @@ impl CreateTrigger {
         let Trigger { timing, for_each_row, events, .. } = &self.trigger;
         let refusal = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         match (*timing == TriggerTiming::InsteadOf, *for_each_row) {
+            _ if self.trigger.old_table.is_some() || self.trigger.new_table.is_some() => {
+                Err(self.misplaced("a view", "Triggers on views cannot have transition tables."))
+            }
             _ if events.contains(&TriggerEvent::Truncate) => {
                 Err(self.misplaced("a view", "Views cannot have TRUNCATE triggers."))
             }
@@ -94,6 +97,7 @@ impl CreateTrigger {
                 "TRUNCATE FOR EACH ROW triggers are not supported",
             ));
         }
+        self.check_transition_tables()?;
         let (function, columns) = (self.function(edit)?, self.columns(table)?);
         let condition = self.condition.as_ref().map(|text| self.stored_condition(edit, table, text)).transpose()?;
         let mut trigger = Trigger { function, columns, condition, ..self.trigger.clone() };
@@ -106,9 +110,29 @@ impl CreateTrigger {
                 let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, table.name);
                 return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
             }
-            Err(place) => table.triggers.insert(place, Trigger { oid: edit.catalog.next_oid(), ..trigger }),
+            Err(place) => {
+                table.triggers.insert(place, Trigger { oid: edit.catalog.next_oid_in(table.schema), ..trigger })
+            }
         }
         Ok(())
+    }
+
+    fn check_transition_tables(&self) -> Result<()> {
+        const INVALID: SqlState = SqlState::INVALID_OBJECT_DEFINITION;
+        const REFUSED: SqlState = SqlState::FEATURE_NOT_SUPPORTED;
+        let Trigger { timing, events, old_table, new_table, .. } = &self.trigger;
+        let (state, message) = match events[..] {
+            _ if old_table.is_none() && new_table.is_none() => return Ok(()),
+            _ if *timing != TriggerTiming::After => (INVALID, "only an AFTER trigger can have transition tables"),
+            [TriggerEvent::Truncate] => (REFUSED, "a TRUNCATE trigger cannot have transition tables"),
+            [_, _, ..] => (REFUSED, "a trigger with transition tables can have only one event"),
+            _ if !self.columns.is_empty() => (REFUSED, "a trigger with transition tables cannot have a column list"),
+            [TriggerEvent::Insert] if old_table.is_some() => (INVALID, "OLD TABLE needs a DELETE or UPDATE trigger"),
+            [TriggerEvent::Delete] if new_table.is_some() => (INVALID, "NEW TABLE needs an INSERT or UPDATE trigger"),
+            _ if old_table == new_table => (INVALID, "OLD TABLE and NEW TABLE cannot have the same name"),
+            _ => return Ok(()),
+        };
+        Err(Error::new(state, message))
     }
 
     fn function(&self, edit: &Editor<'_>) -> Result<u32> {

@@ -27,7 +27,25 @@ pub struct Variables {
     pub inlined: Vec<u32>,
 }
 
+/// Begins the name of a variable that stands for a transition table. No client can write it.
+const TABLE_MARK: &str = "\0table ";
+
 impl Variables {
+    /// The same with transition tables, whose parameters follow the first `count`.
+    pub fn with_tables(mut self, count: usize, names: &[String]) -> Variables {
+        if !names.is_empty() {
+            self.list.resize(count, VariableName { label: None, name: String::new() });
+            self.list
+                .extend(names.iter().map(|name| VariableName { label: None, name: format!("{TABLE_MARK}{name}") }));
+        }
+        self
+    }
+
+    /// The number of the parameter that has the rows of a transition table.
+    pub fn table(&self, name: &str) -> Option<usize> {
+        self.list.iter().position(|variable| variable.name.strip_prefix(TABLE_MARK) == Some(name))
+    }
+
     /// The variable that a dotted name begins with, and how many parts of the name that takes.
     pub fn find(&self, names: &[String]) -> Option<(usize, usize)> {
         let parts = |variable: &VariableName| match names {

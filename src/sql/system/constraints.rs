@@ -212,5 +212,7 @@ fn trigger_row(relation: u32, trigger: &Trigger) -> Row {
         tgattr: numbers(&trigger.columns).unwrap_or_default(),
         tgargs: Value::bytea(Vec::from_iter(trigger.arguments.iter().flat_map(|it| it.bytes().chain([0])))),
         tgqual: trigger.condition.as_ref().map(|_| StoredAt::Condition(trigger.oid).to_string()),
+        tgoldtable: trigger.old_table.as_ref(),
+        tgnewtable: trigger.new_table.as_ref(),
     }
 }

@@ -353,8 +353,12 @@ pub fn trigger(viewer: &Viewer<'_>, class: &Class<'_>, trigger: &Trigger, pretty
         Deferral::InitiallyDeferred => ("CONSTRAINT ", " DEFERRABLE INITIALLY DEFERRED"),
     };
     let condition = trigger_condition(viewer, class, trigger, pretty).transpose()?;
+    let sides = [("OLD", &trigger.old_table), ("NEW", &trigger.new_table)].into_iter();
+    let tables: String =
+        sides.filter_map(|(side, name)| Some(format!(" {side} TABLE AS {}", quote(name.as_ref()?)))).collect();
+    let referencing = if tables.is_empty() { "" } else { " REFERENCING" };
     Ok(format!(
-        "CREATE {kind}TRIGGER {} {} {} ON {}{deferral} FOR EACH {} {}{}",
+        "CREATE {kind}TRIGGER {} {} {} ON {}{deferral}{referencing}{tables} FOR EACH {} {}{}",
         quote(&trigger.name),
         trigger.timing.name(),
         Vec::from_iter(events).join(" OR "),

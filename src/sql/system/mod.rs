@@ -15,7 +15,7 @@ pub(crate) mod dependencies;
 pub mod describe;
 pub(crate) mod estimates;
 pub mod functions;
-mod information;
+pub(crate) mod information;
 pub(crate) mod placement;
 pub(crate) mod privileges;
 pub(crate) mod relations;
@@ -25,7 +25,7 @@ pub(crate) mod routines;
 pub(crate) mod row;
 pub(crate) mod show;
 mod statistics;
-mod types;
+pub(crate) mod types;
 mod viewer;
 
 pub(crate) use cache::Cache;

@@ -42,6 +42,11 @@ impl Row {
         self
     }
 
+    /// The value of a column; NULL if it has none.
+    pub(super) fn value(&self, column: &str) -> Value {
+        self.0.iter().rfind(|(name, _)| *name == column).map_or(Value::Null, |(_, value)| value.clone())
+    }
+
     /// Puts its values at their places in a row of the relation.
     pub(super) fn into_values(self, relation: &Relation, mut values: Vec<Value>) -> Result<Vec<Value>> {
         let (columns, mut next) = (relation.columns, 0);

@@ -41,7 +41,7 @@ const SHARED_IO: [(u32, &str, TypeKind); 3] =
 const FIRST_CAST_OID: u32 = 10_000;
 const FIRST_CLASS_OID: u32 = 14_000;
 /// Access methods, as PostgreSQL numbers them.
-const METHODS: [(u32, &str); 7] =
+pub(crate) const METHODS: [(u32, &str); 7] =
     [(2, "heap"), (403, "btree"), (405, "hash"), (783, "gist"), (2742, "gin"), (4000, "spgist"), (3580, "brin")];
 
 pub(super) fn is_by_value(data_type: DataType) -> bool {

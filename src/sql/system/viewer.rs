@@ -90,7 +90,7 @@ impl<'a> Viewer<'a> {
 
     /// A name with its schema, as SQL writes it.
     pub fn qualified(&self, schema: SchemaId, name: &str) -> String {
-        let is_temporary = self.catalog.is_temporary(schema) && !self.is_temporary_of_another(schema);
+        let is_temporary = self.catalog.is_temporary(schema);
         format!("{}.{}", quote(if is_temporary { "pg_temp" } else { self.schema_name(schema) }), quote(name))
     }
 
@@ -101,10 +101,6 @@ impl<'a> Viewer<'a> {
 
     pub fn type_name(&self, declared: DeclaredType) -> String {
         crate::sql::types::format_type(self.catalog, self.database, self.search_path(), declared)
-    }
-
-    pub fn is_temporary_of_another(&self, schema: SchemaId) -> bool {
-        self.catalog.is_temporary(schema) && self.search_path().iter().all(|name| name != self.schema_name(schema))
     }
 
     /// Whether the session's role owns it or has some privilege on it, as `information_schema` requires.

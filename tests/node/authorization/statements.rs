@@ -165,6 +165,7 @@ nrwd DROP VIEW IF EXISTS missing
 ---d CREATE EXTENSION pgcrypto
 nrwd CREATE TEMP TABLE made (a int)
 -r-d CREATE TEMP TABLE made AS SELECT * FROM {t}
+-r-d PREPARE p AS SELECT * FROM {t}; CREATE TEMP TABLE made AS EXECUTE p
 nrwd DO 'BEGIN END'
 ---d CREATE ROLE made
 ---d ALTER ROLE spare LOGIN

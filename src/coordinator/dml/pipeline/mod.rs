@@ -23,6 +23,7 @@ mod output;
 pub mod program;
 pub mod rows;
 pub mod statement;
+mod transitions;
 pub mod triggers;
 mod unique;
 pub mod validate;
@@ -38,6 +39,7 @@ use crate::{
 use events::EventQueue;
 use output::Output;
 use std::{collections::BTreeMap, sync::Arc};
+use transitions::Transitions;
 use triggers::StatementTriggers;
 
 /// The state of one statement's changes.
@@ -46,6 +48,7 @@ pub struct Pipeline {
     pub output: Output,
     events: EventQueue,
     statement_triggers: StatementTriggers,
+    transitions: Transitions,
     /// Of the tables that events have needed so far.
     rules: BTreeMap<TableId, Arc<TableRules>>,
     /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
@@ -61,6 +64,7 @@ impl Pipeline {
             output: Output::new(execution),
             events: EventQueue::new(execution.connection.core.shard.scratch().budget()),
             statement_triggers: StatementTriggers::default(),
+            transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
             rules: BTreeMap::new(),
             as_replica: role.is_some_and(|role| role == "replica"),
         }

@@ -4,6 +4,7 @@ use super::{
     Pipeline,
     program::{evaluate, input_of, is_true},
     rows::{Row, at_positions, by_position},
+    transitions::Side,
 };
 use crate::{
     base::{ids::TableId, value::Value},
@@ -26,6 +27,8 @@ pub struct RowTriggers {
     /// BEFORE, or INSTEAD OF for a view.
     before: Vec<usize>,
     after: Vec<usize>,
+    /// The transition tables that a row or statement trigger reads.
+    sides: Vec<Side>,
 }
 
 /// The statement triggers of a statement. Each fires once, however many actions change its table.
@@ -60,7 +63,12 @@ fn matching<'r>(
 
 impl RowTriggers {
     pub fn new(rules: &TableRules, event: TriggerEvent, assigned: &[usize], as_replica: bool) -> RowTriggers {
-        let mut triggers = RowTriggers { event, before: Vec::new(), after: Vec::new() };
+        let is_read = |side: &Side| {
+            let mut all = matching(rules, event, assigned, as_replica);
+            all.any(|(_, it)| if *side == Side::Old { it.old_table.is_some() } else { it.new_table.is_some() })
+        };
+        let sides = [Side::Old, Side::New].into_iter().filter(is_read).collect();
+        let mut triggers = RowTriggers { event, before: Vec::new(), after: Vec::new(), sides };
         for (place, trigger) in matching(rules, event, assigned, as_replica).filter(|(_, it)| it.for_each_row) {
             match trigger.timing {
                 TriggerTiming::Before | TriggerTiming::InsteadOf => triggers.before.push(place),
@@ -101,7 +109,7 @@ impl RowTriggers {
         Ok(remaining)
     }
 
-    /// Queues the AFTER triggers whose conditions hold.
+    /// Queues the AFTER triggers whose conditions hold, and adds the rows to the transition tables.
     pub async fn queue_after(
         &self,
         execution: &mut Execution<'_>,
@@ -109,6 +117,12 @@ impl RowTriggers {
         rules: &TableRules,
         rows: &[Row],
     ) -> Result<()> {
+        for &side in &self.sides {
+            for row in rows {
+                let values = at_positions(if side == Side::Old { &row.old } else { &row.new }, &rules.live);
+                pipeline.transitions.add((rules.table.id, self.event, side), values, &pipeline.context)?;
+            }
+        }
         let mut holds = Vec::with_capacity(self.after.len());
         for &place in &self.after {
             holds.push(Box::pin(conditions(execution, pipeline, rules, place, rows)).await?);
@@ -160,7 +174,9 @@ pub async fn call(
     rows: OldAndNew,
 ) -> Result<Option<Vec<Value>>> {
     pipeline.output.flush(execution).await?;
-    let call = TriggerCall::new(&rules.triggers[place].0, &rules.table, event, rows);
+    let trigger = &rules.triggers[place].0;
+    let tables = pipeline.transitions.of(trigger, rules.table.id, event);
+    let call = TriggerCall { tables, ..TriggerCall::new(trigger, &rules.table, event, rows) };
     Box::pin(call_trigger(execution, call)).await
 }
 
@@ -212,8 +228,11 @@ impl StatementTriggers {
 pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline, count: usize) -> Result<()> {
     let (pending, events) = (&mut pipeline.statement_triggers.pending, &pipeline.events);
     let now: Vec<_> = pending.extract_if(..count, |(rules, ..)| !events.has_events_of(rules.table.id)).collect();
-    for (rules, place, event) in now.into_iter().rev() {
-        call_for_statement(execution, pipeline, (&rules, place), event).await?;
+    for (rules, place, event) in now.iter().rev() {
+        call_for_statement(execution, pipeline, (rules, *place), *event).await?;
+    }
+    for (rules, _, event) in now {
+        pipeline.transitions.forget(rules.table.id, event);
     }
     Ok(())
 }

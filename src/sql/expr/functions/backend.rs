@@ -9,7 +9,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         host,
-        kinds::{INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
+        kinds::{INET, INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
         registry::{Entry, ScalarKernel, scalar},
         resolve::Slot,
     },
@@ -28,6 +28,11 @@ pub enum BackendCall {
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
     StartTime,
+    /// Of the session's own client.
+    ClientAddress,
+    ClientPort,
+    /// The text of the client's statement.
+    Statement,
 }
 
 const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
@@ -49,4 +54,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
         Err(Error::unsupported("exporting a snapshot").with_hint("Run pg_dump without --jobs."))
     }),
     hosted("pg_postmaster_start_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),
+    // A node reads its configuration only when it starts.
+    hosted("pg_conf_load_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),
+    hosted("inet_client_addr", &[], INET, |_, _| ask(BackendCall::ClientAddress)).stable(),
+    hosted("inet_client_port", &[], INT4, |_, _| ask(BackendCall::ClientPort)).stable(),
+    hosted("current_query", &[], TEXT, |_, _| ask(BackendCall::Statement)),
 ];

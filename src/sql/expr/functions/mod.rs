@@ -30,12 +30,15 @@ pub mod quote;
 pub(crate) mod reflection;
 pub mod regexp;
 pub(crate) mod routines;
+pub(crate) mod row_identity;
 pub(crate) mod sequences;
 pub(crate) mod series;
+pub(crate) mod server;
 pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
 pub(crate) mod text_search;
+pub(crate) mod type_facts;
 pub(crate) mod unicode;
 pub(crate) mod user_types;
 

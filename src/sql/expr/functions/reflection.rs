@@ -3,7 +3,7 @@
 use super::{Call, rows_of, text};
 use crate::{
     base::{
-        ids::{ColumnId, RoleId, SchemaId},
+        ids::{ColumnId, RoleId},
         sqlstate::SqlState,
         types::{Collation, DataType, TypeKind},
         value::Value,
@@ -25,6 +25,7 @@ use crate::{
             dependencies, describe, functions,
             privileges::{Securable, has_privilege},
             resolve, routines,
+            types::METHODS,
         },
     },
 };
@@ -90,9 +91,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     reflect("pg_opfamily_is_visible", &[OID], BOOL, |_, values| {
         truth(describe::is_operator_class_visible(oid(values)))
     }),
-    reflect("pg_is_other_temp_schema", &[OID], BOOL, |call, values| {
-        Ok(Value::Bool(viewer(call).is_temporary_of_another(SchemaId(oid(values)))))
-    }),
+    // No session sees the temporary schema of another.
+    scalar("pg_is_other_temp_schema", &[OID], BOOL, |_, _| Ok(Value::Bool(false))).stable(),
     reflect("pg_my_temp_schema", &[], OID, own_temporary_schema),
     reflect("pg_relation_is_updatable", &[REGCLASS, BOOL], INT4, updatable_events),
     reflect("pg_column_is_updatable", &[REGCLASS, of(TypeKind::Int2), BOOL], BOOL, is_column_updatable),
@@ -113,6 +113,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     reflect("pg_tablespace_size", &[OID], INT8, tablespace_size),
     reflect("pg_index_column_has_property", &[REGCLASS, INT4, TEXT], BOOL, index_column_property),
+    reflect("pg_index_has_property", &[REGCLASS, TEXT], BOOL, index_property),
+    scalar("pg_indexam_has_property", &[OID, TEXT], BOOL, method_property).stable(),
     scalar("pg_size_bytes", &[TEXT], INT8, size_bytes),
     about_nothing("pg_get_statisticsobjdef", &[OID], TEXT),
     about_nothing("pg_get_partition_constraintdef", &[OID], TEXT),
@@ -289,7 +291,7 @@ fn to_reg(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 
 fn own_temporary_schema(call: &Call<'_>, _: &[Value]) -> Result<Value> {
     let viewer = viewer(call);
-    let own = viewer.schemas().find(|it| viewer.catalog.is_temporary(it.id) && !viewer.is_temporary_of_another(it.id));
+    let own = viewer.schemas().find(|it| viewer.catalog.is_temporary(it.id));
     Ok(Value::Oid(own.map_or(0, |schema| schema.id.0)))
 }
 
@@ -347,6 +349,32 @@ fn index_column_property(call: &Call<'_>, values: &[Value]) -> Result<Value> {
         "nulls_last" => Some(is_ordered && !part.nulls_first),
         "orderable" | "returnable" | "search_array" | "search_nulls" => Some(is_ordered),
         "distance_orderable" => Some(false),
+        _ => None,
+    })
+}
+
+fn index_property(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let Some(class::Source::Index(_, index)) = class::find(&viewer(call), oid(values)).map(|class| class.source) else {
+        return Ok(Value::Null);
+    };
+    truth(match text(values, 1)?.to_ascii_lowercase().as_str() {
+        "index_scan" | "backward_scan" => Some(matches!(index.method_name(), "btree" | "hash")),
+        "clusterable" => Some(index.method_name() == "btree"),
+        "bitmap_scan" => Some(false),
+        _ => None,
+    })
+}
+
+/// What CREATE INDEX takes with a method.
+fn method_property(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let Some((_, method)) = METHODS.iter().find(|(known, name)| *known == oid(values) && *name != "heap") else {
+        return Ok(Value::Null);
+    };
+    truth(match text(values, 1)?.to_ascii_lowercase().as_str() {
+        "can_order" | "can_unique" => Some(*method == "btree"),
+        "can_multi_col" => Some(!matches!(*method, "hash" | "spgist")),
+        "can_include" => Some(matches!(*method, "btree" | "gist" | "spgist")),
+        "can_exclude" => Some(false),
         _ => None,
     })
 }

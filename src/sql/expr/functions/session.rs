@@ -9,7 +9,7 @@ use crate::{
     sql::expr::{
         context::SettingChange,
         function::Function as F,
-        kinds::{ANY, BOOL, FLOAT8, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
+        kinds::{ANY, BOOL, FLOAT8, INET, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
         resolve::{Signature, signature},
     },
     sql::settings,
@@ -45,7 +45,7 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("pg_is_in_recovery", F::IsInRecovery, &[], BOOL).stable(),
     signature("pg_size_pretty", F::SizePretty, &[INT8], TEXT),
     signature("pg_size_pretty", F::SizePretty, &[NUMERIC], TEXT),
-    signature("inet_server_addr", F::AlwaysNull, &[], TEXT).stable(),
+    signature("inet_server_addr", F::AlwaysNull, &[], INET).stable(),
     signature("inet_client_addr", F::AlwaysNull, &[], TEXT).stable(),
     signature("inet_server_port", F::AlwaysNull, &[], INT4).stable(),
     signature("inet_client_port", F::AlwaysNull, &[], INT4).stable(),
@@ -111,7 +111,7 @@ fn is_listed(schema: &&String) -> bool {
 }
 
 /// PostgreSQL's number for UTF8.
-const UTF8_ENCODING: i64 = 6;
+pub(super) const UTF8_ENCODING: i64 = 6;
 
 /// Version 4, variant 1: all other bits random.
 fn random_uuid(bits: u128) -> [u8; 16] {

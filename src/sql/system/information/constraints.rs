@@ -23,9 +23,7 @@ pub(in crate::sql::system) const ROWS: &[Provider] = &[
 
 /// The tables that the session's role has a privilege on, not counting `ignored`.
 fn tables<'a>(viewer: &Viewer<'a>, ignored: Privileges) -> impl Iterator<Item = &'a Table> {
-    let all = viewer
-        .tables()
-        .filter(|it| it.kind != TableKind::MaterializedView && !viewer.is_temporary_of_another(it.schema));
+    let all = viewer.tables().filter(|it| it.kind != TableKind::MaterializedView);
     all.filter(move |table| {
         let held = viewer.catalog.held(viewer.role(), Object::Table(table.id));
         !((held.privileges | held.grantable) - ignored).is_empty()

@@ -16,7 +16,7 @@ pub(super) mod constraints;
 pub(super) mod grants;
 pub(super) mod routines;
 pub(super) mod tables;
-pub(super) mod types;
+pub(crate) mod types;
 pub(super) mod usage;
 
 use super::{
@@ -35,7 +35,7 @@ fn place_in(columns: [&'static str; 3], viewer: &Viewer<'_>, schema: SchemaId, n
 fn accessible<'a>(viewer: &Viewer<'a>) -> Vec<Class<'a>> {
     let is_accessible = |class: &Class<'_>| match class.source {
         Source::System(relation) => !relation.is_for_superusers() || viewer.catalog.roles().is_superuser(viewer.role()),
-        _ => !viewer.is_temporary_of_another(class.schema) && class.object().is_some_and(|it| viewer.is_accessible(it)),
+        _ => class.object().is_some_and(|it| viewer.is_accessible(it)),
     };
     class::all(viewer).into_iter().filter(|class| matches!(class.kind(), 'r' | 'v') && is_accessible(class)).collect()
 }

@@ -98,6 +98,8 @@ fn triggers(viewer: &Viewer<'_>) -> Vec<Row> {
                     action_statement: definitions::trigger_action(viewer, trigger),
                     action_orientation: if trigger.for_each_row { "ROW" } else { "STATEMENT" },
                     action_timing: trigger.timing.name(),
+                    action_reference_old_table: trigger.old_table.as_ref(),
+                    action_reference_new_table: trigger.new_table.as_ref(),
                 }));
             }
         }

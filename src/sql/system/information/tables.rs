@@ -163,8 +163,7 @@ fn view_usage(viewer: &Viewer<'_>, of_columns: bool) -> Vec<Row> {
 
 fn sequences(viewer: &Viewer<'_>) -> Vec<Row> {
     let listed = viewer.sequences().filter(|it| !it.owned_by.is_some_and(|owner| owner.is_identity));
-    let listed = listed
-        .filter(|it| viewer.is_accessible(Object::Sequence(it.oid)) && !viewer.is_temporary_of_another(it.schema));
+    let listed = listed.filter(|it| viewer.is_accessible(Object::Sequence(it.oid)));
     let rows = listed.map(|sequence| {
         let options = sequence.options;
         place!("sequence", viewer, sequence.schema, &sequence.name)

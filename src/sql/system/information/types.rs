@@ -5,6 +5,7 @@ use crate::{
     base::{
         ids::SchemaId,
         types::{Collation, DataType, DeclaredType, TypeKind, user_array_oid},
+        value::Value,
     },
     catalog::{Domain, Object, TypeDefinition, UserType},
     sql::system::{
@@ -88,6 +89,12 @@ pub(super) fn descriptor(viewer: &Viewer<'_>, declared: DeclaredType) -> Row {
         }
         _ => Row::default(),
     })
+}
+
+/// One column of the [`descriptor`] of a built-in type.
+pub(crate) fn type_fact(viewer: &Viewer<'_>, oid: u32, modifier: i32, column: &str) -> Value {
+    let Some(data_type) = DataType::from_oid(oid) else { return Value::Null };
+    descriptor(viewer, data_type.with_modifier(modifier.max(-1)).into()).value(column)
 }
 
 /// `udt_catalog`, `udt_schema` and `udt_name`.

@@ -1,0 +1,108 @@
+//! Functions of PostgreSQL that the registry does not list: those behind operators, and those of missing features.
+
+use super::{Binder, position::Start};
+use crate::{
+    base::types::{DataType, TypeKind},
+    error::{Error, Result},
+    sql::expr::{Expr, cast::is_implicit, operator},
+};
+use sqlparser::{ast, tokenizer::Span};
+
+/// The function of an operator is named after the type of its operands and one of [`OPERATORS`], as `int4pl` is.
+const OPERANDS: &[(&str, TypeKind)] = &[
+    ("bool", TypeKind::Bool),
+    ("bpchar", TypeKind::Bpchar),
+    ("bytea", TypeKind::Bytea),
+    ("date_", TypeKind::Date),
+    ("float4", TypeKind::Float4),
+    ("float8", TypeKind::Float8),
+    ("int2", TypeKind::Int2),
+    ("int4", TypeKind::Int4),
+    ("int8", TypeKind::Int8),
+    ("interval_", TypeKind::Interval),
+    ("jsonb_", TypeKind::Jsonb),
+    ("numeric_", TypeKind::Numeric),
+    ("text", TypeKind::Text),
+    ("text_", TypeKind::Text),
+    ("timestamp_", TypeKind::Timestamp),
+    ("timestamptz_", TypeKind::Timestamptz),
+    ("uuid_", TypeKind::Uuid),
+];
+
+const OPERATORS: &[(&str, &str)] = &[
+    ("eq", "="),
+    ("ne", "<>"),
+    ("lt", "<"),
+    ("le", "<="),
+    ("gt", ">"),
+    ("ge", ">="),
+    ("pl", "+"),
+    ("add", "+"),
+    ("mi", "-"),
+    ("sub", "-"),
+    ("mul", "*"),
+    ("div", "/"),
+    ("mod", "%"),
+    ("cat", "||"),
+    ("concat", "||"),
+    ("like", "~~"),
+    ("iclike", "~~*"),
+    ("regexeq", "~"),
+    ("icregexeq", "~*"),
+];
+
+/// Missing features, with the names of their functions. A `*` stands for the rest of a name, or for its start.
+const MISSING: &[(&str, &str)] = &[
+    ("full-text search", "*to_tsvector *to_tsquery ts_rank ts_rank_cd ts_headline setweight get_current_ts_config"),
+    ("a range type", "int4range int8range numrange daterange tsrange tstzrange *multirange range_agg isempty"),
+    ("a geometric type", "point box circle line lseg polygon"),
+    ("XML", "xmlagg xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
+    ("a large object", "lo_* loread lowrite"),
+    ("password hashing or encryption", "crypt gen_salt encrypt decrypt pgp_*"),
+    ("seeding random()", "setseed"),
+    ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
+    ("a position in the write-ahead log", "pg_current_wal_* pg_walfile_* pg_switch_wal"),
+    ("a replication slot", "pg_create_*_slot pg_drop_replication_slot pg_logical_*"),
+];
+
+impl Binder<'_> {
+    /// A call that no listed function takes. It fails with `error` unless the name is one of this file.
+    pub(super) fn unlisted_call(
+        &mut self,
+        name: &str,
+        arguments: Vec<(Expr, &ast::Expr)>,
+        error: Error,
+        span: Span,
+    ) -> Result<Expr> {
+        if let Some((feature, _)) =
+            MISSING.iter().find(|(_, names)| names.split(' ').any(|pattern| fits(name, pattern)))
+        {
+            return Err(self.unsupported(&format!("{feature}, as in the function {name},"), span));
+        }
+        let (Some((data_type, symbol)), Ok([left, right])) = (operator_of(name), <[_; 2]>::try_from(arguments)) else {
+            return Err(error);
+        };
+        if !is_implicit(left.0.data_type(), data_type) || !is_implicit(right.0.data_type(), data_type) {
+            return Err(error);
+        }
+        let left = (self.argument(left.0, data_type, left.1)?, left.1);
+        let right = (self.argument(right.0, data_type, right.1)?, right.1);
+        let before = left.1;
+        match operator::comparison_of(symbol) {
+            Some(comparison) => self.compare(comparison, (left.0, left.1.start()), (right.0, right.1.start()), span),
+            None => self.operator(symbol, vec![left, right], before).map_err(|_| error),
+        }
+    }
+}
+
+fn fits(name: &str, pattern: &str) -> bool {
+    pattern.split_once('*').map_or(name == pattern, |(start, end)| name.starts_with(start) && name.ends_with(end))
+}
+
+/// The type of the operands, and the symbol.
+fn operator_of(name: &str) -> Option<(DataType, &'static str)> {
+    OPERANDS.iter().find_map(|(prefix, kind)| {
+        let rest = name.strip_prefix(prefix)?;
+        OPERATORS.iter().find(|(suffix, _)| *suffix == rest).map(|(_, symbol)| (DataType::of(*kind), *symbol))
+    })
+}
