@@ -167,7 +167,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Marks the temporary objects that need something which other sessions have dropped, or given another type, since `earlier`.
+    /// Marks the temporary objects that need something which other sessions have dropped or altered since `earlier`.
     /// Those sessions could not see the dependency.
     pub fn mark_broken_since(&mut self, earlier: &Catalog) {
         for member in self.members_of(TEMPORARY_SCHEMA) {
@@ -220,14 +220,29 @@ impl Catalog {
             let type_in = |catalog: &Catalog| catalog.field_types(oid).get(usize::from(column.0)).copied().flatten();
             return type_in(earlier).is_some_and(|old| type_in(self) != Some(old));
         }
-        // Stored values of a row type outlast new and dropped fields, but not a field of another type.
-        let is_retyped = |within: u32| {
-            let mut pairs = earlier.field_types(within).into_iter().zip(self.field_types(within));
-            !self.has_oid(within) || pairs.any(|(old, new)| old.zip(new).is_some_and(|(old, new)| old != new))
+        let is_stored = match edge.from {
+            Node::Column(..) => true,
+            Node::Object(from) => self.user_type(self.holder_of(from).unwrap_or(from)).is_some(),
+            Node::Default(..) => false,
         };
-        let is_type = matches!(edge.from, Node::Column(..)) || earlier.user_type(oid).is_some();
-        let within = earlier.type_of_oid(oid).filter(|_| is_type).map(|declared| earlier.types_within(declared));
-        within.into_iter().flatten().filter(|within| earlier.has_oid(*within)).any(is_retyped)
+        let declared = earlier.type_of_oid(oid).filter(|_| is_stored || earlier.user_type(oid).is_some());
+        let mut within = declared.into_iter().flat_map(|it| earlier.types_within(it)).filter(|it| earlier.has_oid(*it));
+        within.any(|oid| self.is_retyped(oid, earlier) || is_stored && self.is_stricter(oid, earlier))
+    }
+
+    /// Stored values of a row type outlast new and dropped fields, but not a field of another type.
+    fn is_retyped(&self, oid: u32, earlier: &Catalog) -> bool {
+        let mut pairs = earlier.field_types(oid).into_iter().zip(self.field_types(oid));
+        !self.has_oid(oid) || pairs.any(|(old, new)| old.zip(new).is_some_and(|(old, new)| old != new))
+    }
+
+    /// Whether a domain has got a constraint that the rows of temporary tables were not checked against.
+    fn is_stricter(&self, oid: u32, earlier: &Catalog) -> bool {
+        let [old, new] = [earlier, self].map(|catalog| catalog.user_type(oid).and_then(|it| it.domain()));
+        old.zip(new).is_some_and(|(old, new)| {
+            let was_validated = |oid: u32| old.checks.iter().any(|check| check.oid == oid && check.validated);
+            new.not_null && !old.not_null || new.checks.iter().any(|it| it.validated && !was_validated(it.oid))
+        })
     }
 
     /// The types of the columns of a table, view or composite type; `None` for dropped ones. Indexing a column changes none.

@@ -78,6 +78,7 @@ mod sqlx;
 mod start;
 mod storage;
 mod subqueries;
+mod temporary;
 mod unread;
 mod upsert;
 mod user_types;

@@ -25,7 +25,7 @@ const SCHEMA: &str = "CREATE TYPE mood AS ENUM ('sad', 'happy');
 const TEMPORARY_TABLES: &str = "SELECT count(*) FROM pg_class WHERE relname = 'scratch'";
 
 /// The first value of the last row, or the SQLSTATE.
-fn value(client: &mut Client, sql: &str) -> String {
+pub fn value(client: &mut Client, sql: &str) -> String {
     let messages = match client.simple_query(sql) {
         Ok(messages) => messages,
         Err(error) => return error.code().unwrap_or_else(|| panic!("{sql}: {error}")).code().to_owned(),
@@ -70,7 +70,7 @@ fn objects_outlast_a_crash_and_a_backup_but_temporary_ones_do_not() {
         assert_eq!(value(client, &create), number.to_string());
     }
     let schema = value(&mut clients[1], "SELECT pg_my_temp_schema()::regnamespace");
-    assert_eq!(value(&mut clients[0], &format!("SELECT n FROM {schema}.scratch")), "0A000");
+    assert_eq!(value(&mut clients[0], &format!("SELECT n FROM {schema}.scratch")), "42P01");
     assert_eq!(value(&mut nodes[0].connect(), "SELECT n FROM scratch"), "42P01");
 
     let place = folder.path().join("backups");
@@ -100,12 +100,11 @@ fn objects_outlast_a_crash_and_a_backup_but_temporary_ones_do_not() {
     assert_eq!(value(&mut clients[0], "ALTER DOMAIN amount ADD CHECK (VALUE > 0)"), "23514");
     assert_eq!(value(&mut clients[0], "ROLLBACK"), "");
 
-    assert_eq!(value(&mut clients[0], TEMPORARY_TABLES), "3");
+    assert_eq!(value(&mut clients[0], TEMPORARY_TABLES), "1");
     drop(clients.remove(1));
-    wait_for(&mut clients[0], TEMPORARY_TABLES, "2");
     nodes.pop().unwrap().kill();
     nodes.push(plan.start(2).join().unwrap());
-    wait_for(&mut clients[0], TEMPORARY_TABLES, "1");
     wait_for(&mut clients[0], "SELECT n FROM scratch", "0");
+    assert_eq!(value(&mut nodes[2].connect(), TEMPORARY_TABLES), "0");
     check_schema(&nodes[2]);
 }

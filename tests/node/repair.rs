@@ -35,7 +35,7 @@ fn may_stop(node: &Node) -> bool {
 }
 
 /// The sum of a metric over all cores.
-fn metric(node: &Node, name: &str) -> u64 {
+pub fn metric(node: &Node, name: &str) -> u64 {
     let (text, prefix) = (node.http("GET", "/metrics").1, format!("distdb_{name}{{"));
     let values = text.lines().filter(|line| line.starts_with(&prefix)).filter_map(|line| line.rsplit(' ').next());
     values.map(|value| value.parse::<u64>().expect("a number")).reduce(|sum, value| sum + value).expect(name)

@@ -18,7 +18,7 @@ use std::{
 
 const LOADED_ROWS: i64 = 20_000;
 
-fn started(node: Result<Node, String>) -> Node {
+pub fn started(node: Result<Node, String>) -> Node {
     node.unwrap_or_else(|log| panic!("the node did not start:\n{log}"))
 }
 

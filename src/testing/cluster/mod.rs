@@ -68,6 +68,8 @@ mod statement_tests;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
+mod temporary_tests;
+#[cfg(test)]
 mod tests;
 mod trace;
 mod workload;
