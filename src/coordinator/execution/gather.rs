@@ -163,7 +163,9 @@ impl Query {
                 Source::Subquery { number, slots, types } => {
                     Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
                 }
-                Source::Inner { plan, slots } => Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()))),
+                Source::Inner { plan, slots, is_tentative } => {
+                    Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()).tentative(*is_tentative)))
+                }
                 Source::Scan(_) | Source::Receive(_) => return Err(Error::internal("a scan outside of a fragment")),
             });
         }

@@ -2,6 +2,7 @@
 //! index lookup join. Each run is a query of its own, with some values of the outer plan in slots.
 
 use super::{
+    batched::may_be_spurious,
     followers::Followers,
     gather::{Place, Query},
 };
@@ -69,7 +70,8 @@ fn with_slots(context: &Context, values: &[(usize, Value)]) -> Arc<Context> {
 pub fn without_with_rows(plan: &Node, mut context: Arc<Context>) -> Arc<Context> {
     let mut pending = if context.subplans.is_empty() { Vec::new() } else { vec![plan] };
     while let Some(node) = pending.pop() {
-        if let Node::Generate { generator: Generator::Rows(rows) | Generator::WorkTable(rows), .. } = node
+        if let Node::Generate { generator, .. } = node
+            && let Generator::Rows(rows) | Generator::WorkTable(rows) | Generator::Domain { rows, .. } = generator
             && let Expr::Subplan { number, .. } = rows
             && context.subplans.get(*number).is_some_and(|rows| !rows.is_null())
         {
@@ -84,6 +86,7 @@ pub fn without_with_rows(plan: &Node, mut context: Arc<Context>) -> Arc<Context>
 pub struct InnerPlan {
     plan: Arc<Node>,
     slots: Vec<usize>,
+    is_tentative: bool,
     running: Option<Query>,
     /// What its runs did, if they are watched, and what their subqueries did.
     measured: Measurements,
@@ -93,7 +96,12 @@ pub struct InnerPlan {
 impl InnerPlan {
     pub fn new(plan: Arc<Node>, slots: Vec<usize>) -> InnerPlan {
         let (measured, subplans) = (Measurements::default(), SubplanMeasurements::new());
-        InnerPlan { plan, slots, running: None, measured, subplans }
+        InnerPlan { plan, slots, is_tentative: false, running: None, measured, subplans }
+    }
+
+    /// See [`Source::Inner`](crate::sql::execute::Source::Inner).
+    pub fn tentative(self, is_tentative: bool) -> InnerPlan {
+        InnerPlan { is_tentative, ..self }
     }
 
     /// Has the run of a recursive term that `parent` starts read these rows after those in its slot.
@@ -110,16 +118,27 @@ impl InnerPlan {
         core: &'a Rc<Core>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
         Box::pin(async move {
-            if let Some(asked) = asked {
-                self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(asked.row(0)), core)?);
+            let may_give_up = self.is_tentative && asked.is_some();
+            match self.next_rows(asked, parent, core).await {
+                Err(error) if may_give_up && may_be_spurious(&error) => {
+                    self.running = None;
+                    Ok(Some(Batch { rows: 1, columns: Vec::new() }))
+                }
+                rows => rows,
             }
-            let running = self.running.as_mut().ok_or_else(|| Error::internal("an inner plan was not started"))?;
-            let batch = running.next(core).await?;
-            if let Some(ended) = self.running.take_if(|_| batch.is_none()).filter(|_| parent.clock.is_some()) {
-                self.measured.add(ended.measurements(&mut self.subplans).await);
-            }
-            Ok(batch)
         })
+    }
+
+    async fn next_rows(&mut self, asked: Option<Batch>, parent: &Parent, core: &Rc<Core>) -> Result<Option<Batch>> {
+        if let Some(asked) = asked {
+            self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(asked.row(0)), core)?);
+        }
+        let running = self.running.as_mut().ok_or_else(|| Error::internal("an inner plan was not started"))?;
+        let batch = running.next(core).await?;
+        if let Some(ended) = self.running.take_if(|_| batch.is_none()).filter(|_| parent.clock.is_some()) {
+            self.measured.add(ended.measurements(&mut self.subplans).await);
+        }
+        Ok(batch)
     }
 
     /// What all runs did. Their subqueries are added to `subplans`.

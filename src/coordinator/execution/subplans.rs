@@ -2,7 +2,9 @@
 //! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
 //! name, or for each row if they are volatile.
 
-use super::{Execution, gather::Query, inner_plan::Parent, sample::catalog_with_sizes, with_rows::WithRows};
+use super::{
+    Execution, batched::Asked, gather::Query, inner_plan::Parent, sample::catalog_with_sizes, with_rows::WithRows,
+};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -205,6 +207,10 @@ impl Correlated {
         core: &'a Rc<Core>,
     ) -> Pin<Box<dyn Future<Output = Result<Batch>> + 'a>> {
         Box::pin(async move {
+            let (number, subplan) = (self.number, plan_of(&parent.context, self.number)?);
+            let (slots, types, known, measured) = (&self.slots[..], &self.types[..], &self.known, &mut self.measured);
+            let mut ready =
+                Asked { number, subplan, slots, types, known, measured }.values(&keys, parent, core).await?;
             let mut column = Column::new(self.data_type);
             for row in 0..keys.rows {
                 let key: Vec<Value> = keys.columns.iter().map(|column| column.value(row)).collect();
@@ -213,9 +219,12 @@ impl Correlated {
                     column.push(value.clone());
                     continue;
                 }
-                let value = self.run(key, parent, core).await?;
+                let value = match ready.remove(&encoded) {
+                    Some(value) => value,
+                    None => self.run(key, parent, core).await?,
+                };
                 column.push(value.clone());
-                if !plan_of(&parent.context, self.number)?.is_volatile {
+                if !subplan.is_volatile {
                     self.remember(encoded, value, parent.context.memory_bytes_max);
                 }
             }

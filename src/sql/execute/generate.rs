@@ -42,7 +42,8 @@ impl Generate {
             None => start(&self.generator, &environment.context)?,
         };
         let rows = self.rows.insert(rows);
-        let has_records = matches!(self.generator, Generator::Rows(_) | Generator::WorkTable(_));
+        let has_records =
+            matches!(self.generator, Generator::Rows(_) | Generator::WorkTable(_) | Generator::Domain { .. });
         let (mut batch, mut bytes) = (Batch::new(self.types.iter().copied()), 0);
         while batch.rows < BATCH_ROWS && bytes < environment.memory.batch_bytes() {
             let Some(value) = rows.next().transpose()? else { break };
@@ -81,9 +82,10 @@ impl Generate {
 
 fn start(generator: &Generator, context: &Context) -> Result<Rows> {
     match generator {
-        Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => {
-            constant(array, context).map(elements)
-        }
+        Generator::Unnest(array)
+        | Generator::Rows(array)
+        | Generator::WorkTable(array)
+        | Generator::Domain { rows: array, .. } => constant(array, context).map(elements),
         Generator::Series { start, stop, step } => {
             let values = [constant(start, context)?, constant(stop, context)?, constant(step, context)?];
             series(values, (start.data_type(), step.data_type()), context)

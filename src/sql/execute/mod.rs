@@ -112,6 +112,8 @@ pub enum Source {
     Inner {
         plan: Arc<Node>,
         slots: Vec<usize>,
+        /// If a run fails before its first rows in a way that another plan may avoid, it is fed one row without columns and ends.
+        is_tentative: bool,
     },
 }
 

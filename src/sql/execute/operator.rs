@@ -5,6 +5,7 @@ use super::{
     aggregate::HashAggregate,
     append::Append,
     apply::Apply,
+    batched_lateral::BatchedLateral,
     distinct::Distinct,
     filter::Filter,
     generate::Generate,
@@ -40,7 +41,7 @@ use crate::{
         expr::{Context, Expr},
         plan::{
             Node, Scan,
-            coordinated::{Nesting, Operation},
+            coordinated::{Batching, Nesting, Operation},
             expressions::effects,
         },
     },
@@ -121,6 +122,7 @@ pub(crate) enum Operator {
     Unfold(Box<Unfold>),
     Sampling(Box<Sampling>),
     Lateral(Box<LateralJoin>),
+    BatchedLateral(Box<BatchedLateral>),
     Recursive(Box<RecursiveUnion>),
     Lookup(Box<LookupJoin>),
     Filtered(Box<FilteredJoin>),
@@ -246,10 +248,19 @@ impl Operator {
         nesting: &Nesting,
         sources: &mut Leaves,
     ) -> Operator {
-        let source = sources.add(Source::Inner { plan: plan.clone(), slots: nesting.slots().to_vec() });
+        let source =
+            sources.add(Source::Inner { plan: plan.clone(), slots: nesting.slots().to_vec(), is_tentative: false });
         let inner = Inner { source, types: super::output_types(plan) };
         match nesting.clone() {
-            Nesting::Lateral(lateral) => Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral))),
+            Nesting::Lateral(lateral) => {
+                let Batching::Planned(batched) = lateral.batching.clone() else {
+                    return Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral)));
+                };
+                let (plan, slots) = (batched.plan.clone(), batched.slots.clone());
+                let source = sources.add(Source::Inner { plan, slots, is_tentative: true });
+                let all = Inner { source, types: super::output_types(&batched.plan) };
+                Operator::BatchedLateral(Box::new(BatchedLateral::new(outer, inner, all, lateral, batched.rows_min)))
+            }
             Nesting::Recursive { is_distinct, .. } => {
                 Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, is_distinct)))
             }
@@ -318,6 +329,7 @@ impl Operator {
             Operator::Unfold(operator) => operator.next(environment),
             Operator::Sampling(operator) => operator.next(environment),
             Operator::Lateral(operator) => operator.next(environment),
+            Operator::BatchedLateral(operator) => operator.next(environment),
             Operator::Recursive(operator) => operator.next(environment),
             Operator::Lookup(operator) => operator.next(environment),
             Operator::Filtered(operator) => operator.next(environment),
