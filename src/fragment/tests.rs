@@ -269,6 +269,38 @@ fn a_reader_that_goes_away_stops_the_fragment() {
     });
 }
 
+#[test]
+fn a_scan_of_few_rows_waits_until_more_are_asked_for() {
+    let dir = tempfile::tempdir().unwrap();
+    together(dir.path().into(), 2, |shard| async move {
+        let view = ReadView::at(fill(&shard).await);
+        let few = Scan { first_rows: 5, ..scan(0, vec![], false) };
+        assert_eq!(ids(&shard, few.clone(), view).await, (0..500).collect::<Vec<_>>());
+        // The control has a limit, so its reader is expected to take all rows.
+        let limited = Node::Limit { input: Box::new(Node::Scan(few.clone())), limit: Some(int8(100)), offset: None };
+        let mut streams = Vec::new();
+        for plan in [Node::Scan(few), limited] {
+            let request = FragmentRequest {
+                plan: Arc::new(plan),
+                context: Arc::default(),
+                view,
+                positions: owned_by(&shard, TabletId(1)),
+                modify: None,
+                watched: false,
+                in_background: false,
+                time_left: None,
+            };
+            let mut stream = shard.fragments().start(TabletId(1), request).await.unwrap();
+            assert!(stream.next().await.unwrap().is_some_and(|batch| batch.rows >= 5));
+            streams.push(stream);
+        }
+        while !streams[1].is_ready() {
+            shard.env().sleep(std::time::Duration::from_millis(1)).await;
+        }
+        assert!(!streams[0].is_ready());
+    });
+}
+
 /// What shows that bytes are sent at all: a plan that is too deep to be read.
 #[test]
 fn what_cannot_be_read_is_refused() {
