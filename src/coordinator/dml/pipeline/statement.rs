@@ -32,7 +32,7 @@ use crate::{
         execute::memory::Held,
         expr::Context,
         plan::{
-            Node,
+            JoinKind, Node,
             write::{Change, ChangeSource, MergeAction, PreludeStep, WritePlan},
         },
     },
@@ -233,6 +233,9 @@ fn may_repeat_rows(mut plan: &Node) -> bool {
             Node::Scan(_) | Node::Values { .. } => return false,
             Node::Gather(gather) => &gather.input,
             Node::Filter { input, .. } | Node::Project { input, .. } => input,
+            Node::HashJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
+            | Node::MergeJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
+            | Node::LoopJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. } => left,
             _ => return true,
         };
     }
