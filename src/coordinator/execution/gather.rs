@@ -48,6 +48,9 @@ use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 /// What a query's operators and fragments take without any rows, about.
 const QUERY_BYTES: usize = 8 << 10;
 
+/// A batch of a merged stream with fewer rows is short.
+const SHORT_MERGE_ROWS: usize = 256;
+
 /// A query that is being run.
 pub struct Query {
     executor: Executor,
@@ -415,7 +418,7 @@ impl Query {
                 Some(keys) if streams.len() > 1 => {
                     let merge = Merge::new(keys, streams.len(), starter.context.clone());
                     let held = core.shard.scratch().budget().hold(0);
-                    Feed::Merge(Merging { merge, streams, ahead: None, held })
+                    Feed::Merge(Merging { merge, streams, ahead: None, reads_ahead: true, held })
                 }
                 _ => Feed::Streams(streams),
             };
@@ -523,6 +526,8 @@ struct Merging {
     streams: Vec<FragmentStream>,
     /// A batch of this core's own stream, by number, that was read while another one was waited for.
     ahead: Option<(usize, Option<Batch>)>,
+    /// False after a short batch of that stream: few rows are wanted, and it may have given enough.
+    reads_ahead: bool,
     /// Memory of the merge.
     held: Held,
 }
@@ -539,6 +544,11 @@ impl Merging {
                     if batch.is_none() {
                         note(&mut self.streams[stream], measured.as_deref_mut());
                     }
+                    if self.streams[stream].is_local() {
+                        self.reads_ahead = batch
+                            .as_ref()
+                            .is_some_and(|it| it.rows >= SHORT_MERGE_ROWS || it.bytes() >= SHORT_BATCH_BYTES);
+                    }
                     self.merge.feed(stream, batch)?;
                     self.held.change(self.merge.bytes());
                 }
@@ -553,6 +563,7 @@ impl Merging {
         }
         let local = self.streams.iter().position(FragmentStream::is_local).filter(|&local| local != number);
         if let Some(local) = local
+            && self.reads_ahead
             && self.ahead.is_none()
             && !self.streams[number].is_ready()
         {
