@@ -164,6 +164,12 @@ fn scans_find_rows_by_key_and_by_index() {
         assert_eq!(by(2, range(None, None)).await.len(), 490);
         assert_eq!(by(2, vec![]).await.len(), 500);
         assert_eq!(by(1, vec![]).await.len(), 500);
+        // Each of the two cores gives the first rows of each key, or the last ones.
+        for (reverse, ends) in [(false, [30, 70]), (true, [39, 79])] {
+            let keys = scan(2, vec![Bound::In(vec![int4(3), int4(7)])], reverse);
+            let found = ids(&shard, Scan { rows_per_key: Some(Box::new(int8(1))), ..keys }, view).await;
+            assert!(found.len() <= 4 && ends.iter().all(|end| found.contains(end)), "{found:?}");
+        }
         // More than the column can hold.
         assert_eq!(by(2, range(None, Some((int8(1 << 40), true)))).await.len(), 490);
         assert_eq!(by(2, range(Some((int8(1 << 40), true)), None)).await, NONE);

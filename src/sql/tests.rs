@@ -295,6 +295,7 @@ scripts!(
     inserts,
     subqueries,
     rules,
+    unnesting,
     partitions
 );
 

@@ -209,3 +209,33 @@ fn analyze_tells_rows_of_a_core_and_of_changes() {
     let plan = explain(&mut client, "UPDATE u SET y = 1 WHERE x >= 1980 RETURNING x");
     assert!(plan.starts_with("Update on u (actual rows=10 loops=1)"), "{plan}");
 }
+
+#[test]
+fn many_outer_rows_run_a_subquery_in_batches() {
+    let folder = Folder::new();
+    let node = start(&folder);
+    let mut client = node.connect();
+    let text = "INSERT INTO t SELECT n, n, 'n' FROM generate_series(5, 500) n;
+        INSERT INTO u SELECT 5 + n % 496, n, '1' FROM generate_series(1, 3000) n;
+        INSERT INTO u VALUES (-1, 0, 'no number');
+        CREATE INDEX ON u (x, y);
+        ANALYZE";
+    client.batch_execute(text).unwrap();
+    // Whether the plan for batches has run to its end.
+    let mut is_batched = |statement: &str| {
+        let lines = rows(&mut client, &format!("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) {statement}")).concat();
+        let heading = lines.iter().position(|line| line.contains("For Batches"));
+        heading.map(|heading| lines[heading + 1].contains("actual rows"))
+    };
+    let latest = "SELECT y FROM u WHERE x = a ORDER BY y DESC LIMIT 1";
+    assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t")), Some(true));
+    assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({latest}) l")), Some(true));
+    // Fewer rows than expected, and a single one.
+    assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a + b < 40")), Some(false));
+    assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a = 7")), None);
+    // The plan for batches meets a row that no single run does.
+    let failing = "SELECT y FROM (SELECT * FROM u WHERE x = a OFFSET 0) s WHERE z::int = 1 ORDER BY y LIMIT 1";
+    assert_eq!(is_batched(&format!("SELECT ({failing}) FROM t WHERE a > 4")), Some(false));
+    assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({failing}) l WHERE a > 4")), Some(false));
+    assert_eq!(is_batched("SELECT (SELECT random() FROM u WHERE x = a LIMIT 1) FROM t"), None);
+}

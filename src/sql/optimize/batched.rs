@@ -30,6 +30,8 @@ use std::sync::Arc;
 const ROWS_MIN: f64 = 8.0;
 /// Operators and expression nodes of a plan that is planned a second time.
 const SIZE_MAX: usize = 2000;
+/// Operators on its longest path. Unnesting adds several for each.
+const DEPTH_MAX: usize = 100;
 /// Levels of dependent joins within such a plan. Each level doubles the work of planning.
 const LEVELS_MAX: usize = 3;
 /// How many times more a run costs if it waits for other nodes.
@@ -39,7 +41,7 @@ const PAIR_FACTOR: f64 = 3.0;
 
 /// Whether it is worth keeping a plan for [`plan`]. `kind` is `None` for a dependent join.
 pub fn is_candidate(plan: &Logical, kind: Option<SubplanKind>, used: &Use) -> bool {
-    if used.slots.is_empty() || used.rows < ROWS_MIN {
+    if used.slots.is_empty() || used.rows < ROWS_MIN || plan.depth() > DEPTH_MAX {
         return false;
     }
     let (mut size, mut is_plain, mut has_series) = (0, true, false);

@@ -20,7 +20,7 @@ use crate::{
     base::{fiber, ids::IndexId, limits::BATCH_ROWS, types::DataType},
     catalog,
 };
-use coordinated::{Batched, Nesting, Operation};
+use coordinated::{Batched, Batching, Lateral, Nesting, Operation};
 use estimate::Estimate;
 use std::sync::Arc;
 
@@ -298,6 +298,13 @@ pub struct Subplan {
     pub batched: Option<Arc<Batched>>,
 }
 
+impl Subplan {
+    /// The plans that may run for it.
+    pub fn plans(&self) -> impl Iterator<Item = &Node> {
+        std::iter::once(&self.plan).chain(self.batched.as_ref().map(|batched| &*batched.plan))
+    }
+}
+
 /// When a subquery gets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubplanRuns {
@@ -355,6 +362,15 @@ impl Node {
             | Node::LoopJoin { left, right, .. }
             | Node::MergeJoin { left, right, .. } => vec![left, right],
             Node::Append { inputs } => inputs.iter().collect(),
+        }
+    }
+
+    /// The plan that a dependent join may run in place of its second input.
+    pub fn batched(&self) -> Option<&Node> {
+        let Node::Nested { nesting, .. } = self else { return None };
+        match &**nesting {
+            Nesting::Lateral(Lateral { batching: Batching::Planned(batched), .. }) => Some(&batched.plan),
+            _ => None,
         }
     }
 
