@@ -86,7 +86,7 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
     if execution.state.closed.is_some() {
         // Any other plan reads the same snapshot at the leaders.
         let main = if let Body::Query(node) = &statement.body { Some(node) } else { None };
-        let mut plans = main.into_iter().chain(statement.subplans.iter().map(|subplan| &subplan.plan));
+        let mut plans = main.into_iter().chain(statement.subplans.iter().flat_map(|subplan| subplan.plans()));
         execution.state.reads_followers = plans.all(|node| stays_in_tablets(node, &catalog, false));
         return Ok(());
     }
@@ -122,6 +122,10 @@ fn stays_in_tablets(node: &Node, catalog: &Catalog, is_in_fragment: bool) -> boo
             scan.table.index(scan.index).is_none_or(|index| !index.is_global())
                 || catalog.keyspace(scan.table.keyspace).is_some_and(|keyspace| keyspace.tablets().len() == 1)
         }
-        _ => node.inputs().into_iter().all(|input| fiber::recurse(|| stays_in_tablets(input, catalog, is_in_fragment))),
+        _ => node
+            .inputs()
+            .into_iter()
+            .chain(node.batched())
+            .all(|input| fiber::recurse(|| stays_in_tablets(input, catalog, is_in_fragment))),
     }
 }
