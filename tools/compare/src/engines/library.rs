@@ -9,14 +9,14 @@ use crate::{
 };
 use distdb::node::Node;
 
-/// With `ORDERED` the key-value table is partitioned by range, and otherwise by hash.
+/// With `ORDERED` the key-value table is partitioned by range, with one partition for each core, and otherwise by hash.
 pub struct Library<const ORDERED: bool>(Distdb);
 
 impl<const ORDERED: bool> Engine for Library<ORDERED> {
     fn open(settings: &Settings) -> Result<Self> {
         let engine = Distdb::open(settings)?;
         if ORDERED {
-            engine.node().order_keys()?;
+            engine.node().client()?.execute_script(&range_table(settings.cores))?;
         }
         Ok(Library(engine))
     }
@@ -29,6 +29,17 @@ impl<const ORDERED: bool> Engine for Library<ORDERED> {
     fn settle(&self) -> Result<()> {
         self.0.settle()
     }
+}
+
+/// `Node::order_keys` begins with one partition, which would have only one core's part of the cache. The keys are spread evenly.
+fn range_table(cores: usize) -> String {
+    let bounds: Vec<String> = (1..cores).map(|core| format!(r"'\x{:04x}'::bytea", (core << 16) / cores)).collect();
+    let options =
+        if bounds.is_empty() { String::new() } else { format!("WITH (bounds = ARRAY[{}])", bounds.join(", ")) };
+    format!(
+        "DROP TABLE kv.records; CREATE TABLE kv.records (partition_key bytea, clustering_key bytea, value bytea, \
+         PRIMARY KEY (partition_key, clustering_key)) PARTITION BY RANGE (partition_key) {options}"
+    )
 }
 
 struct Calls<'a> {
