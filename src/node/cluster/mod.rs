@@ -197,6 +197,7 @@ impl Cluster {
             node: self.own,
             raft: Arc::new(raft::Options {
                 lease_reads: self.topology.settings.reads == Reads::Lease,
+                narrow_rounds: true,
                 // Nobody reads from followers: they may hear later what is committed, and of more at once.
                 announce_commits: false,
                 commit_stride: COMMIT_STRIDE,

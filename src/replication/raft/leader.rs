@@ -29,6 +29,8 @@ pub(super) struct Leader {
     idle_ticks: u32,
     /// More is committed than followers were told.
     announce: bool,
+    /// What was committed when heartbeats last went to all.
+    heartbeat_commit: Index,
 }
 
 #[derive(Debug)]
@@ -50,6 +52,7 @@ impl Leader {
             check_elapsed: 0,
             idle_ticks: 0,
             announce: false,
+            heartbeat_commit: Index(0),
         };
         leader.follow_membership(core, leader.noop);
         leader.peers.iter_mut().for_each(|peer| peer.recently_active = false);
@@ -152,11 +155,28 @@ impl Leader {
             self.reads.round += 1;
             self.lease.ask(self.reads.round);
         }
-        for peer in &self.peers {
+        self.heartbeat_commit = core.log.commit();
+        self.peers.iter_mut().for_each(|peer| peer.is_quick = false);
+        self.send_round(core, |_| true);
+    }
+
+    fn send_round(&mut self, core: &mut Core, is_asked: impl Fn(&Progress) -> bool) {
+        for peer in self.peers.iter().filter(|peer| is_asked(peer)) {
             let commit = peer.matched.min(core.log.commit());
             core.send(peer.id, Body::Heartbeat { commit, round: self.reads.round });
         }
         self.confirm(core);
+    }
+
+    fn has_quick_majority(&self, core: &Core) -> bool {
+        self.agreed(core, 1, |peer| u64::from(peer.is_quick)) == 1
+    }
+
+    /// Sends the round that is under way to all, unless it has gone to them.
+    pub fn widen_round(&mut self, core: &mut Core) {
+        if self.reads.len() > 0 && self.peers.iter().any(|peer| peer.is_quick) {
+            self.heartbeat(core);
+        }
     }
 
     /// Before duties are given out: sends what there is to send.
@@ -228,8 +248,10 @@ impl Leader {
     pub fn answered(&mut self, core: &mut Core, from: ReplicaId, round: u64) {
         let last = core.log.last().index;
         let Some(at) = self.peers.iter().position(|peer| peer.id == from) else { return };
+        let is_quick = core.options.narrow_rounds && core.membership().is_voter(from) && !self.has_quick_majority(core);
         let peer = &mut self.peers[at];
         peer.heard();
+        peer.is_quick |= is_quick;
         peer.round = peer.round.max(round.min(self.reads.round));
         peer.answered(core.options.inflight_appends_max, core.options.inflight_bytes_max);
         if peer.matched < last {
@@ -351,7 +373,12 @@ impl Leader {
         if core.options.is_broken(Broken::ReadWithoutQuorum) {
             return self.answer_reads(core, self.reads.round);
         }
-        self.heartbeat(core);
+        // A lease is renewed by heartbeats to all, and readers of followers wait to hear of commits.
+        let is_narrow = core.options.narrow_rounds
+            && !core.options.lease_reads
+            && self.heartbeat_commit == core.log.commit()
+            && self.has_quick_majority(core);
+        if is_narrow { self.send_round(core, |peer| peer.is_quick) } else { self.heartbeat(core) }
     }
 
     /// Looks which round a majority has answered.

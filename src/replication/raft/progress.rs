@@ -38,6 +38,8 @@ pub(super) struct Progress {
     described: Index,
     /// The latest round of heartbeats that it answered.
     pub round: u64,
+    /// It was among the first majority to answer since heartbeats last went to all.
+    pub is_quick: bool,
     window: Window,
 }
 
@@ -59,6 +61,7 @@ impl Progress {
             is_away: false,
             described: Index(u64::MAX),
             round: 0,
+            is_quick: false,
             window: Window::default(),
         }
     }

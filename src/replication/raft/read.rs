@@ -73,6 +73,13 @@ impl Group {
             && core.membership().agreed(|id| is_in_term(id).into()) == 1
     }
 
+    /// For reads that have waited long: a [narrow round](super::Options::narrow_rounds) is sent to all followers.
+    pub fn widen_round(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.widen_round(&mut self.core);
+        }
+    }
+
     /// Whether the entries that this replica has applied make it a voter.
     pub fn is_applied_voter(&self) -> bool {
         self.core.members.at(self.core.log.applied()).is_voter(self.core.id)

@@ -90,6 +90,8 @@ use std::{
 
 /// How long a reader waits to hear that a replica leads.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
+/// After so long it has all followers asked, and not only those that were quickest before.
+const NARROW_ROUND_MAX: Duration = Duration::from_millis(10);
 
 /// Settings.
 #[derive(Clone)]
@@ -495,7 +497,13 @@ impl Replicas {
         }
         let reading = replica.join_round()?;
         self.push(&replica);
-        match self.0.common.env.timeout(CONFIRM_MAX, reading.confirmed()).await {
+        let mut outcome = self.env().timeout(NARROW_ROUND_MAX, reading.confirmed()).await;
+        if outcome.is_none() {
+            replica.group.borrow_mut().widen_round();
+            self.push(&replica);
+            outcome = self.env().timeout(CONFIRM_MAX - NARROW_ROUND_MAX, reading.confirmed()).await;
+        }
+        match outcome {
             Some(true) if replica.leads().is_some() => Ok(()),
             _ => Err(self.led_elsewhere(tablet)),
         }

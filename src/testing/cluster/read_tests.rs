@@ -393,7 +393,31 @@ fn the_only_node_of_a_cluster_asks_no_oracle() {
     });
 }
 
-/// A round takes four messages. Only the tablets that the session's own node leads, about a third, need one.
+#[test]
+fn a_round_asks_one_follower_and_the_other_soon_if_that_is_silent() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let (tablet, machines) = (meter.shards().next().unwrap().tablets().led().remove(0), &meter.scenario.machines);
+        let rounds = async |count| {
+            for _ in 0..count {
+                tablet.read_barrier().await.unwrap();
+            }
+        };
+        let mut slowest: f64 = 0.0;
+        // Whichever of them is asked at first, the other one is when it is cut off.
+        for silent in &machines.all[1..] {
+            rounds(4).await;
+            let cost = meter.measure(64, rounds(64)).await;
+            assert!(cost.control_messages < 2.5, "{cost:?}");
+            machines.simulation.cut(machines.all[0].address, silent.address);
+            slowest = slowest.max(meter.measure(1, rounds(4)).await.micros);
+            machines.simulation.mend_all();
+            meter.scenario.env.sleep(Duration::from_millis(20)).await;
+        }
+        assert!((5_000.0..25_000.0).contains(&slowest), "{slowest} µs");
+    });
+}
+
+/// A round takes up to four messages. Only the tablets that the session's own node leads, about a third, need one.
 #[test]
 fn a_read_through_a_follower_needs_no_round_and_a_join_by_key_no_oracle() {
     with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {

@@ -19,7 +19,13 @@ fn plans() -> [(&'static str, Plan); 7] {
     let stormy = Plan { crashes: 12, partitions: 10, lost: 150, repeated: 100, ..Plan::new(3) };
     let plain = Options { pre_vote: false, check_quorum: false, ..Plan::new(3).options };
     let plain = Plan { options: plain, ..Plan::new(3) };
-    let quiet = Options { announce_commits: false, commit_stride: 4, sleep_ticks: 3, ..Plan::new(3).options };
+    let quiet = Options {
+        announce_commits: false,
+        commit_stride: 4,
+        sleep_ticks: 3,
+        narrow_rounds: true,
+        ..Plan::new(3).options
+    };
     let quiet = Plan { options: quiet, spares: 1, membership_changes: 4, ..Plan::new(3) };
     let lease = Options { lease_reads: true, ..Plan::new(3).options };
     let lease =
