@@ -95,6 +95,14 @@ family! {
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
     /// the row of RETURNING.
     36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
+    /// [`ChangeRow`] with the caller's follower of the tablet, whose term may stand for the read barrier. With `is_latest` the
+    /// snapshot may be old, and the row is changed as it is now.
+    64 ChangeRowVouched {
+        key: Vec<u8>,
+        change: Box<FragmentRequest>,
+        follower: Option<crate::tablet::raft::FollowerTerm>,
+        is_latest: bool,
+    } -> (Box<Summary>, Option<Batch>), once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;

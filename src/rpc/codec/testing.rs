@@ -286,6 +286,12 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             tables: Vec::new(),
             participants: vec![TabletId(2)],
         }),
+        Request::of(calls::GetVouched {
+            view: crate::txn::ReadView::at(snapshot),
+            key: random.bytes(9),
+            follower: crate::tablet::raft::FollowerTerm { node: crate::base::ids::NodeId(2), incarnation: 1, term: 7 },
+        }),
+        Request::of(calls::FindUnusedStorages { storages: vec![crate::base::ids::StorageId::FIRST_TEMPORARY] }),
         Request::of(calls::RenewLocks { transaction }),
         Request::of(calls::ReserveCommit { transaction, least: snapshot }),
         Request::of(calls::ValidateCommit {
