@@ -44,7 +44,7 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
     } else if let Some(followers) = Followers::of(execution) {
         cancel.race(Box::pin(read_follower(execution, &followers, &read.table, (tablet, user_key)))).await?
     } else if execution.connection.transaction.is_some() {
-        let view = execution.read_view().of_table(&read.table);
+        let view = super::catch_up::point_view(execution).of_table(&read.table);
         cancel.race(execution.transaction().get_at(view, tablet, user_key)).await?
     } else {
         let schema =

@@ -65,7 +65,7 @@ impl Transaction {
 
     /// The same for a caller that has routed the key. `view` comes from [`Transaction::view`], perhaps with a schema version added.
     pub async fn get_at(&mut self, view: ReadView, tablet: TabletId, key: Vec<u8>) -> Result<Option<Vec<u8>>> {
-        Ok(match self.kv.router().call(tablet, calls::Get { view, key: key.clone() }).await? {
+        Ok(match crate::kv::vouched::get(&self.kv, tablet, view, key.clone()).await? {
             calls::Lookup::Own(value) => value,
             calls::Lookup::Committed(value) => {
                 self.reads.key(tablet, key);
