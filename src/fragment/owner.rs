@@ -9,14 +9,14 @@ use crate::{
     },
     catalog::Catalog,
     env::Env,
-    error::{Error, Result},
+    error::Result,
     rpc::{
         Handling, Response, Router, Summary,
         calls::{self, FragmentCall, FragmentReply},
         peer::Peer,
         slots::Slots,
     },
-    tablet::Tablet,
+    tablet::{Tablet, confirm::Vouch},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -94,21 +94,10 @@ impl Fragments {
                 Response::Fragment(FragmentReply::ScanFirst(rows))
             }),
             FragmentCall::ChangeRow(calls::ChangeRow { key, change }) => {
-                let Some(modify) = &change.modify else {
-                    return Handling::Done(Err(Error::internal("a change of a row has no assignments")));
-                };
-                match tablet.transactions.begin(
-                    modify.transaction,
-                    modify.statement,
-                    change.view.snapshot,
-                    modify.patience,
-                ) {
-                    Err(failure) => Handling::Done(Err(tablet.error(failure))),
-                    Ok(writer) => {
-                        let changing = async move { tablet.change_row(writer, key, *change).await };
-                        Handling::pending(changing, |changed| Response::Fragment(FragmentReply::ChangeRow(changed)))
-                    }
-                }
+                tablet.start_change((key, change), Vouch::default(), FragmentReply::ChangeRow)
+            }
+            FragmentCall::ChangeRowVouched(calls::ChangeRowVouched { key, change, follower, is_latest }) => {
+                tablet.start_change((key, change), Vouch { follower, is_latest }, FragmentReply::ChangeRowVouched)
             }
         }
     }

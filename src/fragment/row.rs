@@ -2,25 +2,49 @@
 
 use super::{driver::nothing_sent, modify::Modifier, owner::TabletContext, source};
 use crate::{
-    base::batch::Batch,
+    base::{batch::Batch, time::Timestamp},
     error::{Error, Result},
-    rpc::{FragmentRequest, Summary},
+    rpc::{FragmentRequest, Handling, Response, Summary, calls::FragmentReply},
     sql::{
         execute::{Measured, Measurements, Sent},
         expr::predicate,
         plan::Node,
     },
+    tablet::confirm::Vouch,
     txn::{ReadView, Writer, interrupted},
 };
 
+/// What was changed, and the row of RETURNING.
+type Changed = (Box<Summary>, Option<Batch>);
+
 impl TabletContext {
+    /// Registers the transaction at once, so that calls take effect in their order, and starts the change.
+    pub(super) fn start_change(
+        self,
+        (key, change): (Vec<u8>, Box<FragmentRequest>),
+        vouch: Vouch,
+        reply: fn(Changed) -> FragmentReply,
+    ) -> Handling<Response> {
+        let Some(modify) = &change.modify else {
+            return Handling::Done(Err(Error::internal("a change of a row has no assignments")));
+        };
+        match self.transactions.begin(modify.transaction, modify.statement, change.view.snapshot, modify.patience) {
+            Err(failure) => Handling::Done(Err(self.error(failure))),
+            Ok(writer) => {
+                let changing = async move { self.change_row(writer, key, *change, vouch).await };
+                Handling::pending(changing, move |changed| Response::Fragment(reply(changed)))
+            }
+        }
+    }
+
     /// Locks the row with this user key, and changes it if it is there and the scan's filter lets it through.
-    pub(super) async fn change_row(
+    async fn change_row(
         &self,
         writer: Writer,
         key: Vec<u8>,
         request: FragmentRequest,
-    ) -> Result<(Box<Summary>, Option<Batch>)> {
+        vouch: Vouch,
+    ) -> Result<Changed> {
         let FragmentRequest { plan, context, view, modify: Some(modify), watched, .. } = request else {
             return Err(Error::internal("a row is to be changed, and nobody says how"));
         };
@@ -28,9 +52,10 @@ impl TabletContext {
             return Err(Error::internal("a row is to be changed that is not read by its key"));
         };
         let began = watched.then(|| self.fragments.env().now());
-        self.confirm_change(&writer, view.snapshot).await?;
+        self.confirm_change(&writer, view.snapshot, vouch).await?;
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
-        let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
+        let locked_at = modifier.lock(&key).await?;
+        let view = ReadView { snapshot: if vouch.is_latest { modifier.move_to_now()? } else { locked_at }, ..view };
         let wanted = source::wanted(scan)?;
         let mut batch = source::empty(scan, &wanted, 1);
         let read = |row: &[u8]| source::push_row(&mut batch, scan, &wanted, &key, row);
@@ -38,6 +63,12 @@ impl TabletContext {
         read.map_err(|failure| self.error(failure))?.unwrap_or(Ok(()))?;
         let checked = self.transactions.check_read(&view, std::slice::from_ref(&key)).await;
         checked.map_err(|failure| self.error(failure))?;
+        if vouch.is_latest {
+            // The key may have moved to another tablet later than this one's clock, and have been written there.
+            let latest = ReadView { snapshot: Timestamp::MAX, ..view };
+            let checked = self.transactions.check_read(&latest, std::slice::from_ref(&key)).await;
+            checked.map_err(|failure| self.error(failure))?;
+        }
         self.recheck_lease().await?;
         let is_wanted = match &scan.filter {
             Some(filter) if batch.rows > 0 => {

@@ -19,6 +19,7 @@ pub mod reads;
 pub mod records;
 mod registry;
 mod transaction;
+pub(crate) mod vouched;
 
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};

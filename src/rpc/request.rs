@@ -91,6 +91,7 @@ impl Request {
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
             Request::Fragment(FragmentCall::ValidateCommit(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
+            Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.time(),
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
             Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
@@ -106,7 +107,15 @@ impl Request {
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
-            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.modify.as_ref().map(|it| it.transaction),
+            _ => self.row_change().map(|modify| modify.transaction),
+        }
+    }
+
+    /// What a change by key does.
+    fn row_change(&self) -> Option<&super::Modify> {
+        match self {
+            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.modify.as_ref(),
+            Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.modify.as_ref(),
             _ => None,
         }
     }
@@ -115,11 +124,8 @@ impl Request {
     pub(super) fn lock_timeout(&self) -> Duration {
         let timeout = match self {
             Request::Tablet(request) => request.lock_timeout(),
-            Request::Fragment(FragmentCall::ChangeRow(call)) => {
-                call.change.modify.as_ref().and_then(|modify| modify.patience)
-            }
             Request::Control(ControlRequest::DrainWriters(_)) => None,
-            _ => Some(Duration::ZERO),
+            _ => self.row_change().map_or(Some(Duration::ZERO), |modify| modify.patience),
         };
         timeout.unwrap_or(Duration::MAX)
     }

@@ -1,6 +1,6 @@
 //! The calls that a tablet executes. `call.rs` explains the table, and `execute.rs` has the handlers.
 
-use super::call::define_calls;
+use super::{call::define_calls, raft::FollowerTerm};
 use crate::{
     base::{
         ids::{TableId, TabletId, TransactionId},
@@ -24,6 +24,8 @@ macro_rules! tablet_calls {
 
         /// Reads a user key.
         1 Get { view: ReadView, key: Vec<u8> } -> Lookup, repeatable;
+        /// [`Get`] from a core that has a follower of the tablet, whose term may stand for the read barrier.
+        63 GetVouched { view: ReadView, key: Vec<u8>, follower: FollowerTerm } -> Lookup, repeatable;
         /// Reads several, in order. Long values end the reply early.
         2 GetMany { view: ReadView, keys: Vec<Vec<u8>> } -> Vec<Option<Vec<u8>>>, idempotent;
         /// Runs a whole transaction on one tablet in one hop.
@@ -216,6 +218,7 @@ impl TabletRequest {
     pub fn timestamp(&self) -> Timestamp {
         match self {
             Self::Get(Get { view, .. })
+            | Self::GetVouched(GetVouched { view, .. })
             | Self::GetMany(GetMany { view, .. })
             | Self::GetVersion(GetVersion { view, .. })
             | Self::ScanVersions(ScanVersions { view, .. })

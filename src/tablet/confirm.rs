@@ -1,6 +1,10 @@
 //! The read barriers of a transaction's statements, and when an earlier round has made them needless (`txn/confirmed.rs`).
 
-use super::Tablet;
+use super::{
+    Tablet,
+    calls::{GetVouched, Lookup},
+    raft::FollowerTerm,
+};
 use crate::{
     base::{
         ids::TransactionId,
@@ -8,8 +12,18 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    txn::{Failure, ReadView, TableUse, Writer},
+    txn::{Failure, Look, ReadView, TableUse, Writer},
 };
+use std::pin::pin;
+
+/// What the caller of a change by key says about the read barrier (`kv/vouched.rs`).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Vouch {
+    /// Its follower of the tablet. The term was read after the statement had begun, on a node that had seen its snapshot.
+    pub follower: Option<FollowerTerm>,
+    /// The snapshot may be old, and the latest row is to be changed. No earlier confirmation will do then.
+    pub is_latest: bool,
+}
 
 impl Tablet {
     /// Whether no later leader commits at or below a snapshot, or accepts the transaction without its writes.
@@ -27,12 +41,27 @@ impl Tablet {
         view.transaction.is_some_and(|transaction| self.is_confirmed_for(transaction, view.snapshot))
     }
 
+    /// Handles [`GetVouched`].
+    pub(super) async fn get_vouched(&self, call: GetVouched) -> Result<Lookup, Failure> {
+        let GetVouched { view, key, follower } = call;
+        if view.transaction.is_some()
+            && let Look::Own(value) = self.transactions.look_with(&view, &key, <[u8]>::to_vec)?
+        {
+            return Ok(Lookup::Own(value));
+        }
+        let needs_no_round = self.has_majority(Some(follower)) || self.is_confirmed_read(&view);
+        let read = pin!(self.read(&view, vec![key]));
+        let values = if needs_no_round { read.await } else { self.during_barrier(read).await };
+        Ok(Lookup::Committed(values?.pop().flatten()))
+    }
+
     /// Precedes a statement that reads rows at `snapshot` and changes them.
-    pub async fn confirm_change(&self, writer: &Writer, snapshot: Timestamp) -> Result<()> {
+    pub async fn confirm_change(&self, writer: &Writer, snapshot: Timestamp, vouch: Vouch) -> Result<()> {
         if !self.is_replicated() {
             return Ok(());
         }
-        if !self.is_confirmed_writer(writer, snapshot) {
+        let is_confirmed = !vouch.is_latest && self.is_confirmed_writer(writer, snapshot);
+        if !is_confirmed && !self.has_majority(vouch.follower) {
             let clock = self.transactions.sequencer().last();
             self.read_barrier().await?;
             self.transactions.note_confirmed_at(clock);

@@ -142,6 +142,9 @@ impl Tablet {
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
                 Box::pin(self.execute_in_sync(request)).await
             }
+            Started::Waiting(TabletRequest::GetVouched(call)) => {
+                Box::pin(self.get_vouched(call)).await.map(TabletReply::GetVouched)
+            }
             Started::Waiting(TabletRequest::PrepareMany(call)) => {
                 return Box::pin(together::prepare(self, call)).await.map(TabletReply::PrepareMany);
             }
@@ -293,7 +296,7 @@ impl Tablet {
         })
     }
 
-    async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Failure> {
+    pub(super) async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Failure> {
         let values = self.transactions.get_many(view, &keys).await?;
         self.check_read(view, &keys).await.map(|()| values)
     }

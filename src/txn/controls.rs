@@ -13,6 +13,8 @@ pub enum Broken {
     ForgottenLoads,
     /// A leader skips the read barrier of a transaction however long ago a quorum has heard from it.
     OutdatedConfirmation,
+    /// A READ COMMITTED statement that has asked for no epoch reads at its node's clock.
+    OldSnapshot,
     /// Writes that come with their prepare are accepted although the outcome has been asked for.
     LatePrepare,
     /// Such a prepare names no other participants.

@@ -55,6 +55,15 @@ impl Transactions {
         Ok(moved)
     }
 
+    /// After [`Transactions::lock`]: moves the writer's snapshot past every commit that is applied here, and returns it. A later
+    /// leader may commit other keys below it, so it is good for the locked key only.
+    pub fn move_to_now(&self, writer: &Writer) -> Result<Timestamp, Failure> {
+        let mut state = self.0.state.borrow_mut();
+        let open = writer.open(&mut state)?;
+        open.snapshot = open.snapshot.max(self.0.sequencer.last());
+        Ok(open.snapshot)
+    }
+
     fn try_lock(&self, writer: &Writer, key: &[u8]) -> Result<Tried<()>, Failure> {
         let mut state = self.0.state.borrow_mut();
         writer.open(&mut state)?;

@@ -10,6 +10,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
+        catch_up::reads_latest,
         gather::targets_of,
         kept::Kept,
         point::only_row,
@@ -17,8 +18,8 @@ use crate::{
     },
     error::Result,
     fragment::FragmentStream,
-    rpc::Reread,
-    rpc::{FragmentRequest, Modify, ModifyKind, Summary, calls},
+    kv::vouched,
+    rpc::{FragmentRequest, Modify, ModifyKind, Reread, Summary},
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Targets, Update},
@@ -87,8 +88,8 @@ async fn change_rows(
     {
         execution.count_op(&catalog, table, &key);
         execution.transaction().add_contacted([tablet]);
-        let change = calls::ChangeRow { key, change: Box::new(request(Default::default())) };
-        let changing = core.shard.router().call(tablet, change);
+        let (change, is_latest) = (Box::new(request(Default::default())), reads_latest(execution));
+        let changing = vouched::change_row(core.shard.kv(), (tablet, key), change, is_latest);
         let changed =
             execution.connection.cancel.race(changing).await.map_err(|error| execution.connection.named(error))?;
         return end_row(execution, tablet, changed, table, input, context).await;

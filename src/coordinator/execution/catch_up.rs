@@ -5,23 +5,29 @@
 //! not answer, those are asked that the statement will read: the leader of its only row, or those of all tablets. A snapshot for which
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
 //! if it has changed the snapshot moves (`kv/transaction/refresh.rs`), or the statement fails (40001).
+//!
+//! Under READ COMMITTED no later statement inherits a snapshot. So one that touches a single row by its key asks nobody: the row's leader
+//! reads or changes it as it is now.
 
 use super::{
     Execution,
+    keyed::reads_raft_only,
     plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
     point::{locate, only_row},
 };
 use crate::{
-    base::{fiber, ids::TabletId, sqlstate::SqlState, value::Value},
+    base::{fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
     catalog::{Catalog, ReplicationMode, Table},
     control::OVERDUE,
     coordinator::state::{connection::Connection, visibility::Newer},
     error::{Error, Result},
+    kv::{Level, reads},
     sql::{
-        plan::{Body, Insert, MultiUse, Node, Statement, table_of},
+        access::Need,
+        plan::{Body, Gather, Insert, MultiUse, Node, Statement, Targets, table_of},
         utility::Utility,
     },
-    txn::stale_snapshot,
+    txn::{Broken, ReadView, stale_snapshot},
 };
 use futures_lite::future;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -79,6 +85,11 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     let needs_none = match &statement.body {
         _ if statement.multi_use == MultiUse::Only => true,
         _ if !statement.subplans.is_empty() => false,
+        _ if !has_snapshot && is_left_to_leader(execution, statement) => {
+            // Rows that a pipeline has read ahead belong to a snapshot.
+            execution.state.ahead.clear();
+            true
+        }
         // It reads what its tablet has now.
         Body::PointRead(_) => execution.connection.transaction.is_none(),
         // It reads nothing; but statements after it would, at its snapshot.
@@ -124,6 +135,50 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     };
     execution.connection.lags = cancel.race(Box::pin(future::or(by_system, by_tablets))).await?;
     Ok(())
+}
+
+fn is_read_committed_block(execution: &Execution<'_>) -> bool {
+    execution
+        .connection
+        .transaction
+        .as_ref()
+        .is_some_and(|open| open.explicit && open.kv.level() == Level::ReadCommitted)
+}
+
+/// Whether a statement would need an epoch only for the latest version of one row, or for nothing.
+fn is_left_to_leader(execution: &Execution<'_>, statement: &Statement) -> bool {
+    let kv = execution.connection.core.shard.kv();
+    if !is_read_committed_block(execution) || execution.state.depth > 0 || kv.control().is_clock_current() {
+        return false;
+    }
+    let is_by_key =
+        |input: &Gather| matches!((&*input.input, &input.targets), (Node::Scan(_), Targets::PartitionOf(_)));
+    let reads_one_row = match &statement.body {
+        Body::PointRead(_) => true,
+        Body::Insert(insert) => reads_nothing(insert),
+        Body::Update(update) => is_by_key(&update.input),
+        Body::Delete(delete) => is_by_key(&delete.input),
+        _ => false,
+    };
+    reads_one_row
+        && statement.multi_use == MultiUse::None
+        && !statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }))
+        && reads::is_available(kv)
+        && reads_raft_only(execution.connection, statement)
+}
+
+/// Whether the running statement has no current snapshot in its transaction, and must get the latest version of its row instead.
+pub fn reads_latest(execution: &Execution<'_>) -> bool {
+    execution.state.has_old_clock
+        && is_read_committed_block(execution)
+        && !execution.connection.core.shard.transactions().is_broken(Broken::OldSnapshot)
+}
+
+/// The view for a point read in a transaction.
+pub fn point_view(execution: &mut Execution<'_>) -> ReadView {
+    // The snapshot also keeps the latest version from being collected during the read.
+    let view = execution.read_view();
+    if reads_latest(execution) { ReadView { snapshot: Timestamp::MAX, ..view } } else { view }
 }
 
 /// To be called before a statement reads rows that its plan does not show, as triggers and foreign keys do. If the plan reads

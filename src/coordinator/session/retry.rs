@@ -11,7 +11,10 @@ use super::Session;
 use crate::{
     base::sqlstate::SqlState,
     coordinator::{
-        execution::{Execution, READ_TRIES_MAX},
+        execution::{
+            Execution, READ_TRIES_MAX,
+            catch_up::{before_nested_reads, reads_latest},
+        },
         state::connection::Connection,
     },
     error::{Effect, Error, Result},
@@ -81,6 +84,10 @@ impl Retry {
         if session.state.closed.take().is_some() {
             closed::forget(session.connection.core.shard.kv());
             session.state.reads_followers = false;
+        }
+        // The next attempt may have another plan, which needs a current snapshot.
+        if reads_latest(&session.execution()) {
+            before_nested_reads(&mut session.execution()).await?;
         }
         // Each damaged replica is met once, and a statement may read many. `LEADERLESS_MAX` bounds these tries.
         let connection = &mut session.connection;

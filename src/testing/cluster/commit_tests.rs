@@ -164,10 +164,10 @@ fn participants_on_one_core_share_their_calls() {
     assert!(after.calls < before.calls - 2.0, "{before:?} {after:?}");
 }
 
-/// Whether a machine leads the tablet of a row of `parts`.
-fn leads_row(machine: &Machine, k: i32) -> bool {
+/// Whether a machine leads the tablet of a row of a table with two columns.
+pub(super) fn leads_row(machine: &Machine, table: &str, k: i32) -> bool {
     let catalog = shard(machine).catalog();
-    let table = catalog.tables().find(|table| table.name == "parts").expect("it was made");
+    let table = catalog.tables().find(|it| it.name == table).expect("it was made");
     let layout = Layout::new(table, catalog.keyspace(table.keyspace).expect("it has one"));
     let tablet = catalog.tablet_of_key(&layout.row_key(&[Value::Int4(k), Value::Null], 0).expect("it is short"));
     led(machine).iter().any(|(led, _)| Some(*led) == tablet)
@@ -182,7 +182,7 @@ fn later_statements_need_no_barrier_on_a_leader_that_has_committed_since() {
         let (mut writer, mut other) = (session(first), session(first));
         ask(&mut writer, CREATE).await.unwrap();
         ask(&mut writer, "INSERT INTO parts SELECT generate_series(1, 90), 0").await.unwrap();
-        let (near, far): (Vec<i32>, Vec<i32>) = (1..=45).partition(|k| leads_row(first, *k));
+        let (near, far): (Vec<i32>, Vec<i32>) = (1..=45).partition(|k| leads_row(first, "parts", *k));
         let update = |k: i32| format!("UPDATE parts SET batch = batch + 1 WHERE k = {k}");
         let later = format!("{}; SELECT batch FROM parts WHERE k = {}", update(near[0]), near[1]);
         for (between, is_confirmed) in [("UPDATE parts SET batch = 1 WHERE k > 45", true), ("SELECT 1", false)] {
