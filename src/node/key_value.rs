@@ -54,9 +54,10 @@ impl Node {
     /// The first keys from `from` on in the order of their bytes, `limit` at most, with their values, all as of one moment.
     pub fn scan(&self, from: impl AsRef<[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = from.as_ref().to_vec();
-        self.run_on(self.core_for(&from), move |coordinator| async move {
-            coordinator.count_kv_request(coordinator.scan_keys(from, limit)).await
-        })?
+        let found = self.run_on(self.core_for(&from), move |coordinator| async move {
+            coordinator.count_kv_request(coordinator.scan_packed(from, limit)).await
+        })??;
+        Ok(found.to_pairs())
     }
 
     /// Partitions the keys by range instead of by hash, so that [`Node::scan`] reads only where its keys are. Does nothing if they

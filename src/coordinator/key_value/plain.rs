@@ -10,7 +10,7 @@ use crate::{
     error::{Error, Result},
     kv::{
         Kv,
-        records::{self, Retry, Scope},
+        records::{self, Retry, Scope, found::Found},
     },
     sql::expr::functions::quote::identifier,
 };
@@ -57,10 +57,17 @@ impl Coordinator {
 
     /// The first keys from `from` on, `limit` at most, with their values, all at one snapshot.
     pub async fn scan_keys(&self, from: Vec<u8>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.scan_packed(from, limit).await.map(|found| found.to_pairs())
+    }
+
+    /// The same in one piece of memory, for a caller on another thread.
+    pub(crate) async fn scan_packed(&self, from: Vec<u8>, limit: usize) -> Result<Found> {
         let (kv, mut retry) = (self.shard().kv(), Retry::default());
         loop {
             if records::current_layout(kv).await?.is_multi() || !catch_up(kv).await {
-                return Ok(Box::pin(self.first_keys(from, limit)).await?.into_iter().collect());
+                let (first, mut found) = (Box::pin(self.first_keys(from, limit)).await?, Found::new(limit));
+                first.iter().for_each(|(key, value)| found.push(key, value));
+                return Ok(found);
             }
             let layout = records::current_layout(kv).await?;
             if layout.is_multi() {

@@ -9,6 +9,7 @@
 //! - Every access is checked against the tablet's ownership row, because the catalog that routed it may be outdated.
 //! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value`).
 
+pub(crate) mod found;
 mod layout;
 mod multi;
 pub(crate) mod ordered;

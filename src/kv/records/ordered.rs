@@ -2,12 +2,7 @@
 //!
 //! In a range table they lie side by side, and those that this core leads are read in place. All others take one call to each core.
 
-use super::{
-    RecordLayout,
-    layout::decode_record,
-    read::view_of,
-    scan::{open, visit_rows},
-};
+use super::{RecordLayout, found::Found, read::view_of, scan::open};
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
@@ -17,33 +12,36 @@ use crate::{
     },
     error::Result,
     kv::{Kv, Scan},
-    rpc::calls::KeyValue,
+    txn::Failure,
 };
 use std::ops::Range;
 
 /// The most rows that are asked for at once.
 const PAGE_ROWS_MAX: usize = 8192;
+/// Bytes of rows between two looks at the clock. A row counts as having at least `ROW_BYTES_MIN`.
+const BYTES_BETWEEN_YIELDS: usize = 16 << 10;
+const ROW_BYTES_MIN: usize = 128;
 
 /// The first keys from `from` on, `limit` at most, with their values. The table must not be a multi-leader table, and the node's
 /// clock must have caught up.
-pub async fn first(kv: &Kv, layout: &RecordLayout, from: &[u8], limit: usize) -> Result<Vec<KeyValue>> {
+pub async fn first(kv: &Kv, layout: &RecordLayout, from: &[u8], limit: usize) -> Result<Found> {
     let snapshot = kv.router().tablets().own().begin_snapshot();
-    let mut found = Vec::with_capacity(limit.min(128));
+    let mut found = Found::new(limit);
     let mut rest = Some(layout.range(PartitionId(0), from, None));
     if layout.keyspace().partitioner().is_ordered() {
-        while let Some(keys) = rest.clone().filter(|_| found.len() < limit) {
-            let before = found.len();
+        while let Some(keys) = rest.clone().filter(|_| found.room() > 0) {
+            let room = found.room();
             // After a failure the calls below find the leader, or the error.
-            let Ok(Some(later)) = read_here(kv, layout, keys, snapshot.timestamp(), limit, &mut found).await else {
-                found.truncate(before);
+            let Ok(Some(later)) = read_here(kv, layout, keys, snapshot.timestamp(), &mut found).await else {
+                found.restore(room);
                 break;
             };
             rest = Some(later).filter(|later| later.start < later.end);
         }
     }
-    if let Some(rest) = rest.filter(|_| found.len() < limit) {
+    if let Some(rest) = rest.filter(|_| found.room() > 0) {
         let start = rest.start[PREFIX_BYTES..].to_vec();
-        Box::pin(read_anywhere(kv, layout, start, snapshot.timestamp(), limit, &mut found)).await?;
+        Box::pin(read_anywhere(kv, layout, start, snapshot.timestamp(), &mut found)).await?;
     }
     Ok(found)
 }
@@ -54,8 +52,7 @@ async fn read_here(
     layout: &RecordLayout,
     keys: Range<Vec<u8>>,
     at: Timestamp,
-    limit: usize,
-    found: &mut Vec<KeyValue>,
+    found: &mut Found,
 ) -> Result<Option<Range<Vec<u8>>>> {
     let (keyspace, (prefix, columns)) = (layout.keyspace(), keys.start.split_at(PREFIX_BYTES));
     let pid = keyspace.pid_at(columns);
@@ -63,12 +60,24 @@ async fn read_here(
     let Some(tablet) = kv.router().tablets().get(partition.tablet) else { return Ok(None) };
     let end = bound.map_or_else(|| keys.end.clone(), |bound| [prefix, bound].concat());
     let positions = || Ok(Intervals::between(&partition.start, bound));
-    let scan = open(&tablet, layout, keys.start..end.clone(), at, positions).await?;
-    let visit = |key: &[u8], value: &[u8]| {
-        found.push((key.to_vec(), value.to_vec()));
-        found.len() < limit
-    };
-    visit_rows(&tablet, scan, |_| true, visit).await.map(|()| Some(end..keys.end))
+    let mut scan = open(&tablet, layout, keys.start..end.clone(), at, positions).await?;
+    let (error, mut bytes) = (|failure: Failure| tablet.error(failure), 0);
+    while found.room() > 0 && scan.next().await.map_err(error)? {
+        found.push_row(scan.value())?;
+        bytes += scan.value().len().max(ROW_BYTES_MIN);
+        // A row has its key too, so the stored keys of its neighbours need not be put together.
+        let mut rows = Vec::new();
+        scan.drain(found.room(), &mut rows).map_err(error)?;
+        for row in rows {
+            found.push_row(row)?;
+            bytes += row.len().max(ROW_BYTES_MIN);
+        }
+        if bytes >= BYTES_BETWEEN_YIELDS {
+            bytes = 0;
+            tablet.env().yield_if_needed().await;
+        }
+    }
+    Ok(Some(end..keys.end))
 }
 
 async fn read_anywhere(
@@ -76,8 +85,7 @@ async fn read_anywhere(
     layout: &RecordLayout,
     mut start: Vec<u8>,
     at: Timestamp,
-    limit: usize,
-    found: &mut Vec<KeyValue>,
+    found: &mut Found,
 ) -> Result<()> {
     let mut scan = Scan {
         router: kv.router(),
@@ -86,15 +94,15 @@ async fn read_anywhere(
         table: layout.table(),
         index: IndexId::PRIMARY,
         partition_key: None,
-        limit: (limit - found.len()).min(PAGE_ROWS_MAX),
+        limit: found.room().min(PAGE_ROWS_MAX),
         quorums: None,
         followers: None,
     };
     loop {
         let (rows, has_more) = scan.run(&start, None).await?;
         for ((_, row), _) in &rows {
-            found.extend(decode_record(row)?.map(|(key, value)| (key.to_vec(), value.to_vec())));
-            if found.len() == limit {
+            found.push_row(row)?;
+            if found.room() == 0 {
                 return Ok(());
             }
         }

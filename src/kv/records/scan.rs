@@ -113,7 +113,7 @@ pub(super) async fn open(
     Ok(scan)
 }
 
-pub(super) async fn visit_rows(
+async fn visit_rows(
     tablet: &Tablet,
     mut scan: Scan,
     is_owned: impl Fn(&[u8]) -> bool,
