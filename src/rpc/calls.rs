@@ -45,6 +45,7 @@ use crate::{
         call::define_calls,
         calls::tablet_calls,
         multi::calls::multi_calls,
+        raft::FollowerTerm,
         reads::{BatchView, TabletKeys, TabletValues},
     },
     txn::{LockInfo, ReadView, WaitsFor},
@@ -100,12 +101,12 @@ family! {
     64 ChangeRowVouched {
         key: Vec<u8>,
         change: Box<FragmentRequest>,
-        follower: Option<crate::tablet::raft::FollowerTerm>,
+        follower: Option<FollowerTerm>,
         is_latest: bool,
     } -> (Box<Summary>, Option<Batch>), once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
-    70 ReadShort { others: Vec<(TabletId, Intervals)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
+    70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
     /// The first entries of an index whose key columns lie from `start` up to `end`, over all buckets of some tablets that the same
     /// core leads, and whether more may follow. `None` if that fails: the caller then reads each tablet by itself.
     71 ScanFirst {
@@ -113,6 +114,7 @@ family! {
         storage: StorageId,
         index: IndexId,
         parts: Vec<(TabletId, Intervals)>,
+        followers: Vec<(TabletId, FollowerTerm)>,
         start: Vec<u8>,
         end: Option<Vec<u8>>,
         limit: u32,
@@ -139,6 +141,8 @@ family! {
     /// Promises that the tablet commits nothing more up to a timestamp, and replies with a log index that covers all such commits.
     /// Sent to any Raft tablet.
     212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
+    /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
+    213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
 }
 
 /// The reply to [`AllocateEpoch`].
