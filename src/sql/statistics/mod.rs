@@ -9,6 +9,7 @@
 //! does). Start with [`Sample::add`], then [`Sample::finish`].
 
 mod finish;
+pub(crate) mod reservoir;
 mod sample;
 mod sketch;
 #[cfg(test)]
