@@ -106,6 +106,37 @@ fn a_merge_join_gives_the_rows_of_a_hash_join_in_order() {
     }
 }
 
+/// The steps give an array, a ranked bitmap and a hash table, at both ends of the integers and between them.
+#[test]
+fn a_hash_join_of_integers_gives_the_rows_of_a_loop_however_dense_they_are() {
+    let (mut random, types) = (Generator::new(52), kinds(&[TypeKind::Int8, TypeKind::Int8]));
+    let order = [key(0, types[0], false, false)];
+    for round in 0..108 {
+        let (step, kind) = ([1, 37, 1 << 40][round % 3], JOIN_KINDS[round / 3 % 6]);
+        let (first, is_unique) = ([i64::MIN, -50, i64::MAX - 199 * step][round / 18 % 3], round < 54);
+        let row =
+            |number: usize, key: Option<i64>| vec![key.map_or(Value::Null, Value::Int8), Value::Int8(number as i64)];
+        let right: Vec<Row> = (0..120)
+            .map(|number| {
+                let place = if is_unique { number * 77 % 200 } else { random.below(200) };
+                row(number, (number % 40 != 7).then_some(first + place as i64 * step))
+            })
+            .collect();
+        let left: Vec<Row> = (0..260)
+            .map(|number| {
+                let offset = (number as i64 - 30) * step + random.below(4) as i64 / 3;
+                row(number, (number % 50 != 9).then_some(first.wrapping_add(offset)))
+            })
+            .collect();
+        let residual = (random.below(2) == 0).then(|| compare(Comparison::Greater, 1, 3, types[1]));
+        let [hashed, _, looped] = joins(&types, kind, &order, residual);
+        let sources: &Sources<'_> = &[(&types, &left), (&types, &right)];
+        let expected = sorted(run(&looped, sources, BATCH_ROWS).unwrap());
+        assert!(!expected.is_empty());
+        assert_eq!(sorted(run(&hashed, sources, [7, 1000][random.below(2)]).unwrap()), expected, "round {round}");
+    }
+}
+
 #[test]
 fn a_merge_join_reads_no_further_than_its_limit_needs() {
     let (types, rows) = (types(), rows(2000, Some));

@@ -1,7 +1,10 @@
 //! Equi-join: the right side is put in a hash table, the left side probes it. NULL keys match nothing.
+//!
+//! A single integer key may get a [dense index](super::dense_keys) instead of the table.
 
 use super::{
     aggregate::groups::{Groups, MISSING},
+    dense_keys::{Collected, DenseIndex, is_integer},
     join::{Candidates, Join, Side},
     joined::{Joiner, NONE, Successors},
     operator::Operator,
@@ -29,6 +32,10 @@ pub(crate) struct Chains {
     right_keys: Vec<Expr>,
     /// What keys are compared as.
     types: Vec<DataType>,
+    /// Set while it is open whether the keys will be hashed.
+    collected: Option<Collected>,
+    /// Instead of the fields below, once the right side is complete.
+    dense: Option<DenseIndex>,
     keys: Groups,
     /// First and last right row of each key. Empty while the keys are unique: then the number of a key is that of its row.
     ends: Vec<(u32, u32)>,
@@ -53,7 +60,31 @@ impl HashJoin {
 impl Chains {
     fn new(left_keys: Vec<Expr>, right_keys: Vec<Expr>, types: Vec<DataType>) -> Chains {
         let keys = Groups::set(types.clone());
-        Chains { keys, left_keys, right_keys, types, ends: Vec::new(), successors: Vec::new(), numbers: Vec::new() }
+        let may_be_dense =
+            types.len() == 1 && left_keys.iter().chain(&right_keys).all(|key| is_integer(key.data_type()));
+        Chains {
+            collected: may_be_dense.then(Collected::default),
+            dense: None,
+            keys,
+            left_keys,
+            right_keys,
+            types,
+            ends: Vec::new(),
+            successors: Vec::new(),
+            numbers: Vec::new(),
+        }
+    }
+
+    /// Puts the collected keys in the hash table, and from now on any others.
+    fn hash_collected(&mut self) {
+        let mut base = 0;
+        for column in self.collected.take().into_iter().flat_map(|collected| collected.columns) {
+            self.keys.assign(&[&column], column.len(), &mut self.numbers);
+            if self.keys.len() < base + column.len() {
+                self.link(base as u32);
+            }
+            base += column.len();
+        }
     }
 
     /// Adds the rows of the latest batch, which follow `base` others, to the chains of their keys.
@@ -77,7 +108,15 @@ impl Chains {
 
 impl Candidates for Chains {
     fn add(&mut self, joiner: &mut Joiner, batch: &Batch, context: &Context) -> Result<()> {
-        self.keys.assign(&keys(&self.right_keys, batch, context)?, batch.rows, &mut self.numbers);
+        let columns = keys(&self.right_keys, batch, context)?;
+        // Where one row of each key is enough, the hash table drops the others as they come.
+        self.collected.take_if(|_| joiner.only_existence());
+        if let Some(collected) = &mut self.collected {
+            columns.into_iter().for_each(|column| collected.add(column.into_owned()));
+            joiner.add_right(batch);
+            return Ok(());
+        }
+        self.keys.assign(&columns, batch.rows, &mut self.numbers);
         if self.keys.len() == joiner.right.rows + batch.rows {
             joiner.add_right(batch);
         } else if joiner.only_existence() {
@@ -91,6 +130,12 @@ impl Candidates for Chains {
     }
 
     fn finish(&mut self, joiner: &mut Joiner) {
+        if let Some(collected) = self.collected.take_if(|collected| collected.is_dense()) {
+            let (index, successors) = collected.index();
+            (self.dense, joiner.successors) = (Some(index), successors);
+            return;
+        }
+        self.hash_collected();
         self.keys.seal();
         let successors = std::mem::take(&mut self.successors);
         joiner.successors = if self.ends.is_empty() { Successors::Single } else { Successors::Chains(successors) };
@@ -98,7 +143,15 @@ impl Candidates for Chains {
 
     fn bytes(&self) -> usize {
         let links = self.ends.capacity() * size_of::<(u32, u32)>() + self.successors.capacity() * size_of::<u32>();
-        self.keys.bytes() + links
+        let unhashed =
+            self.collected.as_ref().map_or(0, Collected::bytes) + self.dense.as_ref().map_or(0, DenseIndex::bytes);
+        self.keys.bytes() + links + unhashed
+    }
+
+    fn settle(&mut self) {
+        if self.collected.as_ref().is_some_and(|collected| !collected.is_dense()) {
+            self.hash_collected();
+        }
     }
 
     fn renewed(&self) -> Chains {
@@ -116,7 +169,10 @@ impl Candidates for Chains {
     fn starts(&mut self, _joiner: &Joiner, batch: &Batch, context: &Context) -> Result<Vec<u32>> {
         let columns = keys(&self.left_keys, batch, context)?;
         let mut starts = Vec::new();
-        self.keys.find(&columns, batch.rows, &mut starts);
+        match self.dense.as_ref().zip(columns.first()) {
+            Some((index, keys)) => starts = index.starts(keys),
+            None => self.keys.find(&columns, batch.rows, &mut starts),
+        }
         if !self.ends.is_empty() {
             starts.iter_mut().for_each(|start| *start = self.ends.get(*start as usize).map_or(NONE, |ends| ends.0));
         }

@@ -40,6 +40,8 @@ pub(crate) trait Candidates {
     /// About how many bytes it holds beside the rows.
     fn bytes(&self) -> usize;
 
+    /// Memory is short: does any work that was put off, if its result may be smaller than what was counted for it.
+    fn settle(&mut self) {}
     /// The same without rows.
     fn renewed(&self) -> Self;
 
@@ -207,6 +209,9 @@ impl<C: Candidates> Join<C> {
 
     /// Counts what is held of the right side; begins to put it aside if that is too much.
     fn count_memory(&mut self, environment: &mut Environment) -> Result<()> {
+        if environment.memory.is_tight(self.bytes()) {
+            self.candidates.settle();
+        }
         let held = self.bytes();
         self.usage.note_memory(held);
         if !environment.memory.is_tight(held) {

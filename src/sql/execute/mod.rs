@@ -22,6 +22,7 @@ mod apply;
 pub(crate) mod batched_lateral;
 #[cfg(test)]
 mod budget_tests;
+mod dense_keys;
 mod distinct;
 mod filter;
 mod generate;
