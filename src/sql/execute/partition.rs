@@ -17,7 +17,8 @@ use crate::{
     },
 };
 
-/// Rows for one consumer are collected up to this size, so that a message carries many.
+/// Rows for one consumer are collected up to either size, so that a message carries many.
+const COLLECTED_ROWS: usize = 4 * BATCH_ROWS;
 const COLLECTED_BYTES: usize = BATCH_BYTES / 2;
 
 /// Who gets a batch.
@@ -63,7 +64,7 @@ impl Partitioner {
                 }
             }
         }
-        Ok(self.take_where(|rows, bytes| rows >= BATCH_ROWS || bytes >= COLLECTED_BYTES))
+        Ok(self.take_where(|rows, bytes| rows >= COLLECTED_ROWS || bytes >= COLLECTED_BYTES))
     }
 
     /// The remaining rows.
