@@ -62,6 +62,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     let next_number = || engine.next_number();
     let cuts = Cuts { table_bytes: options.table_bytes * 2, prefix_bytes: options.table_bytes / 16 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
+    output.avoid(start_of_next_bulk(engine));
     let horizon = options.retention.horizon.get();
     let written = write(engine, &sealed.memtable, horizon, &mut output).await;
     let numbers = output.numbers();
@@ -95,6 +96,19 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     Ok(())
 }
 
+/// The first key of the bulk load that is flushed after the oldest memtable. Under a small table with keys on both sides of the load,
+/// all its tables would have to be merged instead of moved down.
+fn start_of_next_bulk(engine: &Engine) -> Option<Vec<u8>> {
+    let next = engine.current().sealed.iter().rev().nth(1)?.memtable.clone();
+    if let Some(first) = next.sstables().first() {
+        return Some(first.first_key().to_vec());
+    }
+    next.bulk()?;
+    let mut cursor = MemoryCursor::new(next);
+    cursor.seek(&[], Timestamp::MAX);
+    cursor.entry().map(|entry| entry.key.to_vec())
+}
+
 async fn write(engine: &Engine, memtable: &Rc<Memtable>, horizon: Timestamp, output: &mut Output<'_>) -> Result<()> {
     let provisional = engine.provisional_for_flush(memtable);
     if !memtable.sstables().is_empty() {
@@ -117,4 +131,43 @@ async fn write(engine: &Engine, memtable: &Rc<Memtable>, horizon: Timestamp, out
     let mut keeper = Keeper::new(horizon, provisional, engine.gone());
     // Whether a tombstone is still needed is found out by compaction, which knows what lies deeper.
     output.write_all(&mut merge, &mut keeper, &|_| true).await
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{
+        base::{
+            ids::{IndexId, PartitionId, StorageId},
+            key,
+            pack::Pack,
+            time::Timestamp,
+        },
+        env::sim::{Disk, Simulation},
+        storage::{
+            log::LogPosition,
+            lsm::{Bulk, Lsm, Options, Resolution},
+        },
+    };
+
+    #[test]
+    fn a_load_between_two_tables_that_are_flushed_together_overlaps_nothing() {
+        let simulation = Simulation::new(1);
+        let node = simulation.node(Disk::new());
+        let env = node.env();
+        let loading = async move {
+            let key = |storage| key::prefix(StorageId(storage), IndexId::PRIMARY, PartitionId(0));
+            let (options, at) = (Options::new("/tree", 16 << 20), Timestamp(6));
+            options.retention.provisional.borrow_mut().set(at, Resolution::Open);
+            let lsm = Lsm::open(&env, options).await.unwrap();
+            lsm.apply([(&key(100)[..], Some(&b"a"[..])), (&key(102)[..], None)], Timestamp(5), LogPosition(1));
+            let (mut bulk, mut pack) = (Bulk::new(at), Pack::with_capacity(64));
+            pack.push(&key(101), Some(&b"b"[..]), true, 0);
+            bulk.take(pack).unwrap();
+            bulk.arrange(&env).await;
+            lsm.saved(&lsm.install(bulk)).await.unwrap();
+            let statistics = lsm.statistics();
+            assert_eq!((statistics.entries, statistics.level_zero_depth), (3, 1));
+        };
+        assert!(simulation.block_on(&node.env(), 100_000, loading).is_some());
+    }
 }

@@ -46,6 +46,8 @@ pub struct Output<'a> {
     store: &'a Rc<Store>,
     shape: Shape,
     cuts: Cuts,
+    /// See [`Output::avoid`].
+    avoided: Option<Vec<u8>>,
     next_number: &'a dyn Fn() -> u64,
     /// Numbers of all tables so far.
     begun: Vec<u64>,
@@ -59,7 +61,21 @@ const STEP_ENTRIES: usize = 64;
 impl<'a> Output<'a> {
     /// Nothing is created before the first version comes.
     pub fn new(store: &'a Rc<Store>, shape: Shape, cuts: Cuts, next_number: &'a dyn Fn() -> u64) -> Output<'a> {
-        Output { store, shape, cuts, next_number, begun: Vec::new(), current: None, finished: Vec::new() }
+        Output {
+            store,
+            shape,
+            cuts,
+            avoided: None,
+            next_number,
+            begun: Vec::new(),
+            current: None,
+            finished: Vec::new(),
+        }
+    }
+
+    /// Lets no table have keys on both sides of this one.
+    pub fn avoid(&mut self, key: Option<Vec<u8>>) {
+        self.avoided = key;
     }
 
     /// Writes what the keeper keeps of a merge.
@@ -150,6 +166,7 @@ impl<'a> Output<'a> {
 
     fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
         self.cuts.is_before(&writer.builder, key)
+            || self.avoided.as_deref().is_some_and(|avoided| writer.builder.last_key() < avoided && avoided < key)
     }
 
     async fn begin(&mut self) -> Result<&mut TableWriter> {
