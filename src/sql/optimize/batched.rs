@@ -9,10 +9,10 @@
 
 use super::{
     Planner, correlated, cost, dependent_join::Unnesting, descend, fold, here, import::import, limits, push_down,
-    subquery_uses::Use, tree::Operator, unnest_lateral,
+    subquery_uses::Use, tree::Operator, unnest_lateral, work::Work,
 };
 use crate::{
-    base::{ids::IndexId, limits::BATCH_ROWS},
+    base::limits::BATCH_ROWS,
     sql::{
         expr::{Expr, functions::series::SERIES},
         plan::{
@@ -36,8 +36,6 @@ const DEPTH_MAX: usize = 100;
 const LEVELS_MAX: usize = 3;
 /// How many times more a run costs if it waits for other nodes.
 const NETWORK_FACTOR: f64 = 4.0;
-/// How many times more a loop join spends on a pair than a scan on checking a row.
-const PAIR_FACTOR: f64 = 3.0;
 
 /// Whether it is worth keeping a plan for [`plan`]. `kind` is `None` for a dependent join.
 pub fn is_candidate(plan: &Logical, kind: Option<SubplanKind>, used: &Use) -> bool {
@@ -129,44 +127,4 @@ fn unnested(
     };
     output.push(number);
     Some(here(planner.optimized(plan, &output), known))
-}
-
-/// The cost of a plan, with long scans as cheap as their columns make them.
-#[derive(Default)]
-struct Work {
-    total: f64,
-    /// The part of it that scans take, other than lookups.
-    scanning: f64,
-    scans: f64,
-}
-
-impl Work {
-    fn of(node: &Node, estimate: &Estimate) -> Work {
-        let scan = |total: f64| Work { total, scanning: total, scans: 1.0 };
-        let (mut work, mut inputs) = (Work::default(), node.inputs());
-        match node {
-            Node::Scan(it) if it.index == IndexId::PRIMARY => return scan(cost::long_scan(estimate.cost)),
-            Node::Scan(_) => return scan(estimate.cost),
-            Node::Virtual { .. } => return scan(estimate.rows * cost::ROW),
-            // The runs of the inner plan are in its own cost.
-            Node::Nested { nesting, .. } if !matches!(**nesting, Nesting::RuntimeFilter(_)) => {
-                inputs.truncate(1);
-                work.scans = 1.0;
-            }
-            _ => {}
-        }
-        let mut below = 0.0;
-        for (input, estimate) in inputs.into_iter().zip(&estimate.inputs) {
-            let Work { total, scanning, scans } = descend(|| Work::of(input, estimate));
-            work = Work { total: work.total + total, scanning: work.scanning + scanning, scans: work.scans + scans };
-            below += estimate.cost;
-        }
-        if estimate.cost < below {
-            // A limit, which reads only a part of its input.
-            let part = estimate.cost / below;
-            return Work { total: work.total * part, scanning: work.scanning * part, ..work };
-        }
-        let factor = if matches!(node, Node::LoopJoin { .. }) { PAIR_FACTOR } else { 1.0 };
-        Work { total: work.total + factor * (estimate.cost - below), ..work }
-    }
 }

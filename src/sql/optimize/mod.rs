@@ -55,6 +55,7 @@ mod tree;
 mod unnest;
 mod unnest_lateral;
 mod unused_joins;
+mod work;
 
 use super::{
     expr::{Context, Expr},
@@ -69,6 +70,7 @@ use super::{
 use crate::base::{fiber, types::DataType};
 use estimate::{Estimator, Rows};
 use tree::{Id, Operator, Plan};
+use work::Work;
 
 pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
@@ -178,8 +180,10 @@ impl<'a> Planner<'a> {
     }
 
     /// What is expected of a plan once it is optimized and placed.
-    fn expected(&mut self, plan: Plan, output: &[Id]) -> Estimate {
-        here(self.optimized(plan, output), self.known).1
+    fn expected(&mut self, plan: Plan, output: &[Id]) -> (Estimate, Work) {
+        let (node, estimate) = here(self.optimized(plan, output), self.known);
+        let work = Work::of(&node, &estimate);
+        (estimate, work)
     }
 
     fn new_id(&mut self, data_type: DataType) -> Id {

@@ -223,7 +223,7 @@ impl Joining<'_, '_> {
             let condition = correlation.rebound(correlation.pull_all(&mut core, self.planner)?);
             (!lateral.is_left).then_some((Replacement { right: core, kind: JoinKind::Inner, condition }, Vec::new()))?
         };
-        let of_run = self.planner.expected(inner.below_computes().clone(), &ids).cost;
+        let of_run = self.planner.expected(inner.below_computes().clone(), &ids).0.cost;
         if !self.is_cheaper(outer, &join, &join.right.ids, correlation.keys, of_run) {
             return None;
         }
@@ -276,11 +276,12 @@ impl Joining<'_, '_> {
         let (mut alone, mut estimator) = (left.clone(), Estimator::new(self.planner.known));
         estimator.annotate(&mut alone);
         let different: f64 = keys.iter().map(|key| estimator.distinct(key)).product();
-        let alone = self.planner.expected(alone, &named);
+        let (outer, alone) = self.planner.expected(alone, &named);
         let joined = left.clone().joined(join.right.clone(), join.kind, join.condition.clone());
-        let joined = self.planner.expected(joined, &[named.as_slice(), read].concat());
+        let (_, joined) = self.planner.expected(joined, &[named.as_slice(), read].concat());
         let scans = join.right.operators().filter(|plan| plan.inputs.is_empty()).count() as f64;
-        joined.cost < alone.cost + alone.rows.min(different) * (of_run + scans * cost::RUN)
+        // A long scan in each run counts in full: those runs cost far more if the outer rows are underestimated.
+        joined.total < alone.total + outer.rows.min(different) * (of_run + scans * cost::RUN)
     }
 }
 
