@@ -1,6 +1,6 @@
 //! From a sample to statistics.
 
-use super::sample::{Part, Sample, Seen};
+use super::sample::{Sample, Seen};
 use crate::{base::types::DataType, catalog::ColumnStatistics};
 
 /// Most common values that are kept of a column, and ranges of its histogram; PostgreSQL's default target.
@@ -15,11 +15,10 @@ const UNIQUE_FRACTION: f64 = 0.95;
 impl Sample {
     /// Rows that the cores have seen, and the statistics of each column.
     pub fn finish(self) -> (u64, Vec<ColumnStatistics>) {
-        let Sample { types, columns, kept, rows, .. } = self;
-        let sampled = kept.len();
-        let mut values: Vec<Vec<Part>> = types.iter().map(|_| Vec::with_capacity(sampled)).collect();
-        for row in kept {
-            row.values.into_iter().zip(&mut values).for_each(|(part, column)| column.push(part));
+        let Sample { types, columns, mut kept, rows, .. } = self;
+        let mut values: Vec<Vec<Option<&[u8]>>> = vec![Vec::new(); types.len()];
+        for (_, row) in kept.rows() {
+            row.zip(&mut values).for_each(|(part, column)| column.push(part));
         }
         let target = TARGET.min(TABLE_TARGET / types.len().max(1));
         let each = types.into_iter().zip(&columns).zip(values);
@@ -28,19 +27,14 @@ impl Sample {
 }
 
 /// A value with how often the sample has it.
-type Counted = (Box<[u8]>, usize);
+type Counted<'a> = (&'a [u8], usize);
 
-fn column(data_type: DataType, seen: &Seen, parts: Vec<Part>, rows: u64, target: usize) -> ColumnStatistics {
+/// `parts` has `None` for NULL, and no bytes for a long value.
+fn column(data_type: DataType, seen: &Seen, parts: Vec<Option<&[u8]>>, rows: u64, target: usize) -> ColumnStatistics {
     let sampled = parts.len();
     let complete = sampled as u64 == rows;
-    let any_long = parts.contains(&Part::Long);
-    let mut values: Vec<Box<[u8]>> = parts
-        .into_iter()
-        .filter_map(|part| match part {
-            Part::Value(bytes) => Some(bytes),
-            Part::Null | Part::Long => None,
-        })
-        .collect();
+    let any_long = parts.iter().flatten().any(|bytes| bytes.is_empty());
+    let mut values: Vec<&[u8]> = parts.into_iter().flatten().filter(|bytes| !bytes.is_empty()).collect();
     values.sort_unstable();
     let present = rows.saturating_sub(seen.nulls) as f64;
     let counted = counted(values);
@@ -60,7 +54,7 @@ fn column(data_type: DataType, seen: &Seen, parts: Vec<Part>, rows: u64, target:
         null_fraction: if rows == 0 { 0.0 } else { seen.nulls as f64 / rows as f64 },
         distinct,
         width_bytes: width(data_type, seen, present),
-        common: common.into_iter().map(|(value, count)| (value.into(), fraction(count))).collect(),
+        common: common.into_iter().map(|(value, count)| (value.to_vec(), fraction(count))).collect(),
         histogram: histogram(&others, target),
     }
 }
@@ -74,8 +68,8 @@ fn width(data_type: DataType, seen: &Seen, present: f64) -> f64 {
 }
 
 /// Sorted values, each once.
-fn counted(values: Vec<Box<[u8]>>) -> Vec<Counted> {
-    let mut counted: Vec<Counted> = Vec::new();
+fn counted(values: Vec<&[u8]>) -> Vec<Counted<'_>> {
+    let mut counted: Vec<Counted<'_>> = Vec::new();
     for value in values {
         match counted.last_mut() {
             Some((last, count)) if *last == value => *count += 1,
@@ -86,7 +80,12 @@ fn counted(values: Vec<Box<[u8]>>) -> Vec<Counted> {
 }
 
 /// The most common values, and the others in order. When everything was seen and fits, all values are common.
-fn split(counted: Vec<Counted>, distinct: f64, complete: bool, target: usize) -> (Vec<Counted>, Vec<Counted>) {
+fn split(
+    counted: Vec<Counted<'_>>,
+    distinct: f64,
+    complete: bool,
+    target: usize,
+) -> (Vec<Counted<'_>>, Vec<Counted<'_>>) {
     let all: usize = counted.iter().map(|(_, count)| count).sum();
     let least = if complete && counted.len() <= target {
         1
@@ -96,14 +95,13 @@ fn split(counted: Vec<Counted>, distinct: f64, complete: bool, target: usize) ->
     let mut counts: Vec<usize> = counted.iter().map(|(_, count)| *count).filter(|&count| count >= least).collect();
     counts.sort_unstable_by(|a, b| b.cmp(a));
     let least = counts.get(target).map_or(least, |beyond| beyond + 1);
-    let (mut common, others): (Vec<Counted>, Vec<Counted>) =
-        counted.into_iter().partition(|(_, count)| *count >= least);
+    let (mut common, others): (Vec<_>, Vec<_>) = counted.into_iter().partition(|(_, count)| *count >= least);
     common.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     (common, others)
 }
 
 /// Bounds at equal distances in the sorted values.
-fn histogram(values: &[Counted], target: usize) -> Vec<Vec<u8>> {
+fn histogram(values: &[Counted<'_>], target: usize) -> Vec<Vec<u8>> {
     if values.len() < 2 {
         return Vec::new();
     }

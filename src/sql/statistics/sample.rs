@@ -6,22 +6,18 @@
 //! A sample travels as batches: a row for each row kept (its priority, and each column as key bytes), then a row without
 //! a priority that has the counts.
 
-use super::Sketch;
+use super::{Sketch, reservoir::Reservoir};
 use crate::{
     base::{
-        batch::{Batch, Column},
+        batch::Batch,
         hash, key,
-        limits::{BATCH_ROWS, SAMPLE_BYTES_MAX, SAMPLE_ROWS},
+        limits::BATCH_ROWS,
         types::{DataType, TypeKind},
         value::Value,
     },
     error::{Error, Result},
 };
-use std::collections::BinaryHeap;
 
-/// Longer key bytes of a value are counted, but no candidates for the most common values or the histogram, as in
-/// PostgreSQL: they cost much and are nearly always unique.
-const VALUE_BYTES_MAX: usize = 256;
 /// Columns before those of the table: the priority and the number of rows seen.
 const LEADING_COLUMNS: usize = 2;
 
@@ -29,12 +25,10 @@ const LEADING_COLUMNS: usize = 2;
 pub struct Sample {
     pub(super) types: Vec<DataType>,
     pub(super) columns: Vec<Seen>,
-    pub(super) kept: BinaryHeap<Kept>,
+    pub(super) kept: Reservoir,
     /// Rows that passed by.
     pub(super) rows: u64,
     seed: u64,
-    rows_max: usize,
-    bytes: usize,
     scratch: Vec<u8>,
 }
 
@@ -47,32 +41,15 @@ pub(super) struct Seen {
     pub sketch: Sketch,
 }
 
-/// A row that stays for now; the one with the highest priority goes first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Kept {
-    priority: u64,
-    pub values: Box<[Part]>,
-}
-
-/// A value in a sampled row.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
-    Null,
-    Long,
-    Value(Box<[u8]>),
-}
-
 impl Sample {
     /// Nothing seen yet of rows with columns of these types.
     pub fn new(types: &[DataType], seed: u64) -> Sample {
         Sample {
             types: types.to_vec(),
             columns: types.iter().map(|_| Seen::default()).collect(),
-            kept: BinaryHeap::new(),
+            kept: Reservoir::new(types.len()),
             rows: 0,
             seed,
-            rows_max: SAMPLE_ROWS,
-            bytes: 0,
             scratch: Vec::new(),
         }
     }
@@ -85,7 +62,7 @@ impl Sample {
 
     /// About how many bytes it holds.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.columns.len() * Sketch::default().as_bytes().len()
+        self.kept.bytes() + self.columns.len() * Sketch::default().as_bytes().len()
     }
 
     /// Rows pass by.
@@ -112,33 +89,20 @@ impl Sample {
             words[8..].copy_from_slice(&number.to_le_bytes());
             // The priority travels as a signed number.
             let priority = hash::bytes(&words) >> 1;
-            if self.wants(priority) {
-                let values =
-                    batch.columns.iter().zip(&self.types).map(|(column, data_type)| part(column, row, *data_type));
-                let values = values.collect();
-                self.keep(Kept { priority, values });
+            if self.kept.wants(priority) {
+                for (column, data_type) in batch.columns.iter().zip(&self.types) {
+                    self.scratch.clear();
+                    key::encode_column_value(column, row, *data_type, false, false, &mut self.scratch);
+                    self.kept.push_value((!column.is_null(row)).then_some(&self.scratch[..]));
+                }
+                self.kept.end_row(priority);
             }
         }
         self.rows += batch.rows as u64;
     }
 
-    fn wants(&self, priority: u64) -> bool {
-        self.kept.len() < self.rows_max || self.kept.peek().is_some_and(|worst| priority < worst.priority)
-    }
-
-    fn keep(&mut self, row: Kept) {
-        self.bytes += row.bytes();
-        self.kept.push(row);
-        if self.bytes > SAMPLE_BYTES_MAX && self.kept.len() > 1 {
-            self.rows_max = self.kept.len() / 2;
-        }
-        while self.kept.len() > self.rows_max {
-            self.bytes -= self.kept.pop().map_or(0, |row| row.bytes());
-        }
-    }
-
     /// What was seen, as batches.
-    pub fn into_batches(self) -> Vec<Batch> {
+    pub fn into_batches(mut self) -> Vec<Batch> {
         let types = Sample::batch_types(self.types.len());
         let mut batches = vec![Batch::new(types.iter().copied())];
         let mut push = |row: Vec<Value>| {
@@ -149,13 +113,9 @@ impl Sample {
                 batch.push_row(row);
             }
         };
-        for row in self.kept {
-            let values = row.values.into_iter().map(|part| match part {
-                Part::Null => Value::Null,
-                Part::Long => Value::bytea([]),
-                Part::Value(bytes) => Value::bytea(bytes),
-            });
-            push([Value::Int8(row.priority as i64), Value::Null].into_iter().chain(values).collect());
+        for (priority, values) in self.kept.rows() {
+            let values = values.map(|value| value.map_or(Value::Null, Value::bytea));
+            push([Value::Int8(priority as i64), Value::Null].into_iter().chain(values).collect());
         }
         let counts = self.columns.iter().map(|seen| {
             let parts = [&seen.nulls.to_le_bytes()[..], &seen.bytes.to_le_bytes()[..], seen.sketch.as_bytes()];
@@ -169,18 +129,20 @@ impl Sample {
     pub fn merge(&mut self, batch: &Batch) -> Result<()> {
         let broken = || Error::internal("a sample of rows is not one");
         for row in 0..batch.rows {
-            let mut values = batch.row(row).into_iter();
+            let mut values = batch.columns.iter().map(|column| column.value(row));
             let (Some(priority), Some(rows)) = (values.next(), values.next()) else { return Err(broken()) };
             match (priority, rows) {
                 (Value::Int8(priority), _) => {
                     let priority = priority as u64;
-                    if self.wants(priority) {
-                        let values = values.map(|value| match value {
-                            Value::Bytea(bytes) if bytes.is_empty() => Part::Long,
-                            Value::Bytea(bytes) => Part::Value(bytes[..].into()),
-                            _ => Part::Null,
-                        });
-                        self.keep(Kept { priority, values: values.collect() });
+                    if self.kept.wants(priority) {
+                        for value in values {
+                            self.kept.push_value(if let Value::Bytea(bytes) = &value {
+                                Some(&bytes[..])
+                            } else {
+                                None
+                            });
+                        }
+                        self.kept.end_row(priority);
                     }
                 }
                 (_, Value::Int8(rows)) => {
@@ -206,23 +168,4 @@ impl Seen {
         self.sketch.merge(&Sketch::from_bytes(sketch)?);
         Some(())
     }
-}
-
-impl Kept {
-    fn bytes(&self) -> usize {
-        let long = |part: &Part| match part {
-            Part::Value(bytes) => bytes.len(),
-            Part::Null | Part::Long => 0,
-        };
-        size_of::<Kept>() + self.values.iter().map(|part| size_of::<Part>() + long(part)).sum::<usize>()
-    }
-}
-
-fn part(column: &Column, row: usize, data_type: DataType) -> Part {
-    if column.is_null(row) {
-        return Part::Null;
-    }
-    let mut bytes = Vec::new();
-    key::encode_column_value(column, row, data_type, false, false, &mut bytes);
-    if bytes.len() > VALUE_BYTES_MAX { Part::Long } else { Part::Value(bytes.into()) }
 }
