@@ -15,13 +15,15 @@ use std::collections::BTreeMap;
 /// The rows of a system tablet, by key.
 pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 
+/// Whether a row goes to the cluster as it is. These record numbers that must not be given out again.
+fn is_copied(key: &[u8]) -> bool {
+    Counter::id_of(key).is_some() || key.starts_with(&StorageBlock::count_key())
+}
+
 impl SystemRows {
     /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.
     pub fn includes(key: &[u8]) -> bool {
-        key.starts_with(&SYSTEM_PREFIX)
-            || key == topology::row_key()
-            || Counter::id_of(key).is_some()
-            || key.starts_with(&StorageBlock::count_key())
+        key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key() || is_copied(key)
     }
 
     /// The stored topology. A single node has one only once a setting was changed.
@@ -46,7 +48,7 @@ impl SystemRows {
         catalog.advance();
         let rows = catalog::differences(None, &catalog)?.into_iter();
         let mut rows: BTreeMap<_, _> = rows.filter_map(|(key, value)| Some((key, value?))).collect();
-        rows.extend(self.0.clone().into_iter().filter(|(key, _)| Counter::id_of(key).is_some()));
+        rows.extend(self.0.clone().into_iter().filter(|(key, _)| is_copied(key)));
         let row = rmp_serde::to_vec_named(cluster);
         let row = row.map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
         rows.insert(topology::row_key(), row);
