@@ -120,7 +120,8 @@ facts! {
     Macaddr8 774 775 8 b'U' 0 "macaddr8" "macaddr8" MACADDR;
     Bit 1560 1561 -1 b'V' 0 "bit" "bit" BITS;
     Varbit 1562 1563 -1 b'V' 1 "varbit" "bit varying" BITS;
-    Citext 9000 9001 -1 b'S' 0 "citext" "citext" CITEXT;
+    // Drivers take oids below 10,000 for types that they must know.
+    Citext 13_700 13_701 -1 b'S' 0 "citext" "citext" CITEXT;
     Cstring 2275 1263 -2 b'P' 0 "cstring" "cstring" SCALAR;
     Trigger 2279 0 4 b'P' 0 "trigger" "trigger" SCALAR;
     EventTrigger 3838 0 4 b'P' 0 "event_trigger" "event_trigger" SCALAR;

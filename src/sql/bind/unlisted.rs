@@ -59,6 +59,7 @@ const MISSING: &[(&str, &str)] = &[
     ("XML", "xmlagg xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
     ("a large object", "lo_* loread lowrite"),
     ("password hashing or encryption", "crypt gen_salt encrypt decrypt pgp_*"),
+    ("the similarity of words", "*word_similarity"),
     ("seeding random()", "setseed"),
     ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
     ("a position in the write-ahead log", "pg_current_wal_* pg_walfile_* pg_switch_wal"),
@@ -78,6 +79,10 @@ impl Binder<'_> {
             MISSING.iter().find(|(_, names)| names.split(' ').any(|pattern| fits(name, pattern)))
         {
             return Err(self.unsupported(&format!("{feature}, as in the function {name},"), span));
+        }
+        // As an overload it would make `age('2000-01-01')` ambiguous.
+        if name == "age" && matches!(&arguments[..], [(only, _)] if only.data_type().kind == TypeKind::Xid) {
+            return self.call_bound("mxid_age", arguments, span);
         }
         let (Some((data_type, symbol)), Ok([left, right])) = (operator_of(name), <[_; 2]>::try_from(arguments)) else {
             return Err(error);

@@ -185,6 +185,8 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         Action::SetSchema(reader.identifier()?)
     } else if is_in_schema && kind != Kind::Extension && reader.accept_all(&["owner", "to"]) {
         Action::SetOwner(role_name(reader)?)
+    } else if reader.next_are(&["depends", "on"]) || reader.next_are(&["no", "depends"]) {
+        return Err(Error::unsupported("DEPENDS ON EXTENSION").with_hint("Drop the object before the extension."));
     } else {
         return Ok(None);
     };

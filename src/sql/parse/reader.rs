@@ -75,13 +75,16 @@ impl Reader<'_, '_> {
 
     /// Runs `read`, and also gives the text that it has read.
     pub(super) fn text_of<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<(T, String)> {
-        let start = self.source.offset(self.parser.peek_token_ref().span.start);
+        // The end of input has no place, and nothing follows it.
+        let start =
+            if self.is_at_end() { usize::MAX } else { self.source.offset(self.parser.peek_token_ref().span.start) };
         let value = read(self)?;
         // Tokens that `rewrite` has added or moved do not end where the text does.
         let next = self.parser.peek_token_ref();
         let stop = if next.token == Token::EOF { self.end } else { Some(next.span.start) };
         let stop = stop.map_or(self.source.text().len(), |stop| self.source.offset(stop));
-        let mut scanner = super::scan::Scanner::new(self.source.text(), start..stop.max(start));
+        let start = start.min(stop);
+        let mut scanner = super::scan::Scanner::new(self.source.text(), start..stop);
         let mut end = start;
         while let Some(lexeme) = scanner.next()? {
             end = lexeme.end();

@@ -6,7 +6,7 @@
 use super::{depth, errors, keywords, source::Source, tokens};
 use crate::{
     base::{fiber, limits::STATEMENT_DEPTH_MAX},
-    error::Result,
+    error::{Error, Result},
 };
 use sqlparser::{
     keywords::Keyword,
@@ -174,6 +174,7 @@ impl Rewriter<'_> {
             (_, "national", "character" | "char") => self.skip(1),
             (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
+            ("from" | "join" | "lateral" | ",", "xmltable", "(") => return Err(Error::unsupported("XMLTABLE")),
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),
@@ -210,6 +211,7 @@ impl Rewriter<'_> {
 
     fn begins_query(&self) -> bool {
         match self.behind(1) {
+            _ if self.first() == "reindex" => false,
             "(" | ")" | "union" | "intersect" | "except" | "all" | "distinct" | "as" | "for" => true,
             "into" => false,
             _ => self.output.is_empty() || matches!(self.first(), "explain" | "insert"),

@@ -46,7 +46,13 @@ impl Reader<'_, '_> {
             let value = self.setting_values()?;
             return Ok(UtilityTree::Set { scope, name: "search_path".to_owned(), value });
         }
+        if self.accept_all(&["xml", "option"]) {
+            return Ok(UtilityTree::Set { scope, name: "xmloption".to_owned(), value: self.setting_values()? });
+        }
         let name = self.setting_name()?;
+        if self.next_are(&["from", "current"]) {
+            return Err(Error::unsupported("SET … FROM CURRENT outside of a definition").with_hint("Give the value."));
+        }
         if !self.parser.consume_token(&Token::Eq) && !self.accept("to") {
             return self.here();
         }

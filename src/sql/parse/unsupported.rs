@@ -38,7 +38,7 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
     ("alter", "set tablespace|set access method|set without", LEAVE_OUT),
     ("alter", "cluster on|inherit|not of|attach partition|detach partition", LEAVE_OUT),
-    ("alter", "depends on extension|all in tablespace", LEAVE_OUT),
+    ("alter", "all in tablespace", LEAVE_OUT),
 ];
 
 /// Lexemes that are looked at from the start of a statement, and on each side of an error.

@@ -140,6 +140,10 @@ impl CreateTrigger {
         let mut named =
             edit.schemas_for(name)?.into_iter().flat_map(|schema| edit.catalog.routines_named(schema, &name.name));
         let Some(function) = named.find(|routine| routine.inputs().next().is_none()) else {
+            if name.name == "suppress_redundant_updates_trigger" || name.name.starts_with("tsvector_update_trigger") {
+                let error = Error::unsupported(format_args!("the trigger function {name}"));
+                return Err(error.with_hint("Write a trigger function in PL/pgSQL."));
+            }
             return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
         };
         edit.catalog.require(edit.role(), Object::Routine(function.oid), Privileges::EXECUTE)?;

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     base::{
         ids::{ColumnId, RoleId, SchemaId},
-        types::DeclaredType,
+        types::{DeclaredType, TypeKind},
     },
     catalog::{
         Address, Dependency, DependencyKind, Index, Object, RoutineLanguage, StoredSql, Table, TypeDefinition,
@@ -223,6 +223,10 @@ impl Graph<'_, '_> {
             if let Some(extension) = function.extension(viewer) {
                 self.add((PROC, function.oid, 0), (EXTENSION, extension.oid, 0), 'e');
             }
+        }
+        if let Some(citext) = viewer.extensions().find(|extension| extension.name == TypeKind::Citext.name()) {
+            self.add((TYPE, TypeKind::Citext.oid(), 0), (EXTENSION, citext.oid, 0), 'e');
+            self.add((TYPE, TypeKind::Citext.array_oid(), 0), (TYPE, TypeKind::Citext.oid(), 0), 'i');
         }
         self.add((LANGUAGE, PLPGSQL_LANGUAGE_OID, 0), (EXTENSION, PLPGSQL_EXTENSION_OID, 0), 'e');
     }

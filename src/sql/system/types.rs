@@ -83,6 +83,7 @@ fn plain_types() -> impl Iterator<Item = DataType> {
 fn io_stem(data_type: DataType) -> String {
     use TypeKind as K;
     let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
+    let is_joined = is_joined || matches!(data_type.kind, K::Tid | K::Xid | K::Cid);
     let separator = if is_joined || data_type.is_vector() || data_type.kind == K::Bytea { "" } else { "_" };
     data_type.catalog_name() + separator
 }
@@ -160,12 +161,18 @@ impl Listed<'_> {
     }
 }
 
+/// The schema of a built-in type. `citext` lies with its extension, where drivers look for it.
+pub(super) fn schema_of(viewer: &Viewer<'_>, kind: TypeKind) -> SchemaId {
+    let extension = (kind == TypeKind::Citext).then(|| viewer.catalog.extension_named(viewer.database, kind.name()));
+    extension.flatten().map_or(SchemaId(PG_CATALOG_OID), |extension| extension.schema)
+}
+
 fn types(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for data_type in plain_types() {
         let (kind, name) = (data_type.kind, &data_type.catalog_name());
         let (element, array_oid) = if data_type.array { (kind.oid(), 0) } else { (0, kind.array_oid()) };
-        let (schema, owner) = (SchemaId(PG_CATALOG_OID), RoleId::ADMINISTRATOR);
+        let (schema, owner) = (schema_of(viewer, kind), RoleId::ADMINISTRATOR);
         let class = if kind.is_pseudo() { 'p' } else { 'b' };
         let particular = row! { typtype: class, typispreferred: data_type.is_preferred(), typelem: element };
         Listed { oid: data_type.oid(), array_oid, name, schema, owner, data_type }.push(
@@ -194,8 +201,17 @@ fn push_user_type(viewer: &Viewer<'_>, found: &UserType, rows: &mut Vec<Row>) {
         TypeDefinition::Enum(_) => (DataType::of(TypeKind::Enum(oid)), SHARED_IO[1].0, row! { typtype: 'e' }),
         TypeDefinition::Domain(domain) => {
             let (base, default) = (domain.base, domain.default.as_ref().map(|_| StoredAt::DomainDefault(oid)));
+            // Drivers choose the codec by these, so they are the base type's.
+            let base_io = match base.data_type.kind {
+                _ if base.data_type.array => SHARED_IO[0].0,
+                TypeKind::Enum(_) => SHARED_IO[1].0,
+                kind if kind.is_row() => TypeKind::Record.oid(),
+                kind => kind.oid(),
+            };
             let particular = row! {
                 typtype: 'd',
+                typoutput: io_oid(base_io, 1),
+                typsend: io_oid(base_io, 3),
                 typnotnull: domain.not_null,
                 typbasetype: base.oid(),
                 typtypmod: if base.domain.is_some() { -1 } else { base.data_type.shown_modifier() },

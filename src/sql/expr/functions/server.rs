@@ -35,6 +35,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_jit_available", &[], BOOL, |_, _| Ok(Value::Bool(false))).stable(),
     scalar("pg_encoding_max_length", &[INT4], INT4, encoding_max_length),
+    // Transaction ids do not wrap around, so nothing ages.
+    scalar("mxid_age", &[Slot::Exact(DataType::of(TypeKind::Xid))], INT4, |_, _| Ok(Value::Int4(0))).stable(),
     // No node is a standby.
     absent("pg_last_wal_receive_lsn", &[], LSN),
     absent("pg_last_wal_replay_lsn", &[], LSN),

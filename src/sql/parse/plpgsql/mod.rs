@@ -120,6 +120,9 @@ impl Parser<'_> {
         }
         let found = self.declare(&label, Variable { name: "found".into(), ..Variable::default() });
         while self.accept("#") {
+            if matches!(self.peek(0), "print_strict_params" | "option") {
+                return Err(Error::unsupported(format_args!("#{}", self.peek(0))).with_hint("Leave it out."));
+            }
             self.require("variable_conflict")?;
             self.conflict = match self.peek(0) {
                 "error" => Conflict::Error,

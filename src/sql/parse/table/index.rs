@@ -113,9 +113,6 @@ pub(super) fn alter(reader: &mut Reader<'_, '_>) -> Result<TableStatement> {
     let (mut set, mut reset) = (Vec::new(), Vec::new());
     reader.list(|reader| match (reader.peek(0), reader.peek(1)) {
         ("attach", "partition") => Err(partitions_are_no_tables("ATTACH PARTITION")),
-        ("depends", _) | ("no", "depends") => {
-            Err(Error::unsupported("DEPENDS ON EXTENSION").with_hint("Drop the index before the extension."))
-        }
         ("alter", _) => Err(Error::unsupported("ALTER INDEX … SET STATISTICS")
             .with_hint("ANALYZE gathers statistics of columns, not of expressions.")),
         ("set", "tablespace") => reader.expect_all(&["set", "tablespace"]).and_then(|()| tablespace(reader)),

@@ -13,6 +13,7 @@ use crate::{
         class::{self, Class, Source},
         definitions::StoredAt,
         row::{Row, row},
+        types::schema_of,
     },
 };
 
@@ -40,7 +41,7 @@ pub(super) fn identity(viewer: &Viewer<'_>, declared: DeclaredType) -> (SchemaId
     match declared.dependency().and_then(|oid| viewer.catalog.schema_and_name(oid)) {
         Some((schema, name)) if declared.oid() >= user_array_oid(0) => (schema, format!("_{name}")),
         Some((schema, name)) => (schema, name.to_owned()),
-        None => (PG_CATALOG, declared.data_type.catalog_name()),
+        None => (schema_of(viewer, declared.data_type.kind), declared.data_type.catalog_name()),
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) fn identity(viewer: &Viewer<'_>, declared: DeclaredType) -> (SchemaId
 pub(super) fn standard_name(declared: DeclaredType) -> &'static str {
     match declared.data_type {
         DataType { array: true, .. } => "ARRAY",
-        _ if declared.dependency().is_some() => "USER-DEFINED",
+        data_type if declared.dependency().is_some() || data_type.kind == TypeKind::Citext => "USER-DEFINED",
         data_type => data_type.kind.shown(),
     }
 }
