@@ -8,6 +8,7 @@ mod authorization;
 mod backup;
 mod bad_input;
 mod certificates;
+mod client_errors;
 mod cluster;
 mod cluster_backup;
 mod concurrent_index;
