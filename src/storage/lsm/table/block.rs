@@ -294,6 +294,8 @@ pub struct BlockCursor {
     /// For walking back: the entries from the restart up to the current one.
     trail: Vec<Step>,
     trail_keys: Vec<u8>,
+    /// Memory for the key of the walk that finds them.
+    spare_key: Vec<u8>,
 }
 
 /// An entry passed on the way to the current one.
@@ -376,6 +378,8 @@ impl BlockCursor {
         let Some(block) = self.block.as_ref().filter(|block| block.plain) else { return Ok(()) };
         let (mut at, begin) = (self.next, values.len());
         let mut restart = block.restart_after(at);
+        // A restart may lie a few entries behind the last one that is wanted.
+        values.reserve(wanted.saturating_add(8).min(block.entries()).min(block.entries_end));
         while at < block.entries_end && values.len() - begin < wanted {
             let end = block.restart(restart);
             while at < end {
@@ -483,7 +487,8 @@ impl BlockCursor {
 
     /// Notes the entries from `start` on for which `wanted` holds.
     fn collect(&mut self, block: &Rc<Block>, start: usize, wanted: impl Fn(&Self) -> bool) -> Result<(), Malformed> {
-        let mut walker = BlockCursor { block: Some(block.clone()), next: start, ..BlockCursor::default() };
+        let key = std::mem::take(&mut self.spare_key);
+        let mut walker = BlockCursor { block: Some(block.clone()), next: start, key, ..BlockCursor::default() };
         self.trail.clear();
         self.trail_keys.clear();
         while walker.advance()? && wanted(&walker) {
@@ -498,6 +503,7 @@ impl BlockCursor {
                 value: walker.value,
             });
         }
+        self.spare_key = walker.key;
         Ok(())
     }
 
