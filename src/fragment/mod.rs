@@ -6,10 +6,12 @@
 mod brought;
 mod covered;
 mod driver;
+pub(crate) mod entries;
 pub(crate) mod exchange;
 pub(crate) mod first;
 pub(crate) mod gauge;
 pub(crate) mod late;
+pub(crate) mod limited;
 mod modify;
 mod owner;
 mod position;

@@ -9,44 +9,69 @@ use crate::{
         position::Intervals,
     },
     catalog::{Partitioner, Table},
-    error::{Error, Result},
+    error::Result,
     sql::{
         expr::Context,
         plan::{Bound as PlanBound, Scan},
-        spans::{KeyColumn, Range, check_room, key_columns, spans},
+        spans::{KeyColumn, Range, Span, check_room, key_columns, spans},
     },
 };
 use std::ops::Bound;
 
-/// The ranges of a scan at some positions of its keyspace: bucket by bucket, and within each in the scan's direction.
-pub fn ranges(scan: &Scan, partitioner: &Partitioner, positions: &Intervals, context: &Context) -> Result<Vec<Range>> {
+/// The ranges of a scan in several sets of positions of its keyspace, each with the number of its set. They come set by set, bucket
+/// by bucket, and within each in the scan's direction.
+pub fn ranges<'p>(
+    scan: &Scan,
+    partitioner: &Partitioner,
+    parts: impl Iterator<Item = &'p Intervals>,
+    context: &Context,
+) -> Result<Vec<(usize, Range)>> {
     let columns = key_columns(&scan.table, scan.index)?;
     let Some(spans) = spans(&scan.bounds, &columns, context)? else { return Ok(Vec::new()) };
     let equalities = scan.bounds.iter().take_while(|bound| !matches!(bound, PlanBound::Range { .. })).count();
     let is_placed = placing_columns(&scan.table, scan.index, &columns).is_some_and(|count| equalities >= count);
-    let mut ranges = Vec::new();
-    if is_placed {
-        // Each span has one position, so it lies in one bucket of one tablet.
-        for span in spans {
-            let position =
-                partitioner.position(scan.table.partition_key_of(scan.index, &span.equal).unwrap_or_default());
-            if positions.contains(&position) {
-                ranges.push(span.range(&key::prefix(scan.table.storage, scan.index, position.bucket())));
+    // Hashed rows in one bucket have the same key ranges at any positions.
+    let is_shared = !is_placed && !partitioner.is_ordered() && partitioner.buckets() == 1;
+    let mut ranges: Vec<(usize, Range)> = Vec::with_capacity(parts.size_hint().0);
+    for (number, positions) in parts.enumerate().filter(|(_, positions)| !positions.is_empty()) {
+        let start = ranges.len();
+        if let Some(&(first, _)) = ranges.first().filter(|_| is_shared) {
+            ranges.extend_from_within(..ranges.partition_point(|(part, _)| *part == first));
+            ranges[start..].iter_mut().for_each(|(part, _)| *part = number);
+            continue;
+        }
+        if is_placed {
+            ranges.extend(placed(scan, partitioner, positions, &spans).map(|range| (number, range)));
+            ranges[start..].sort_by_key(|(_, range)| bucket_of(range));
+        } else {
+            let owned = partitioner.key_ranges(&scan.table, scan.index, positions);
+            check_room(if partitioner.is_ordered() { 1 } else { owned.len() }, spans.len(), context)?;
+            for keys in &owned {
+                let prefix = &keys.start[..key::PREFIX_BYTES];
+                ranges.extend(spans.iter().filter_map(|span| Some((number, clipped(span.range(prefix), keys)?))));
             }
         }
-        ranges.sort_by_key(bucket_of);
-    } else {
-        let owned = partitioner.key_ranges(&scan.table, scan.index, positions);
-        check_room(if partitioner.is_ordered() { 1 } else { owned.len() }, spans.len(), context)?;
-        for keys in &owned {
-            let prefix = &keys.start[..key::PREFIX_BYTES];
-            ranges.extend(spans.iter().filter_map(|span| clipped(span.range(prefix), keys)));
+        if scan.reverse {
+            let buckets = ranges[start..].chunk_by_mut(|(_, one), (_, other)| bucket_of(one) == bucket_of(other));
+            buckets.for_each(<[(usize, Range)]>::reverse);
         }
     }
-    if scan.reverse {
-        ranges.chunk_by_mut(|one, other| bucket_of(one) == bucket_of(other)).for_each(<[Range]>::reverse);
-    }
     Ok(ranges)
+}
+
+/// The ranges of those spans that are at some positions. Each span has one position, so it lies in one bucket of one tablet.
+fn placed(
+    scan: &Scan,
+    partitioner: &Partitioner,
+    positions: &Intervals,
+    spans: &[Span],
+) -> impl Iterator<Item = Range> {
+    spans.iter().filter_map(move |span| {
+        let position = partitioner.position(scan.table.partition_key_of(scan.index, &span.equal).unwrap_or_default());
+        positions
+            .contains(&position)
+            .then(|| span.range(&key::prefix(scan.table.storage, scan.index, position.bucket())))
+    })
 }
 
 /// The bucket that a range lies in.
@@ -88,13 +113,4 @@ fn placing_columns(table: &Table, index: IndexId, columns: &[KeyColumn]) -> Opti
         (IndexId::PRIMARY, Some(count)) => Some(count.into()),
         _ => table.is_placed_by_own_columns(index).then_some(columns.len()),
     }
-}
-
-/// The primary key's bytes behind the columns of a non-unique index entry (or of a unique one with a NULL).
-pub fn primary_key_of_entry<'k>(table: &Table, index: IndexId, mut columns: &'k [u8]) -> Result<&'k [u8]> {
-    for column in key_columns(table, index)? {
-        let rest = key::skip_value(columns, column.data_type, column.descending);
-        columns = rest.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
-    }
-    Ok(columns)
 }

@@ -4,6 +4,7 @@
 //! as it fails or proves long. The caller then starts ordinary fragments, which also report the error.
 
 use super::{
+    limited::Limited,
     owner::{Fragments, TabletContext},
     position::Part,
     source::Source,
@@ -18,7 +19,10 @@ use crate::{
     },
     error::{Error, Result},
     rpc::{FragmentRequest, calls::ReadShort},
-    sql::execute::{self, Executor, Step},
+    sql::{
+        execute::{self, Executor, Step},
+        plan::Scan,
+    },
     tablet::raft::FollowerTerm,
     txn::{ReadView, TableUse},
 };
@@ -69,13 +73,36 @@ pub(super) async fn recheck(parts: &[Part], view: &ReadView, scanned: &[TableUse
 async fn run(fragments: &Fragments, parts: Vec<Part>, request: &FragmentRequest) -> Result<Option<Vec<Batch>>> {
     let FragmentRequest { plan, context, view, .. } = request;
     let _readers: Vec<_> = parts.iter().map(|part| part.tablet.transactions.add_reader()).collect();
-    let mut executor = Executor::within(plan, context.clone(), fragments.scratch().budget().clone(), None)?;
-    let scan = match executor.sources() {
-        [execute::Source::Scan(scan)] if !scan.table.is_multi() && request.modify.is_none() => scan.clone(),
-        _ => return Err(Error::internal("a fragment is not a short read")),
+    let open = |scan: Scan| match scan.table.is_multi() || request.modify.is_some() {
+        true => Err(not_short()),
+        false => Ok((TableUse::of(&scan.table), Source::over(parts, scan, context, *view)?)),
     };
-    let scanned = [TableUse::of(&scan.table)];
-    let mut source = Box::new(Source::over(parts, scan, context, *view)?);
+    let (table, mut source);
+    let batches = if let Some(limited) = Limited::of(plan, context) {
+        (table, source) = open(limited.scan())?;
+        limited.read(&mut source, fragments.env(), context, ROWS_READ_MAX).await?
+    } else {
+        let executor = Box::new(Executor::within(plan, context.clone(), fragments.scratch().budget().clone(), None)?);
+        let [execute::Source::Scan(scan)] = executor.sources() else { return Err(not_short()) };
+        (table, source) = open(scan.clone())?;
+        Box::pin(execute_all(fragments, executor, &mut source)).await?
+    };
+    if batches.is_some() {
+        recheck(source.parts(), view, &[table]).await?;
+    }
+    Ok(batches)
+}
+
+fn not_short() -> Error {
+    Error::internal("a fragment is not a short read")
+}
+
+/// All rows of a fragment with any operators, unless it proves long.
+async fn execute_all(
+    fragments: &Fragments,
+    mut executor: Box<Executor>,
+    source: &mut Source,
+) -> Result<Option<Vec<Batch>>> {
     let (mut batches, mut bytes) = (Vec::new(), 0);
     loop {
         match fragments.env().run_preemptible(|| executor.next()).await? {
@@ -89,7 +116,7 @@ async fn run(fragments: &Fragments, parts: Vec<Part>, request: &FragmentRequest)
                 }
                 batches.push(batch);
             }
-            Step::Done => return recheck(source.parts(), view, &scanned).await.map(|()| Some(batches)),
+            Step::Done => return Ok(Some(batches)),
         }
     }
 }

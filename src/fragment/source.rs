@@ -6,18 +6,18 @@
 
 use super::{
     covered::Covered,
+    entries::RowKeys,
     gauge::{Gauge, LATE_ROWS_MIN},
     late::Late,
     owner::TabletContext,
     position::{Part, Position},
-    ranges::{has_whole_keys, primary_key_of_entry, ranges},
+    ranges::{has_whole_keys, ranges},
     scans::Parked,
 };
 use crate::{
     base::{
         batch::{Batch, Column, value_bytes},
         ids::{IndexId, TabletId},
-        key,
         limits::{BATCH_BYTES, BATCH_ROWS, SHORT_BATCH_BYTES},
         merge,
         position::Intervals,
@@ -30,11 +30,11 @@ use crate::{
     catalog::{Keyspace, Table},
     error::{Error, Result},
     sql::{
-        expr::{Context, constant},
+        expr::{Context, Expr, constant},
         plan,
         record::RecordReader,
     },
-    txn::{ReadView, Scan, Snapshot},
+    txn::{Look, ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
 
@@ -47,6 +47,9 @@ const BATCH_GROWTH: usize = 4;
 
 /// Rows of a first batch at most: how long they are is not known yet.
 const FIRST_ROWS_MAX: usize = 256;
+
+/// Rows that are taken from a block at once may be so many more than were asked for.
+const SURPLUS_ROWS: usize = 4;
 
 /// Rows that may gain more than this from the defaults of added columns are decoded one by one.
 const DRAINED_MISSING_BYTES_MAX: usize = 512;
@@ -133,7 +136,7 @@ impl Source {
             batch_bytes: SHORT_BATCH_BYTES,
             missing_bytes: wanted.iter().map(|(_, value)| value_bytes(value) - size_of::<Value>()).sum(),
             wanted,
-            expected_rows: 0,
+            expected_rows: if plan.first_rows < FIRST_ROWS_MAX { plan.first_rows + SURPLUS_ROWS } else { 0 },
             plan,
         })
     }
@@ -143,15 +146,12 @@ impl Source {
         if self.has_ranges {
             return Ok(());
         }
-        let evaluate = || {
-            let mut all = Vec::new();
-            for (number, part) in self.parts.iter().enumerate() {
-                let ranges = ranges(&self.plan, self.keyspace.partitioner(), &part.positions, &self.context)?;
-                all.extend(ranges.into_iter().map(|range| (number, range)));
-            }
-            Ok(all)
+        let parts = self.parts.iter().map(|part| &part.positions);
+        let evaluate = || ranges(&self.plan, self.keyspace.partitioner(), parts, &self.context);
+        let ranges = match self.plan.bounds.iter().all(is_one_value) {
+            true => evaluate()?,
+            false => self.tablet.fragments.env().run_preemptible(evaluate).await?,
         };
-        let ranges = self.tablet.fragments.env().run_preemptible(evaluate).await?;
         let most = self.plan.rows_per_key.as_deref().map(|count| constant(count, &self.context)).transpose()?;
         self.has_ranges = true;
         match &mut self.points {
@@ -212,6 +212,19 @@ impl Source {
 
     /// The next rows within the bounds; `None` at the end. (The executor applies the filter.)
     pub async fn next(&mut self) -> Result<Option<Batch>> {
+        let batch = self.read().await?;
+        self.park();
+        Ok(batch)
+    }
+
+    /// The same with about so many rows, for a reader that asks again at once or never. So the cursors are not parked.
+    pub(super) async fn next_few(&mut self, rows: usize) -> Result<Option<Batch>> {
+        self.batch_rows = rows.clamp(1, FIRST_ROWS_MAX);
+        self.expected_rows = self.batch_rows + SURPLUS_ROWS;
+        self.read().await
+    }
+
+    async fn read(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
         if !self.is_ownership_checked {
             if self.records.is_some() {
@@ -245,7 +258,6 @@ impl Source {
         self.late = late;
         let rows_read = gauge.read.max(batch.rows);
         self.rows_read += rows_read;
-        self.park();
         self.size_next_batch(&batch, rows_read, bytes_max * BATCH_GROWTH);
         Ok((rows_read > 0).then_some(batch))
     }
@@ -430,15 +442,34 @@ impl Source {
     /// Fills a batch with the rows that index entries point to, as many as one answer of each tablet brings.
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
         let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
-        while self.row_keys.len() < rows_max && self.advance().await? {
+        let mut row_keys = RowKeys::new(&self.plan.table, self.plan.index)?;
+        let is_local = !self.plan.table.is_placed_by_own_columns(self.plan.index);
+        let (mut entries, mut bytes) = (0usize, 0);
+        while batch.rows + self.row_keys.len() < rows_max && bytes < BATCH_BYTES && self.advance().await? {
             let Some((scan, part)) = self.position.current() else { break };
-            let row_key = self.row_key(self.parts[part].tablet.id, scan.key(), scan.value())?;
-            self.row_keys.push(row_key);
-            if self.row_keys.len().is_multiple_of(ROWS_BETWEEN_YIELDS) {
+            let own = &self.parts[part].tablet;
+            let (tablet, key) =
+                row_keys.of_entry(&self.plan.table, &self.keyspace, own.id, scan.key(), scan.value())?;
+            // A row that is in memory is taken at once. The first that is not waits, and so do all behind it.
+            let read = |stored: &[u8]| self.push(batch, key, stored).map(|()| stored.len());
+            match (is_local && self.row_keys.is_empty()).then(|| own.transactions.look_with(&self.view, key, read)) {
+                Some(Ok(Look::Value(Some(read)) | Look::Own(Some(read)))) => bytes += read?,
+                _ => self.row_keys.push((tablet, key.to_vec())),
+            }
+            entries += 1;
+            if entries.is_multiple_of(ROWS_BETWEEN_YIELDS) {
                 self.tablet.fragments.env().yield_if_needed().await;
             }
         }
         self.position.release_permit();
+        if self.row_keys.is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.read_waiting_rows(rows_max.saturating_sub(batch.rows).max(1), batch)).await
+    }
+
+    /// Adds some of the rows of `row_keys`, `rows_max` at most.
+    async fn read_waiting_rows(&mut self, rows_max: usize, batch: &mut Batch) -> Result<()> {
         let keys = &self.row_keys[..self.row_keys.len().min(rows_max)];
         let count = self.read_own_rows(keys, batch).await?;
         if count > 0 {
@@ -489,25 +520,15 @@ impl Source {
         }
         Ok(())
     }
+}
 
-    /// The row that an index entry points to: its tablet and user key.
-    fn row_key(&self, own: TabletId, entry: &[u8], value: &[u8]) -> Result<(TabletId, Vec<u8>)> {
-        let Some((_, index, _, columns)) = key::split(entry) else {
-            return Err(Error::corrupt("an index entry without a prefix"));
-        };
-        let table = &self.plan.table;
-        let unique = table.index(index).filter(|index| index.unique);
-        let primary_key = if let Some(unique) = unique {
-            table.entry_row_key(unique, value)
-        } else {
-            primary_key_of_entry(table, index, columns)?
-        };
-        let position = self.keyspace.partitioner().position(table.partition_key(primary_key));
-        let is_global = table.is_placed_by_own_columns(index);
-        // A follower is sent only scans whose rows are in its own tablet.
-        let is_elsewhere = is_global && own.as_follower().is_none();
-        let tablet = if is_elsewhere { self.keyspace.tablet_at(&position) } else { own };
-        Ok((tablet, [&key::prefix(table.storage, IndexId::PRIMARY, position.bucket()), primary_key].concat()))
+/// Whether a bound takes so little work that it needs no fiber.
+fn is_one_value(bound: &plan::Bound) -> bool {
+    let is_leaf = |expr: &Expr| matches!(expr, Expr::Literal { .. } | Expr::Parameter { .. });
+    match bound {
+        plan::Bound::Equal(value) => is_leaf(value),
+        plan::Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_leaf(value)),
+        plan::Bound::In(_) => false,
     }
 }
 
