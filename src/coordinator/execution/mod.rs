@@ -19,6 +19,8 @@ pub(crate) mod locking;
 pub mod multi;
 mod multi_views;
 pub mod nested;
+pub(crate) mod page;
+pub(crate) mod page_plan;
 pub(crate) mod pipelined;
 pub mod plan;
 pub mod point;
