@@ -51,7 +51,6 @@ use crate::{
     env::{TaskClass, Tasks},
     error::Result,
     rpc::{Network, Router, calls},
-    tablet::reads::BatchView,
     transport::Peer,
     txn::{ReadView, SchemaVersion, TableUse, Transactions, WaitsFor},
 };
@@ -245,15 +244,8 @@ impl Kv {
     ) -> Result<Option<Vec<u8>>> {
         // Keeps the version from being collected during the read.
         let snapshot = self.router().tablets().own().begin_snapshot();
-        if let Some(schema) = schema.filter(|_| reads::may_vouch(self, tablet)) {
-            let view = BatchView { snapshot: snapshot.timestamp(), is_latest: true, catalog: schema.catalog };
-            // Boxed: every point read would have to have room for it.
-            if let Some(Some(fetched)) = Box::pin(reads::fetch(self, view, &[(tablet, key.clone())])).await.pop() {
-                return Ok(fetched.value);
-            }
-        }
         let view = ReadView { schema, ..ReadView::at(self.control().read_timestamp_for_latest(snapshot.timestamp())) };
-        Ok(self.router().call(tablet, calls::Get { view, key }).await?.into_value())
+        Ok(vouched::get(self, tablet, view, key).await?.into_value())
     }
 
     /// Reads keys of any tablets, in order. Long values arrive in several rounds; `charge` gets the bytes of each and may refuse them.
