@@ -197,6 +197,13 @@ impl Binder<'_> {
                 let text = DataType::of(TypeKind::Text);
                 (left, right) = (self.implicit(left, text, span)?, self.implicit(right, text, span)?);
             }
+            if common == DataType::of(TypeKind::Citext) {
+                // Rows compare text by its bytes.
+                let data_type = DataType::of(TypeKind::Text);
+                let lower = |text| Expr::Call { function: Function::Lower, arguments: vec![text], data_type };
+                left = lower(self.explicit(left, data_type, span)?);
+                right = lower(self.explicit(right, data_type, span)?);
+            }
             lefts.push(left);
             rights.push(right);
         }
