@@ -234,8 +234,8 @@ fn many_outer_rows_run_a_subquery_in_batches() {
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a + b < 40")), Some(false));
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a = 7")), None);
     // The plan for batches meets a row that no single run does.
-    let failing = "SELECT y FROM (SELECT * FROM u WHERE x = a OFFSET 0) s WHERE z::int = 1 ORDER BY y LIMIT 1";
-    assert_eq!(is_batched(&format!("SELECT ({failing}) FROM t WHERE a > 4")), Some(false));
-    assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({failing}) l WHERE a > 4")), Some(false));
+    let failing = "SELECT y FROM u WHERE x + 0 = a AND z::int = 1 ORDER BY y LIMIT 1";
+    assert_eq!(is_batched(&format!("SELECT ({failing}) FROM t WHERE a > 460")), Some(false));
+    assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({failing}) l WHERE a > 460")), Some(false));
     assert_eq!(is_batched("SELECT (SELECT random() FROM u WHERE x = a LIMIT 1) FROM t"), None);
 }
