@@ -290,6 +290,9 @@ impl Connection {
         kv.forbid_one_hop_commit();
         let statement = kv.statement();
         self.temporary.begin_change(statement, current);
+        if let Some(open) = &self.transaction {
+            self.temporary.merge_changes(|statement| open.undo_points_before(statement));
+        }
         Ok(())
     }
 

@@ -33,7 +33,7 @@ impl Connection {
         self.advisory.start_statement();
         let Some(open) = &mut self.transaction else { return };
         open.kv.set_level(self.settings.level());
-        open.earlier_actions = open.actions.len();
+        (open.earlier_actions, open.earlier_statements) = (open.actions.len(), open.kv.statement());
         open.has_queried |= open.kv.snapshot().is_some();
         if open.kv.level() == Level::ReadCommitted {
             open.kv.drop_snapshot();

@@ -55,6 +55,12 @@ impl Temporary {
         self.undo.push((statement, before));
     }
 
+    /// Merges the changes of statements in the same group, which can only be undone together. So a loop of DDL does not keep every
+    /// version of the catalog.
+    pub fn merge_changes(&mut self, group: impl Fn(u32) -> usize) {
+        self.undo.dedup_by_key(|(statement, _)| group(*statement));
+    }
+
     /// The session's catalog, after [`Temporary::begin_change`]. Changes of its shared part are lost.
     pub fn catalog_mut(&mut self, shared: &Arc<Catalog>) -> &mut Catalog {
         Arc::make_mut(follow(self.catalog.get_mut().get_or_insert_with(|| shared.clone()), shared))

@@ -26,6 +26,8 @@ pub struct SessionTransaction {
     pub actions: PendingActions,
     /// How many of these came before the running statement.
     pub(super) earlier_actions: usize,
+    /// The last statement number before the client's running statement.
+    pub(super) earlier_statements: u32,
     /// A statement before the running one has taken a snapshot.
     pub has_queried: bool,
     /// See `advisory.rs`.
@@ -62,6 +64,7 @@ impl SessionTransaction {
             constraints: DeferredChecks::default(),
             actions: PendingActions::default(),
             earlier_actions: 0,
+            earlier_statements: 0,
             has_queried: false,
             link: None,
             savepoints: Vec::new(),
@@ -77,6 +80,12 @@ impl SessionTransaction {
     /// The first statement after the newest savepoint, or 0.
     pub fn undoable_from(&self) -> u32 {
         self.savepoints.last().map_or(0, |savepoint| savepoint.statement)
+    }
+
+    /// How many of the points that a rollback or a retry can return to lie before a statement.
+    pub(super) fn undo_points_before(&self, statement: u32) -> usize {
+        self.savepoints.partition_point(|savepoint| savepoint.statement <= statement)
+            + usize::from(self.earlier_statements < statement)
     }
 
     pub fn set_savepoint(&mut self, name: &str, portals: u64) -> Result<()> {
