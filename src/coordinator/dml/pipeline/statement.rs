@@ -30,10 +30,10 @@ use crate::{
     error::{Error, Result},
     sql::{
         execute::memory::Held,
-        expr::Context,
+        expr::{Context, is_too_much, project_at_once},
         plan::{
             JoinKind, Node,
-            write::{Change, ChangeSource, MergeAction, PreludeStep, WritePlan},
+            write::{Change, ChangeSource, MergeAction, PreludeStep, RowProgram, WritePlan},
         },
     },
 };
@@ -173,20 +173,41 @@ async fn run_change(
                 check_views(execution, change, views, &results, &rows)?;
             }
             if let Some(program) = &change.returning {
-                push_returned(execution, program, input_of(program, &rows, shown), scope, &mut returned).await?;
+                let input = input_of(program, &rows, shown);
+                match &mut with_rows {
+                    Some(with_rows) => Box::pin(push_with_rows(execution, program, input, scope, with_rows)).await?,
+                    None => push_returned(execution, program, input, scope, &mut returned).await?,
+                }
             }
-        }
-        if let Some(with_rows) = &mut with_rows {
-            Box::pin(move_returned(&mut returned, with_rows)).await?;
         }
     }
     Ok((count, returned))
 }
 
-async fn move_returned(returned: &mut Kept, to: &mut WithRows) -> Result<()> {
-    while let Some(batch) = returned.pop() {
-        let records = ColumnData::Values((0..batch.rows).map(|row| record(&batch, row)).collect());
-        to.push(&Batch::from_columns(vec![Column { data: records, nulls: None }])).await?;
+/// Adds the values of a program to the rows of a WITH query. Long values are computed, and spilled, for few rows at a time.
+async fn push_with_rows(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    input: Batch,
+    scope: &StatementScope,
+    with_rows: &mut WithRows,
+) -> Result<()> {
+    let (expressions, mut pending) = (&program.expressions, vec![input]);
+    while let Some(input) = pending.pop().filter(|input| input.rows > 0) {
+        let values = if program.query.is_some() {
+            evaluate_in(execution, program, input, scope).await?
+        } else {
+            let values =
+                execution.evaluate_for(expressions, || project_at_once(expressions, &input, &scope.context)).await;
+            if input.rows > 1 && values.as_ref().is_err_and(is_too_much) {
+                let half = input.rows / 2;
+                pending.extend([input.slice(half, input.rows), input.slice(0, half)]);
+                continue;
+            }
+            values?
+        };
+        let records = ColumnData::Values((0..values.rows).map(|row| record(&values, row)).collect());
+        with_rows.push(&Batch::from_columns(vec![Column { data: records, nulls: None }])).await?;
     }
     Ok(())
 }
