@@ -272,6 +272,7 @@ impl Output {
                 (b'c', error.column()),
                 (b'd', error.data_type()),
                 (b'n', error.constraint()),
+                (b'R', super::routine::source_routine(error)),
             ];
             for (kind, text) in optional {
                 if let Some(text) = text {
