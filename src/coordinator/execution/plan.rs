@@ -3,7 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{keyed, pipelined, stamp::CatalogStamp};
+use super::{keyed, page_plan::PagePlan, pipelined, stamp::CatalogStamp};
 use crate::{
     base::{
         features::Feature,
@@ -60,6 +60,7 @@ struct Plan {
     settings_version: Cell<u64>,
     is_keyed: OnceCell<bool>,
     is_short: OnceCell<bool>,
+    page: OnceCell<Option<Rc<PagePlan>>>,
 }
 
 impl CachedPlan {
@@ -121,6 +122,13 @@ impl CachedPlan {
     pub fn is_short(&self) -> bool {
         let plan = self.plan.borrow();
         *plan.is_short.get_or_init(|| self.is_keyed() || pipelined::is_short_query(&plan.statement))
+    }
+
+    /// How to run `statement` as a page of rows, if it is the newest plan and asks for one.
+    pub(crate) fn page(&self, statement: &Statement) -> Option<Rc<PagePlan>> {
+        let plan = self.plan.borrow();
+        let page = plan.page.get_or_init(|| PagePlan::of(&plan.statement).map(Rc::new));
+        page.clone().filter(|_| std::ptr::eq(&*plan.statement, statement))
     }
 
     /// The plan, made anew if what it depends on has changed.
@@ -222,6 +230,7 @@ impl Plan {
             settings_version: Cell::new(connection.settings.version()),
             is_keyed: OnceCell::new(),
             is_short: OnceCell::new(),
+            page: OnceCell::new(),
         })
     }
 }

@@ -29,6 +29,7 @@ use crate::{
             kept::Kept,
             keyed,
             nested::{locks_rows, may_write, run_call, run_query},
+            page,
             point::point_read,
             read_ahead::plain_read,
             subplans::statement_context,
@@ -45,6 +46,9 @@ use crate::{
     },
 };
 use std::rc::Rc;
+
+/// The tag of a query that was suspended, which counts only the rows of its last run.
+const RESUMED_TAG: &str = "SELECT";
 
 /// What `fetch` continues.
 pub enum Run {
@@ -137,17 +141,18 @@ impl Session {
             self.state.ops.restart();
             return self.connection.cancel.check().map(|()| None);
         };
-        self.run = self.one_row(row)?;
+        self.run = self.few_rows(row)?;
         Ok(Some(Started::Rows(prepared.fields_of(&statement))))
     }
 
-    /// The result of a query that has one row at most.
-    fn one_row(&self, row: Option<Batch>) -> Result<Run> {
+    /// The result of a query that has one batch at most.
+    fn few_rows(&self, row: Option<Batch>) -> Result<Run> {
         let Some(row) = row.filter(|row| row.rows > 0) else {
             return Ok(Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() });
         };
+        let tag = if row.rows == 1 { "SELECT 1".into() } else { format!("SELECT {}", row.rows) };
         let batches = Kept::for_client(row, self.connection.core.shard.scratch().budget())?;
-        Ok(Run::Rows { batches, tag: "SELECT 1".into() })
+        Ok(Run::Rows { batches, tag })
     }
 
     /// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
@@ -220,18 +225,27 @@ impl Session {
         self.run = match &statement.body {
             Body::PointRead(read) => {
                 let batch = point_read(&mut self.execution(), read, &context).await?;
-                self.one_row(Some(batch))?
+                self.few_rows(Some(batch))?
             }
             // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
             Body::Query(node)
                 if prepared.plan().is_keyed() && (!self.state.reads_followers || self.state.closed.is_some()) =>
             {
                 let row = keyed::run(&mut self.execution(), node, &context).await?;
-                self.one_row(row)?
+                self.few_rows(row)?
             }
-            Body::Query(node) => Run::Query(
-                self.connection.preemptible().run(|| self.execution().query(node, context).map(Box::new)).await?,
-            ),
+            Body::Query(node) => {
+                let rows = match prepared.plan().page(statement) {
+                    Some(plan) => Box::pin(page::read(&mut self.execution(), &plan, &context)).await?,
+                    None => None,
+                };
+                if rows.is_some() {
+                    self.few_rows(rows)?
+                } else {
+                    let fibers = self.connection.preemptible();
+                    Run::Query(fibers.run(|| self.execution().query(node, context).map(Box::new)).await?)
+                }
+            }
             _ => return Err(Error::internal("not a read")),
         };
         if reads_ahead {
@@ -277,7 +291,10 @@ impl Session {
         match std::mem::replace(&mut self.run, Run::None) {
             Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
             Run::Rows { mut batches, tag } => match batches.pop() {
-                None => self.complete(tag).await,
+                None => {
+                    let tag = if tag == RESUMED_TAG { format!("SELECT {}", self.rows_in_run) } else { tag };
+                    self.complete(tag).await
+                }
                 Some(batch) => {
                     let (first, rest) = split(batch, left);
                     if let Some(rest) = rest {
@@ -330,6 +347,11 @@ impl Session {
         // The rest may never be asked for, and what the rows so far have done must count.
         if let Run::Query(query) = &self.run {
             query.note_seen(&self.connection.core).await?;
+        }
+        if let Run::Rows { tag, .. } = &mut self.run
+            && tag.starts_with(RESUMED_TAG)
+        {
+            tag.truncate(RESUMED_TAG.len());
         }
         let context = self.state.context.clone();
         self.state.closed = None;
