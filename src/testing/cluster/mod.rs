@@ -48,6 +48,8 @@ mod outage;
 #[cfg(test)]
 mod outage_tests;
 #[cfg(test)]
+mod page_tests;
+#[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
 mod read_tests;

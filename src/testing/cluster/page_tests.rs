@@ -1,0 +1,139 @@
+//! Queries for a page of rows: what they cost, and that they read one snapshot and are checked like other reads.
+
+use super::{
+    Adjust, Plan,
+    cost::{Meter, Shape, with_meter, with_meter_of},
+    statement_tests::ask,
+    tests::plan,
+    workload::number,
+};
+use crate::{base::sqlstate::SqlState, coordinator::Fetch, node::client::run_script};
+use futures_lite::future::zip;
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+const TWO_CORES: Shape = Shape::Single { cores: 2 };
+const THREE_NODES: Shape = Shape::Cluster { nodes: 3, cores: 1 };
+const TABLES: [&str; 6] = [
+    "CREATE TABLE users (id INT PRIMARY KEY, v BIGINT)",
+    "CREATE TABLE posts (id INT PRIMARY KEY, author INT, v BIGINT)",
+    "INSERT INTO users SELECT g, 0 FROM generate_series(0, 599) g",
+    "INSERT INTO posts SELECT g, g, 0 FROM generate_series(0, 599) g",
+    "ANALYZE users",
+    "ANALYZE posts",
+];
+const PAGE: &str = "SELECT id FROM posts WHERE id >= 7 ORDER BY id LIMIT 20";
+const JOIN: &str = "SELECT p.v, u.v FROM posts p JOIN users u ON u.id = p.author ORDER BY p.id LIMIT 5";
+
+#[test]
+fn a_page_takes_one_call_to_each_core_and_a_join_one_more() {
+    with_meter(TWO_CORES, |meter| async move {
+        meter.setup(&TABLES).await;
+        let mut session = meter.session(0, 0);
+        let mut cost = async |text: &str| {
+            let cost = meter.statements(&mut session, 20, |_| text.to_owned()).await;
+            (cost.core_messages.round(), cost.fragments.round())
+        };
+        assert_eq!(cost(PAGE).await, (2.0, 2.0));
+        assert_eq!(cost(JOIN).await, (4.0, 2.0));
+        // The controls: with a computed limit they take the general path.
+        let computed = "LIMIT pg_backend_pid() * 0 +";
+        assert!(cost(&PAGE.replace("LIMIT", computed)).await.0 > 2.0);
+        assert!(cost(&JOIN.replace("LIMIT", computed)).await.1 > 2.0);
+    });
+}
+
+/// How many pages of the join are stale or torn while both tables change together.
+fn wrong_pages(shape: Shape, adjust: Adjust) -> u32 {
+    let wrong = Rc::new(Cell::new(0));
+    let count = wrong.clone();
+    with_meter_of(Plan { adjust, ..plan(1) }, shape, move |meter| async move {
+        meter.setup(&TABLES).await;
+        let (acknowledged, is_done, env) = (Cell::new(0), Cell::new(false), &meter.scenario.env);
+        let write = async {
+            let mut session = meter.session(0, 0);
+            let change = |table: &str| format!("UPDATE {table} SET v = v + 1 WHERE id < 5;");
+            for round in 1..=40 {
+                ask(&mut session, &(change("posts") + &change("users"))).await.unwrap();
+                acknowledged.set(i64::from(round));
+                env.sleep(Duration::from_micros(25) * round).await;
+            }
+            is_done.set(true);
+        };
+        let read = async {
+            let mut session = meter.session(meter.scenario.machines.all.len() - 1, 0);
+            while !is_done.get() {
+                let least = acknowledged.get();
+                let (rows, _) = run_script(&mut session, JOIN).await.unwrap();
+                let seen: Vec<i64> = rows.iter().flat_map(|row| [number(row, 0), number(row, 1)]).collect();
+                let is_right = seen.len() == 10 && seen.iter().all(|value| *value == seen[0] && *value >= least);
+                count.update(|count| count + u32::from(!is_right));
+                env.sleep(Duration::from_micros(50)).await;
+            }
+        };
+        zip(write, read).await;
+    });
+    wrong.get()
+}
+
+#[test]
+fn a_joined_page_is_one_current_snapshot() {
+    assert_eq!([TWO_CORES, THREE_NODES].map(|shape| wrong_pages(shape, plan(1).adjust)), [0, 0]);
+}
+
+#[test]
+fn control_a_page_that_is_joined_to_the_latest_rows_is_torn() {
+    assert!(wrong_pages(THREE_NODES, |options| options.transactions.read_controls.ignore_newer_rows = true) > 0);
+}
+
+/// Whether a transaction that reads a page and then writes may commit after another one has made a change meanwhile.
+async fn commits_after(meter: &Meter, read: &str, change: &str) -> bool {
+    let (mut reader, mut writer) = (meter.session(0, 0), meter.session(0, 0));
+    ask(&mut reader, "BEGIN ISOLATION LEVEL SERIALIZABLE").await.unwrap();
+    ask(&mut reader, read).await.unwrap();
+    ask(&mut writer, change).await.unwrap();
+    match ask(&mut reader, "UPDATE users SET v = v + 1 WHERE id = 500; COMMIT").await {
+        Ok(_) => true,
+        Err(error) => {
+            assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE, "{error:?}");
+            ask(&mut reader, "ROLLBACK").await.unwrap();
+            false
+        }
+    }
+}
+
+#[test]
+fn a_serializable_transaction_is_checked_for_the_rows_of_a_page_and_their_partners() {
+    for shape in [TWO_CORES, THREE_NODES] {
+        with_meter(shape, |meter| async move {
+            meter.setup(&TABLES).await;
+            assert!(!commits_after(&meter, PAGE, "DELETE FROM posts WHERE id = 9").await);
+            assert!(!commits_after(&meter, JOIN, "UPDATE users SET v = 1 WHERE id = 3").await);
+            // The controls: these rows were not read.
+            assert!(commits_after(&meter, PAGE, "UPDATE posts SET v = 1 WHERE id = 6").await);
+            assert!(commits_after(&meter, JOIN, "UPDATE users SET v = 1 WHERE id = 30").await);
+        });
+    }
+}
+
+#[test]
+fn the_tag_of_a_page_that_was_suspended_counts_the_last_rows() {
+    with_meter(TWO_CORES, |meter| async move {
+        meter.setup(&TABLES).await;
+        let mut session = meter.session(0, 0);
+        session.prepare("", PAGE, &[]).await.unwrap();
+        session.bind("", "", Vec::new()).await.unwrap();
+        let mut seen = Vec::new();
+        for _ in 0..2 {
+            session.start_portal("").await.unwrap();
+            for _ in 0..2 {
+                seen.push(match session.fetch(15).await.unwrap() {
+                    Fetch::Batch(batch) => format!("{} from {}", batch.rows, number(&batch.row(0), 0)),
+                    Fetch::Complete(tag) => tag,
+                    Fetch::Suspended => "suspended".into(),
+                    Fetch::CopyData(_) => panic!("no COPY"),
+                });
+            }
+        }
+        assert_eq!(seen, ["15 from 7", "suspended", "5 from 22", "SELECT 5"]);
+    });
+}
