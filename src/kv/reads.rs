@@ -16,7 +16,7 @@
 use super::Kv;
 use crate::{
     base::{features::Feature, hash::HashMap, ids::TabletId, time::Timestamp},
-    rpc::reads::{TabletAnswer, follower_term, read_keys},
+    rpc::reads::{TabletAnswer, read_keys},
     tablet::reads::BatchView,
     txn::latest::KeyVersion,
 };
@@ -44,11 +44,6 @@ pub struct Fetched {
 /// Whether [`fetch`] may be used: all nodes know the call, and this one has had an epoch since it started.
 pub fn is_available(kv: &Kv) -> bool {
     kv.router().is_enabled(Feature::BatchedCalls) && !kv.control().is_provisional()
-}
-
-/// Whether [`fetch`] may spare the leader of a tablet its round of messages, because this core has a follower.
-pub(super) fn may_vouch(kv: &Kv, tablet: TabletId) -> bool {
-    follower_term(kv.router(), tablet).is_some() && is_available(kv)
 }
 
 /// Reads keys with one call to each core. A key gets `None` if it has to be read by itself: its leader is not known, a commit of
