@@ -54,7 +54,7 @@ pub struct Settings {
     /// Bytes of all that is saved.
     saved_bytes: usize,
     modes: Modes,
-    /// Grows with every change.
+    /// Grows with every change but those of `modes`.
     version: u64,
     /// Grows when `role` or `session_authorization` changes.
     identity_version: u64,
@@ -342,7 +342,6 @@ impl Settings {
 
     /// For a transaction that takes over the modes of the one before it.
     pub fn set_modes(&mut self, modes: Modes) {
-        self.version += u64::from(self.modes != modes);
         self.modes = modes;
     }
 
@@ -452,9 +451,12 @@ impl Settings {
         }
     }
 
-    /// Grows with every change of a value.
+    /// Differs whenever a value does. It comes back with the modes, so what is derived from the settings outlasts transactions that
+    /// each begin with `BEGIN ISOLATION LEVEL …`.
     pub fn version(&self) -> u64 {
-        self.version
+        let Modes { isolation, read_only, deferrable } = self.modes;
+        let level = isolation.map_or(0, |level| level as u64 + 1);
+        (self.version << 5) | (level << 2) | (u64::from(read_only) << 1) | u64::from(deferrable)
     }
 
     /// The name of the session's user.
@@ -525,7 +527,7 @@ impl Settings {
         self.release(kept);
         let saved = match self.savepoints.last_mut() {
             Some((saved, read_only)) => {
-                self.version += u64::from(std::mem::replace(&mut self.modes.read_only, *read_only) != *read_only);
+                self.modes.read_only = *read_only;
                 std::mem::take(saved)
             }
             None => std::mem::take(&mut self.saved),

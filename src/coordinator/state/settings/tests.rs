@@ -67,3 +67,20 @@ fn values_saved_for_savepoints_are_bounded_and_given_back() {
         assert_eq!(settings.saved_bytes, 0);
     }
 }
+
+#[test]
+fn transactions_with_the_same_modes_have_the_same_version() {
+    let (mut settings, _) = Settings::from_startup(&[], "distdb", None).unwrap();
+    let mut version_in = |name: &str, value: &str| {
+        settings.set(name, Some(value), false, false).unwrap();
+        let version = settings.version();
+        settings.end_transaction(true);
+        version
+    };
+    let first = version_in("transaction_isolation", "read committed");
+    assert_ne!(version_in("transaction_isolation", "serializable"), first);
+    assert_ne!(version_in("transaction_read_only", "on"), first);
+    assert_eq!(version_in("transaction_isolation", "read committed"), first);
+    version_in("work_mem", "8MB");
+    assert_ne!(version_in("transaction_isolation", "read committed"), first);
+}
