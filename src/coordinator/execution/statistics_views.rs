@@ -238,7 +238,7 @@ impl Counters {
         self.scans.get(&(table, index)).copied().unwrap_or(0)
     }
 
-    fn writes(&self, table: &Table) -> Counts {
+    pub fn writes(&self, table: &Table) -> Counts {
         self.writes.get(&table.storage).copied().unwrap_or_default()
     }
 
