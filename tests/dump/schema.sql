@@ -73,6 +73,7 @@ CREATE TRIGGER touch BEFORE INSERT OR UPDATE OF count, state ON shop.orders FOR 
 CREATE TRIGGER renamed BEFORE UPDATE ON shop.customers FOR EACH ROW WHEN (OLD.name IS DISTINCT FROM NEW.name)
     EXECUTE FUNCTION shop.touch('why', '2');
 ALTER TABLE shop.customers DISABLE TRIGGER renamed;
+CREATE TRIGGER summed AFTER DELETE ON shop.orders REFERENCING OLD TABLE AS removed EXECUTE FUNCTION shop.touch();
 CREATE PROCEDURE shop.pay(which bigint) LANGUAGE sql AS $$ UPDATE shop.orders SET state = 'paid' WHERE id = which $$;
 
 CREATE VIEW shop.active AS SELECT id, name FROM shop.customers WHERE active WITH CASCADED CHECK OPTION;

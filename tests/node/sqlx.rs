@@ -50,3 +50,19 @@ fn plans_tell_which_columns_an_outer_join_makes_nullable() {
         assert_eq!(nullable(&plan), expected, "{from}: {plan}");
     }
 }
+
+#[test]
+fn a_statement_without_a_plan_can_be_explained() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE PROCEDURE twice(INOUT n int) LANGUAGE sql AS 'SELECT 2 * n'").unwrap();
+    // Only the protocol can prepare a CALL, and the driver chooses the name.
+    let _call = client.prepare("CALL twice($1)").unwrap();
+    let named = client.query_one("SELECT name FROM pg_prepared_statements WHERE statement LIKE 'CALL%'", &[]).unwrap();
+    let explain = format!("EXPLAIN (VERBOSE, FORMAT JSON) EXECUTE {}(NULL)", named.get::<_, &str>(0));
+    assert_eq!(client.query(&explain, &[]).unwrap().len(), 1);
+    let rows = client.simple_query(&explain).unwrap();
+    let text = rows.iter().find_map(|it| if let SimpleQueryMessage::Row(row) = it { row.get(0) } else { None });
+    assert_eq!(text, Some(r#"["Utility Statement"]"#));
+}

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::IndexId,
+        ids::{IndexId, TableId},
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
@@ -40,6 +40,17 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
                 _ => 0,
             };
             Ok(super::views::int8(scans))
+        }
+        BackendCall::LiveRows(oid) => {
+            let Some(table) = session.catalog.table(TableId(oid)) else { return Ok(Value::Int8(0)) };
+            let rows = match core.live.rows(&session.catalog, table) {
+                Some(rows) => rows.round() as u64,
+                None => {
+                    let writes = Counters::collect(core).await?.writes(table);
+                    writes.inserted.saturating_sub(writes.deleted)
+                }
+            };
+            Ok(super::views::int8(rows))
         }
         BackendCall::ResetStatements => {
             reset(core, session, ActivityRequest { reset_statements: true, ..ActivityRequest::default() }).await

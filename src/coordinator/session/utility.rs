@@ -310,6 +310,14 @@ async fn execute_prepared(
     if matches!(prepared.plan().last().body, Body::Utility(Utility::Execute { .. })) {
         return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
     }
+    let has_plan = matches!(prepared.parsed().tree(), sql::parse::Tree::Sql(_));
+    if let Some(plan_type) = within.and_then(|within| within.plan_type).filter(|_| !has_plan) {
+        // sqlx asks for the plan of any statement that returns rows, such as CALL.
+        let is_json = plan_type.kind == TypeKind::Json;
+        let line = if is_json { r#"["Utility Statement"]"# } else { "Utility statements have no plan structure" };
+        text_rows(session, vec![vec![line.to_owned()]], 1, "EXPLAIN");
+        return Ok(Started::Rows(execute.shared_fields()));
+    }
     if let Some(sql::utility::Enclosing { before, after, .. }) = within {
         // The text may end in a comment.
         let parsed = session.parse_one(&format!("{before} {}\n{after}", prepared.parsed().text)).await?;

@@ -21,15 +21,10 @@ use sqlparser::ast::{self, Spanned};
 
 impl Binder<'_> {
     pub(super) fn copy(&mut self, copy: &CopyTree) -> Result<Bound> {
-        match (&copy.target, copy.from) {
-            (ast::CopyTarget::Stdin, true) | (ast::CopyTarget::Stdout, false) => {}
-            (ast::CopyTarget::Stdin, false) | (ast::CopyTarget::Stdout, true) => {
-                return Err(Error::new(SqlState::SYNTAX_ERROR, "COPY FROM reads STDIN and COPY TO writes STDOUT"));
-            }
-            _ => {
-                return Err(Error::unsupported("COPY with a file or program on the server")
-                    .with_hint("Use COPY FROM STDIN or TO STDOUT, as psql's \\copy command does."));
-            }
+        // As in PostgreSQL, both words mean the client. PHP's PDO sends `TO STDIN`.
+        if !matches!(copy.target, ast::CopyTarget::Stdin | ast::CopyTarget::Stdout) {
+            return Err(Error::unsupported("COPY with a file or program on the server")
+                .with_hint("Use COPY FROM STDIN or TO STDOUT, as psql's \\copy command does."));
         }
         match &copy.source {
             ast::CopySource::Table { table_name, columns } => {

@@ -36,7 +36,7 @@ pub(super) fn type_name(viewer: &Viewer<'_>, declared: DeclaredType) -> String {
 }
 
 /// The default of a parameter; as it was written if it no longer means anything.
-pub(super) fn default(viewer: &Viewer<'_>, parameter: &RoutineParameter) -> Option<String> {
+pub(crate) fn default(viewer: &Viewer<'_>, parameter: &RoutineParameter) -> Option<String> {
     let (text, to) = (parameter.default.as_deref()?, Some(parameter.declared.data_type));
     let to = to.filter(|data_type| !data_type.kind.is_pseudo());
     let printed = definitions::expression(viewer, &StoredSql::from(text), stored::Row::None, to, false);

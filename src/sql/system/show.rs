@@ -83,7 +83,7 @@ fn column_list(table: &Table, positions: impl Iterator<Item = usize>) -> String 
 fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
     let mut options = Vec::new();
     match keyspace.partitioner() {
-        _ if keyspace.id == SQL_KEYSPACE => {}
+        _ if keyspace.id == SQL_KEYSPACE || table.kind == TableKind::Temporary => {}
         Partitioner::Hash { .. } => options.push(format!("partitions = {}", keyspace.partitions().len())),
         Partitioner::Ring { tokens_per_node, .. } => {
             options.push(format!("partitioning = 'ring', partitions_per_node = {tokens_per_node}"));

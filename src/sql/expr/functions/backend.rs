@@ -24,6 +24,8 @@ pub enum BackendCall {
     BlockingSessions(i32),
     /// How often the table or index with this oid was scanned.
     Scans(u32),
+    /// The estimated rows of the table with this oid.
+    LiveRows(u32),
     ResetStatements,
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
@@ -48,6 +50,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
         ask(BackendCall::BlockingSessions(integer(all, 0)? as i32))
     }),
     hosted("pg_stat_get_numscans", &[OID], INT8, |_, all| ask(BackendCall::Scans(integer(all, 0)? as u32))),
+    hosted("pg_stat_get_live_tuples", &[OID], INT8, |_, all| ask(BackendCall::LiveRows(integer(all, 0)? as u32))),
+    // As `n_dead_tup`: old versions are not counted.
+    scalar("pg_stat_get_dead_tuples", &[OID], INT8, |_, _| Ok(Value::Int8(0))).stable(),
     hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
     hosted("pg_export_snapshot", &[], TEXT, |_, _| {

@@ -63,6 +63,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     reflect("pg_get_functiondef", &[OID], TEXT, function_definition),
     reflect("pg_get_function_arguments", &[OID], TEXT, |call, values| function_arguments(call, values, true)),
     reflect("pg_get_function_identity_arguments", &[OID], TEXT, |call, values| function_arguments(call, values, false)),
+    reflect("pg_get_function_arg_default", &[OID, INT4], TEXT, argument_default),
     reflect("pg_get_function_result", &[OID], TEXT, function_result),
     reflect("pg_get_function_sqlbody", &[OID], TEXT, function_body),
     reflect("pg_get_serial_sequence", &[TEXT, TEXT], TEXT, serial_sequence),
@@ -233,6 +234,13 @@ fn function_arguments(call: &Call<'_>, values: &[Value], with_defaults: bool) ->
     let viewer = viewer(call);
     let own = routine(&viewer, values).map(|routine| routines::arguments(&viewer, routine, with_defaults));
     printed(own.or_else(|| functions::arguments(oid(values))).map(Ok))
+}
+
+/// Parameters are counted from 1, with the outputs.
+fn argument_default(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let (viewer, place) = (viewer(call), values[1].as_integer().and_then(|number| usize::try_from(number - 1).ok()));
+    let parameter = routine(&viewer, values).zip(place).and_then(|(routine, place)| routine.parameters.get(place));
+    printed(parameter.and_then(|parameter| routines::default(&viewer, parameter)).map(Ok))
 }
 
 fn function_result(call: &Call<'_>, values: &[Value]) -> Result<Value> {
