@@ -143,6 +143,8 @@ impl Binder<'_> {
         let inner = self.inner_query(query, scope)?;
         let fields = match self.expression(operand, scope)? {
             Expr::Row(fields) => fields,
+            // There are no arrays of arrays, but an array can be the only field of a row.
+            value if matches!(&inner.query.fields[..], [only] if only.data_type.array) => vec![value],
             value => {
                 let array = self.array_of_column(inner, query)?;
                 return self.quantified_over((value, operand.start()), (array, query.start()), comparison, all);
