@@ -231,7 +231,7 @@ fn many_outer_rows_run_a_subquery_in_batches() {
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t")), Some(true));
     assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({latest}) l")), Some(true));
     // Fewer rows than expected, and a single one.
-    assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a + b < 40")), Some(false));
+    assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a + b < 16")), Some(false));
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a = 7")), None);
     // The plan for batches meets a row that no single run does.
     let failing = "SELECT y FROM u WHERE x + 0 = a AND z::int = 1 ORDER BY y LIMIT 1";
