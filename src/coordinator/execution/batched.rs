@@ -19,9 +19,9 @@ use std::{
 type Values = BTreeMap<Vec<u8>, Value>;
 
 /// Whether single runs may succeed where a batched plan has failed so: it computes more rows than they do, and holds more at once.
-/// Other errors, such as a cancel or a conflict, end the statement.
+/// Values can cause errors of many classes. Those of connections, transactions, cancels and faults end the statement.
 pub fn may_be_spurious(error: &Error) -> bool {
-    matches!(error.state().as_str().get(..2), Some("21" | "22" | "42" | "53" | "54"))
+    !matches!(error.state().as_str().get(..2), Some("08" | "25" | "40" | "55" | "57" | "58" | "72" | "XX"))
 }
 
 /// A subquery whose values are asked for.
