@@ -14,7 +14,7 @@ use crate::{
         value::Value,
     },
     sql::{
-        expr::{Aggregate, Comparison, Context, Expr},
+        expr::{Aggregate, Comparison, Context, Expr, function::AggregateFunction},
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
             coordinated::Operation,
@@ -189,6 +189,28 @@ fn collecting_aggregates_need_memory_for_one_group() {
         let sources: &Sources<'_> = &[(&types, &rows)];
         assert!(sorted(run_bounded(&plan, sources).rows) == sorted(run(&plan, sources, BATCH_ROWS).unwrap()));
     }
+}
+
+#[test]
+fn a_hypothetical_row_is_placed_in_a_group_that_does_not_fit() {
+    let (types, rows) = (types(), rows(ROWS, Some));
+    let flag = Expr::Literal { value: Value::Bool(false), data_type: DataType::of(TypeKind::Bool) };
+    let hypothetical = Expr::Literal { value: rows[5][2].clone(), data_type: types[2] };
+    let position = Aggregate {
+        function: AggregateFunction::HypotheticalPosition,
+        arguments: vec![column(2, types[2]), hypothetical, flag.clone(), flag],
+        distinct: false,
+        filter: None,
+        order_by: vec![key(2, types[2], false, false)],
+        data_type: DataType::of(TypeKind::Record),
+    };
+    let mut before: Vec<&Value> = rows.iter().map(|row| &row[2]).filter(|text| **text < rows[5][2]).collect();
+    let (count, peers) = (before.len(), rows.iter().filter(|row| row[2] == rows[5][2]).count());
+    before.sort();
+    before.dedup();
+    let expected = [count, before.len(), peers, ROWS].map(|count| Value::Int8(count as i64));
+    let plan = aggregation(source(&types), AggregateMode::Single, &[], &[position]);
+    assert_eq!(run_bounded(&plan, &[(&types, &rows)]).rows, [[Value::Record(expected.into())]]);
 }
 
 /// A window by the first column, in the order of the second.
