@@ -76,7 +76,8 @@ async fn edit_and_fill<T>(
         if execution.connection.catalog_change().is_none() && needs_no_lock(&before, &after, &effects)? {
             // What it has skipped may be in a catalog that this node has not received yet.
             if !effects.notices.is_empty() {
-                execution.connection.refresh_catalog().await?;
+                let connection = &*execution.connection;
+                connection.cancel.race(Box::pin(connection.core.shard.control().refresh_catalog())).await?;
             }
             execution.connection.begin_definition_of(true).await?;
         } else {
