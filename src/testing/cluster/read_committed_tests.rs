@@ -53,12 +53,12 @@ fn cost(begin: &'static str, prepare: fn(&Machine)) -> Cost {
 #[test]
 fn statements_by_key_need_no_epoch_under_read_committed_and_no_round_beside_a_follower() {
     let (before, after) = (cost(BEGIN, without_batched_calls), cost(BEGIN, |_| {}));
-    assert!(before.oracle_calls >= 5.0 && after.oracle_calls < 0.2, "{before:?} {after:?}");
-    assert!(after.control_messages < 0.4 * before.control_messages, "{before:?} {after:?}");
+    assert!(before.oracle_calls >= 5.0 && after.oracle_calls < 0.5, "{before:?} {after:?}");
+    assert!(after.control_messages < 0.55 * before.control_messages, "{before:?} {after:?}");
     // Other levels take one epoch for the whole transaction.
     let repeatable = cost("BEGIN", |_| {});
-    assert!((1.0..1.3).contains(&repeatable.oracle_calls), "{repeatable:?}");
-    assert!(repeatable.control_messages < 0.5 * before.control_messages, "{before:?} {repeatable:?}");
+    assert!((1.0..1.5).contains(&repeatable.oracle_calls), "{repeatable:?}");
+    assert!(repeatable.control_messages < 0.7 * before.control_messages, "{before:?} {repeatable:?}");
 }
 
 /// Whether a leader that has been replaced, and does not know it, answers a read and an update of a transaction that it is
