@@ -172,7 +172,12 @@ impl<'a> Estimator<'a> {
             Logical::Generate { generator, .. } => match generator {
                 Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }) => array.values.len().max(1) as f64,
                 Generator::Unnest(_) | Generator::WorkTable(_) => FAN_OUT,
-                Generator::Domain { expected, .. } => *expected as f64,
+                Generator::Domain { expected, .. } => {
+                    // Only the numbers differ for certain. Each value matches as many rows as a constant would.
+                    let distinct = |place: usize| Origin::counted(if place == 0 { *expected as f64 } else { 1.0 });
+                    self.origins.extend(ids.iter().copied().zip((0..).map(distinct)));
+                    return *expected as f64;
+                }
                 _ => GENERATED_ROWS,
             },
             _ => GENERATED_ROWS,
