@@ -104,11 +104,11 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
 #[test]
 fn statements_on_three_nodes_stay_within_their_budgets() {
     let budgets = [
-        [0.85, 3.5, 0.1, 0.2],
-        [2.3, 22.0, 0.1, 1.25],
-        [1.7, 6.5, 0.1, 0.2],
+        [0.85, 2.6, 0.1, 0.2],
+        [2.3, 13.0, 0.1, 1.25],
+        [1.7, 5.0, 0.1, 0.2],
         [0.9, 7.0, 3.2, 0.2],
-        [7.2, 59.0, 13.6, 1.3],
+        [7.2, 41.0, 11.5, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }
