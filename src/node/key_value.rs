@@ -57,7 +57,7 @@ impl Node {
         let found = self.run_on(self.core_for(&from), move |coordinator| async move {
             coordinator.count_kv_request(coordinator.scan_packed(from, limit)).await
         })??;
-        Ok(found.to_pairs())
+        Ok(found.into_pairs())
     }
 
     /// Partitions the keys by range instead of by hash, so that [`Node::scan`] reads only where its keys are. Does nothing if they

@@ -57,7 +57,7 @@ impl Coordinator {
 
     /// The first keys from `from` on, `limit` at most, with their values, all at one snapshot.
     pub async fn scan_keys(&self, from: Vec<u8>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.scan_packed(from, limit).await.map(|found| found.to_pairs())
+        self.scan_packed(from, limit).await.map(Found::into_pairs)
     }
 
     /// The same in one piece of memory, for a caller on another thread.

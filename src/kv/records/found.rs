@@ -1,17 +1,20 @@
-//! The keys and values of a scan in one piece of memory.
+//! The keys and values of a short scan in one piece of memory.
 //!
 //! The thread that has asked for them makes its own copies. A core would allocate twice for each key, and memory that another thread
 //! frees is slow to get back.
 
 use super::layout::decode_record;
-use crate::error::Result;
+use crate::{error::Result, rpc::calls::KeyValue};
 
-/// Room is made in advance for so many records of the size of the first, and for so many bytes at most.
+/// Room is made in advance for so many records of the size of the first.
 const EXPECTED_RECORDS_MAX: usize = 1024;
-const EXPECTED_BYTES_MAX: usize = 64 << 10;
+/// A buffer of this size is emptied. A long scan would otherwise stall its core to grow it, and need its memory twice in the end.
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// Up to a limit of keys with their values, in the order in which they were added.
 pub struct Found {
+    /// Those that came before the buffer was last emptied.
+    earlier: Vec<KeyValue>,
     bytes: Vec<u8>,
     /// Where each key ends, and where its value does.
     ends: Vec<(usize, usize)>,
@@ -21,13 +24,14 @@ pub struct Found {
 impl Found {
     /// None yet.
     pub fn new(limit: usize) -> Found {
-        Found { bytes: Vec::new(), ends: Vec::with_capacity(limit.min(EXPECTED_RECORDS_MAX)), limit }
+        let ends = Vec::with_capacity(limit.min(EXPECTED_RECORDS_MAX));
+        Found { earlier: Vec::new(), bytes: Vec::new(), ends, limit }
     }
 
     /// How many more it takes.
     #[inline]
     pub fn room(&self) -> usize {
-        self.limit - self.ends.len()
+        self.limit - self.earlier.len() - self.ends.len()
     }
 
     /// Adds a key with its value, if there is room.
@@ -36,8 +40,11 @@ impl Found {
         if self.room() == 0 {
             return;
         }
+        if self.bytes.len() >= BUFFER_BYTES {
+            self.unpack();
+        }
         if self.ends.is_empty() {
-            self.bytes.reserve(((key.len() + value.len()) * self.ends.capacity()).min(EXPECTED_BYTES_MAX));
+            self.bytes.reserve(((key.len() + value.len()) * self.ends.capacity()).min(BUFFER_BYTES));
         }
         self.bytes.extend_from_slice(key);
         let key_end = self.bytes.len();
@@ -56,17 +63,24 @@ impl Found {
 
     /// Drops what was added since it had this much [room](Found::room).
     pub(super) fn restore(&mut self, room: usize) {
-        self.ends.truncate(self.limit - room);
+        self.earlier.truncate(self.limit - room);
+        self.ends.truncate(self.limit - room - self.earlier.len());
         self.bytes.truncate(self.ends.last().map_or(0, |(_, end)| *end));
     }
 
-    /// Copies of the keys and values.
-    pub fn to_pairs(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+    /// The keys and values, each in memory of its own.
+    pub fn into_pairs(mut self) -> Vec<KeyValue> {
+        self.unpack();
+        self.earlier
+    }
+
+    fn unpack(&mut self) {
         let mut start = 0;
-        let pair = |&(key_end, end): &(usize, usize)| {
+        let pair = |(key_end, end): (usize, usize)| {
             (self.bytes[std::mem::replace(&mut start, end)..key_end].to_vec(), self.bytes[key_end..end].to_vec())
         };
-        self.ends.iter().map(pair).collect()
+        self.earlier.extend(self.ends.drain(..).map(pair));
+        self.bytes.clear();
     }
 }
 
@@ -79,13 +93,15 @@ mod tests {
         let mut found = Found::new(3);
         found.push(b"", b"one");
         let room = found.room();
-        found.push(b"lost", b"lost");
+        // The second one empties the buffer.
+        found.push(b"lost", &vec![0; BUFFER_BYTES]);
+        found.push(b"lost too", b"");
         found.restore(room);
         for (key, value) in [(&b"b"[..], &b""[..]), (b"c", b"three"), (b"d", b"four")] {
             found.push(key, value);
         }
         let pair = |key: &str, value: &str| (key.as_bytes().to_vec(), value.as_bytes().to_vec());
-        assert_eq!(found.to_pairs(), [pair("", "one"), pair("b", ""), pair("c", "three")]);
-        assert!(Found::new(0).to_pairs().is_empty());
+        assert_eq!(found.into_pairs(), [pair("", "one"), pair("b", ""), pair("c", "three")]);
+        assert!(Found::new(0).into_pairs().is_empty());
     }
 }
