@@ -28,7 +28,7 @@ use crate::{
     sql::{
         access::Need,
         execute::output_types,
-        expr::{Context, Expr, evaluate_borrowed, function::Function, predicate, project_at_once},
+        expr::{Context, Expr, evaluate_borrowed, predicate, project_at_once},
         plan::{
             Body, Bound, JoinKind, MultiUse, Node, Scan, Statement,
             coordinated::Nesting,
@@ -45,13 +45,12 @@ use std::slice;
 pub(super) const NODES_MAX: usize = 32;
 const EXPRESSION_PARTS_MAX: usize = 64;
 
-/// Whether an expression is small, has no side effects, reads nothing but its input, and needs no transaction.
+/// Whether an expression is small, has no side effects, and reads nothing but its input.
 pub fn is_plain(expr: &Expr) -> bool {
     fn is_small(expr: &Expr, left: &mut usize) -> bool {
         let Some(rest) = left.checked_sub(1) else { return false };
         *left = rest;
-        !matches!(expr, Expr::Subplan { .. } | Expr::Call { function: Function::CurrentTransactionId, .. })
-            && expr.children().into_iter().all(|child| is_small(child, left))
+        !matches!(expr, Expr::Subplan { .. }) && expr.children().into_iter().all(|child| is_small(child, left))
     }
     let mut left = EXPRESSION_PARTS_MAX;
     matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. })

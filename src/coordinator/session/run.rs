@@ -91,7 +91,10 @@ impl Session {
         if !is_noted {
             super::activity::note_start(self, &prepared, &statement);
         }
-        if !self.state.ahead.is_empty() && plain_read(&statement).is_none() {
+        if !self.state.ahead.is_empty()
+            && plain_read(&statement).is_none()
+            && !self.connection.core.shard.transactions().options().read_controls.ignore_pipeline_order
+        {
             self.state.ahead.clear();
         }
         let mut retry = match &statement.body {

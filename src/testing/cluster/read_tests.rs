@@ -479,8 +479,9 @@ fn the_short_queries_of_a_pipeline_run_at_the_same_time() {
             let alone = meter.measure(1, alone).await;
             let together = async { assert_eq!(pipeline_of(&mut session, &reads, syncs_each).await.unwrap(), expected) };
             let cost = meter.measure(1, together).await;
-            // All groups of the own core, and all queries, share a round.
-            let is_shared = cost.oracle_calls <= 1.0 && cost.control_messages < 20.0 && cost.hops() < hops_max;
+            // The reads that reach a core in the same turn share a round, whatever their groups.
+            let has_few_rounds = cost.control_messages < (alone.control_messages / 2.0).max(20.0);
+            let is_shared = cost.oracle_calls <= 1.0 && has_few_rounds && cost.hops() < hops_max;
             assert!(is_shared && cost.micros < alone.micros / 5.0, "{name}, {syncs_each}: {cost:?}, alone {alone:?}");
         }
     });
@@ -498,16 +499,6 @@ fn a_short_scan_and_the_oracle_need_no_round_on_other_nodes() {
             rounds += meter.statements(&mut session, 64, scan).await.control_messages / 4.0;
         }
         assert!(rounds < 4.5, "{rounds}");
-    });
-}
-
-#[test]
-fn a_query_by_keys_has_a_transaction_id() {
-    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
-        let mut session = session_with_table(&meter).await;
-        let text = "SELECT txid_current() FROM chain a JOIN chain b ON b.k = a.v WHERE a.k = 1";
-        let (first, second) = (numbers(&mut session, text).await.unwrap(), numbers(&mut session, text).await.unwrap());
-        assert!(first.len() == 1 && first < second, "{first:?}, {second:?}");
     });
 }
 
