@@ -43,7 +43,7 @@ struct Facts {
 
 /// Completes the keys of all subqueries, and marks the dependent joins without effects. Gives the subqueries without effects, by number.
 pub fn rule(
-    mut statement: Option<&mut Logical>,
+    statement: Option<&mut Logical>,
     subplans: &mut [BoundSubplan],
     known: &dyn Statistics,
 ) -> BTreeMap<usize, Use> {
@@ -76,7 +76,7 @@ pub fn rule(
         });
         facts.push(Facts { further, has_no_effects: !subplan.is_volatile && has_no_effects(&subplan.plan, &facts) });
     }
-    if let Some(plan) = statement.as_deref_mut() {
+    if let Some(plan) = statement {
         complete(plan, &facts);
         add_uses(plan, 1.0, &mut uses, known);
     }
