@@ -23,7 +23,7 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message;
-use std::{net::SocketAddr, pin::pin, rc::Rc, time::Duration};
+use std::{net::SocketAddr, rc::Rc, time::Duration};
 
 /// The settings of one core's server.
 #[derive(Clone, Debug)]
@@ -89,8 +89,7 @@ impl Server {
                 let target = Target::of(coordinator, &principal, namespace, &request)?;
                 let outcome = match target.redirect(&request).await? {
                     Some(not_owner) => Outcome::NotOwner(not_owner),
-                    // Passed by value, the future would take its room twice.
-                    None => coordinator.count_kv_request(pin!(target.run(call))).await?,
+                    None => coordinator.count_kv_request(target.run(call)).await?,
                 };
                 (outcome, target.session())
             }

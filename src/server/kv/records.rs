@@ -69,11 +69,11 @@ impl<'a> Target<'a> {
         Ok(outcome)
     }
 
-    /// All but a read by key is boxed: a request's future is allocated and copied whole, and a write's is the larger by far.
+    /// What is rare is boxed, or every call would have to have room for it.
     async fn carry_out(&self, call: &Call) -> Result<Outcome> {
         match call {
             Call::Get(get) | Call::GetForUpdate(get) => self.get(get, matches!(call, Call::GetForUpdate(_))).await,
-            Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => Box::pin(self.change(call)).await,
+            Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => self.change(call).await,
             Call::ScanRange(range) => Box::pin(self.scan(range)).await,
             Call::ListByIndex(lookup) => Box::pin(self.list_by_index(lookup)).await,
             Call::BeginTransaction(begin) => Box::pin(self.begin(begin)).await,
