@@ -15,7 +15,8 @@ pub struct Library<const ORDERED: bool>(Distdb);
 impl<const ORDERED: bool> Engine for Library<ORDERED> {
     fn open(settings: &Settings) -> Result<Self> {
         let engine = Distdb::open(settings)?;
-        if ORDERED {
+        // The directory is opened again for each workload, with its rows.
+        if ORDERED && engine.node().scan("", 1)?.is_empty() {
             engine.node().client()?.execute_script(&range_table(settings.cores))?;
         }
         Ok(Library(engine))
