@@ -345,13 +345,15 @@ impl Replicas {
 
     /// Gives a replica up, with its data. Only for one that is no member of its group any more.
     pub async fn remove(&self, tablet: TabletId) -> Result<()> {
-        let removed = self.0.by_tablet.borrow_mut().remove(&tablet);
-        self.0.members_changed.set(true);
-        if removed.is_none() && !self.0.out_of_service.borrow().contains_key(&tablet) {
+        if !self.0.by_tablet.borrow().contains_key(&tablet) && !self.0.out_of_service.borrow().contains_key(&tablet) {
             return Ok(());
         }
-        removed.iter().for_each(|replica| replica.retire());
+        // On a full disk the replica must stay. The log would otherwise drop its base and keep its later records, and the next
+        // start would take those for a damaged replica.
         let end = self.0.log.append(&[&record::removed(tablet)])?;
+        let removed = self.0.by_tablet.borrow_mut().remove(&tablet);
+        self.0.members_changed.set(true);
+        removed.iter().for_each(|replica| replica.retire());
         self.0.log.durable(end).await?;
         if let Some(replica) = removed {
             if replica.is_private() && replica.integrity.is_damaged() {
