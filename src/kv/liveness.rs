@@ -40,6 +40,10 @@ pub(super) fn check(kv: &Kv, transactions: &Transactions) {
         if must_ask && node != router.node() && liveness.begin_probe(node, used, now) {
             due.borrow_mut().push(node);
         }
+        // `orphans.rs` ends the transactions of a node that is no member.
+        if node != router.node() && router.topology().members.contains_key(&node) {
+            liveness.watch(node, now);
+        }
         liveness.has_left(transaction, used, now)
     });
     for node in due.into_inner() {
@@ -116,6 +120,12 @@ impl Liveness {
         is_due
     }
 
+    /// Counts the silence of a node from now on if this core has never heard from it. A core that has just started can inherit the
+    /// transactions of a dead node from another leader.
+    fn watch(&self, node: NodeId, now: Duration) {
+        self.lives.borrow_mut().entry(node).or_insert_with(|| Life { last: now, ..Life::default() });
+    }
+
     fn note_reply(&self, node: NodeId, now: Duration) {
         self.lives.borrow_mut().entry(node).and_modify(|life| life.last = now);
     }
@@ -160,6 +170,15 @@ mod tests {
         assert!(!heard.has_left(theirs, at(31), at(32)), "it is the same start");
         heard.note(first, 11, at(33));
         assert!(heard.has_left(theirs, at(32), at(33)));
+    }
+
+    #[test]
+    fn a_node_that_was_never_heard_falls_silent_too() {
+        let (heard, at) = (Liveness::default(), Duration::from_secs);
+        let theirs = TransactionId((5 * Timestamp::STEP) | 2);
+        heard.watch(NodeId(2), at(10));
+        heard.watch(NodeId(2), at(12));
+        assert!(!heard.has_left(theirs, at(9), at(12)) && heard.has_left(theirs, at(9), at(13)));
     }
 
     #[test]
