@@ -72,7 +72,8 @@ pub async fn join(env: &Env, contacts: &[Contact], newcomer: &Newcomer) -> Resul
         let mut last = None;
         for contact in contacts {
             match contact.ask(newcomer).await {
-                Err(error) if is_transient(&error) => last = Some(error),
+                // The leader's disk may have room again soon, or another node may take over.
+                Err(error) if is_transient(&error) || error.state() == SqlState::DISK_FULL => last = Some(error),
                 answer => return answer,
             }
         }
