@@ -47,6 +47,8 @@ features! {
     ApplicationSql = 4, "application_sql";
     /// Calls and log records that batch reads and commits, and the streams of a hash exchange.
     BatchedCalls = 5, "batched_calls";
+    /// Calls and fields with which nodes check each other's state, such as what a transaction has left on a tablet.
+    IntegrityChecks = 6, "integrity_checks";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
