@@ -24,7 +24,7 @@ use distdb::{
         plan::{Body, Node},
     },
     testing::any_bytes,
-    txn::{ReadView, TableUse},
+    txn::{Expected, ReadView, TableUse},
 };
 use std::{hint::black_box, sync::Arc, time::Instant};
 
@@ -37,6 +37,7 @@ fn point_write() -> Request {
         writes: vec![Write { key: vec![7; 20], kind: WriteKind::Put(vec![9; 200]) }],
         tables: vec![TableUse { table: TableId(20_000), version: 4 }],
         lock_timeout: None,
+        expected: Expected::Nothing,
     })
 }
 

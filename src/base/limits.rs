@@ -162,7 +162,7 @@ pub const READ_ROUNDS_MAX: usize = 64;
 pub const LOCK_WAITERS_MAX: usize = 16_384;
 /// Waits that a node tells others of when they look for deadlocks; those that have lasted longest come first.
 pub const WAITS_TOLD_MAX: usize = 4096;
-/// Aborted transactions that a core remembers, so that writes of theirs that are still under way come too late.
+/// Aborted transactions in each of a tablet's two lists (`txn/aborted.rs`).
 pub const ABORTED_REMEMBERED_MAX: usize = 4096;
 
 /// Buffered writes that the leader of a tablet hands to its successor. Transactions beyond it fail.

@@ -79,7 +79,9 @@ impl Driver {
             None => None,
             Some(modify) => {
                 let Modify { transaction, statement, patience, .. } = modify;
-                let writer = tablet.transactions.begin(transaction, statement, view.snapshot, patience);
+                let expected = tablet.transactions.check_expected(transaction, view.expected);
+                let writer =
+                    expected.and_then(|()| tablet.transactions.begin(transaction, statement, view.snapshot, patience));
                 let writer = writer.map_err(|failure| tablet.error(failure))?;
                 tablet.note_barrier(transaction);
                 let Some(execute::Source::Scan(scan)) = executor.sources().first() else {

@@ -246,7 +246,8 @@ impl Modifier {
         self.remote_bytes = 0;
         let mut calls = Vec::with_capacity(by_tablet.len());
         for (owner, writes) in by_tablet {
-            if !self.summary.writers.contains(&owner) {
+            let has_written = self.summary.writers.contains(&owner);
+            if !has_written {
                 self.summary.writers.push(owner);
             }
             let request = calls::BufferWrites {
@@ -256,6 +257,7 @@ impl Modifier {
                 writes,
                 tables: self.modify.tables.clone(),
                 lock_timeout: self.modify.patience,
+                expected: self.tablet.fragments.router().expecting(has_written),
             };
             calls.push(Box::pin(self.tablet.fragments.router().call(owner, request)));
         }

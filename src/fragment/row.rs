@@ -28,7 +28,9 @@ impl TabletContext {
         let Some(modify) = &change.modify else {
             return Handling::Done(Err(Error::internal("a change of a row has no assignments")));
         };
-        match self.transactions.begin(modify.transaction, modify.statement, change.view.snapshot, modify.patience) {
+        let begin =
+            |()| self.transactions.begin(modify.transaction, modify.statement, change.view.snapshot, modify.patience);
+        match self.transactions.check_expected(modify.transaction, change.view.expected).and_then(begin) {
             Err(failure) => Handling::Done(Err(self.error(failure))),
             Ok(writer) => {
                 let changing = async move { self.change_row(writer, key, *change, vouch).await };

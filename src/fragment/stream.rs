@@ -176,7 +176,8 @@ impl Fragments {
         self.own_fragment(tablet, request, FRAGMENTS_PER_PEER_MAX).await
     }
 
-    async fn own_fragment(&self, tablet: TabletId, request: FragmentRequest, max: usize) -> Result<FragmentStream> {
+    async fn own_fragment(&self, tablet: TabletId, mut request: FragmentRequest, max: usize) -> Result<FragmentStream> {
+        self.router().set_expected(&mut request.view, tablet);
         let rerun = (self.router().local_core(tablet).is_none() && request.modify.is_none()).then(|| {
             let (fragments, request, began) = (self.clone(), request.clone(), self.env().now());
             Box::new(Rerun { fragments, tablet, request, max, began, reruns: 0, given: 0, to_skip: 0 })

@@ -22,7 +22,7 @@ use crate::{
         modify::Layout,
         plan::{Bound, Node, Scan},
     },
-    txn::{ReadView, Span, TableUse, Wanted},
+    txn::{Expected, ReadView, Span, TableUse, Wanted},
 };
 use std::sync::Arc;
 
@@ -188,6 +188,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
             transaction: Some(transaction),
             statement,
             schema: None,
+            expected: Expected::Nothing,
         };
         let change = |kind, statement, scan: Scan| FragmentRequest {
             plan: Arc::new(Node::Scan(Scan { with_key: true, ..scan })),
@@ -234,6 +235,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
                     writes,
                     tables: vec![],
                     lock_timeout: None,
+                    expected: Expected::Nothing,
                 };
                 shard.router().call(target, request).await.unwrap();
             }

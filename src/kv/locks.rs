@@ -62,7 +62,7 @@ impl Kv {
         calls::LockReport {
             locks: tablets.led().into_iter().flat_map(|tablet| tablet.transactions.list_locks()).collect(),
             waits: if is_first { tablets.clock().shared().waits().oldest() } else { Vec::new() },
-            sessions: self.0.registry.sessions(),
+            sessions: self.router().registry().sessions(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Row 7: transactions over several tablets.
 //!
 //! [`Kv`] holds one core's part of them. A [`Transaction`] reads, writes and commits through it (`transaction/`).
-//! It registers the transactions that the core coordinates (`registry.rs`), resolves in-doubt
+//! It registers the transactions that the core coordinates (`rpc/registry.rs`), resolves in-doubt
 //! transactions (`in_doubt.rs`), aborts orphaned ones (`liveness.rs`, `orphans.rs`), and detects deadlocks that span nodes
 //! (`deadlocks.rs`). [`quorum`] coordinates multi-leader tables, and [`records`] has the key-value calls. It does not know SQL.
 
@@ -17,15 +17,14 @@ mod orphans;
 pub mod quorum;
 pub mod reads;
 pub mod records;
-mod registry;
 mod transaction;
 pub(crate) mod vouched;
 
+pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
 pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
-pub use registry::Registration;
 pub use transaction::{
     CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
 };
@@ -35,7 +34,6 @@ use self::{
     orphans::Orphans,
     quorum::HintStore,
     records::RecordCache,
-    registry::Registry,
     transaction::{Forgettable, all, outcome_unknown},
 };
 use crate::{
@@ -63,7 +61,6 @@ pub struct Kv(Rc<Inner>);
 struct Inner {
     router: Router,
     control: Control,
-    registry: Rc<Registry>,
     liveness: Liveness,
     orphans: Orphans,
     ops: OpCounts,
@@ -84,7 +81,6 @@ impl Kv {
             hints: HintStore::new(router.clone()),
             router,
             control,
-            registry: Rc::default(),
             liveness: Liveness::default(),
             ops: OpCounts::default(),
             orphans,
@@ -133,12 +129,12 @@ impl Kv {
 
     /// Allocates the id of a transaction that this core coordinates. It counts as open until the result is dropped.
     pub fn begin_transaction(&self) -> Registration {
-        self.0.registry.register(TransactionId(self.router().tablets().clock().next().0))
+        self.router().registry().register(TransactionId(self.router().tablets().clock().next().0))
     }
 
     /// Those of the transactions that this core does not have open.
     pub fn find_ended(&self, transactions: Vec<TransactionId>) -> Vec<TransactionId> {
-        self.0.registry.find_ended(transactions)
+        self.router().registry().find_ended(transactions)
     }
 
     /// Makes all participants of a transaction end it in the same way. Fails if one cannot be reached: try again then.

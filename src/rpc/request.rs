@@ -111,6 +111,16 @@ impl Request {
         }
     }
 
+    /// The transaction that is open on the tablet once the call has succeeded.
+    pub(super) fn opens(&self) -> Option<TransactionId> {
+        match self {
+            Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
+            _ => self.row_change().map(|modify| modify.transaction),
+        }
+    }
+
     /// What a change by key does.
     fn row_change(&self) -> Option<&super::Modify> {
         match self {

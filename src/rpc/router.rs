@@ -6,6 +6,7 @@ use super::{
     mailbox::{Answer, Ask},
     multi,
     peer::Peer,
+    registry::Registry,
     search::{self, Location, is_elsewhere},
     topology::TopologyCache,
     traffic::Traffic,
@@ -25,6 +26,7 @@ use crate::{
     sql::execute::memory::Budget,
     tablet::{Call, TabletSet, multi::Peers},
     transport::{Class, Transport},
+    txn::{Expected, ReadView},
 };
 use bytes::Bytes;
 use std::{
@@ -92,6 +94,7 @@ struct Inner {
     network: OnceCell<Network>,
     dispatcher: Weak<dyn Dispatcher>,
     traffic: Traffic,
+    registry: Rc<Registry>,
 }
 
 impl Router {
@@ -107,14 +110,48 @@ impl Router {
         let peers =
             queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all, traffic.clone())).collect();
         let topology = Rc::new(TopologyCache::new(topology));
-        let router = Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher, traffic }));
+        let (network, registry) = Default::default();
+        let router = Router(Rc::new(Inner { tablets, peers, topology, network, dispatcher, traffic, registry }));
         router.tablets().multi().connect(Box::new(WeakRouter(Rc::downgrade(&router.0))));
         router
     }
 
     /// Calls a tablet, wherever it is served. Dropping the future does not withdraw the call: it may still take effect.
     pub async fn call<C: Call<Family: ToTablet>>(&self, tablet: TabletId, call: C) -> Result<C::Reply> {
-        self.send(tablet, Origin::ThisNode, Request::of(call)).await?.into_reply::<C>()
+        let request = self.request_for(tablet, call);
+        let opens = request.opens();
+        let reply = self.send(tablet, Origin::ThisNode, request).await?.into_reply::<C>()?;
+        opens.into_iter().for_each(|transaction| self.note_open(transaction, tablet));
+        Ok(reply)
+    }
+
+    /// Wraps a call, and states in it what its transaction has left on the tablet.
+    fn request_for<C: Call<Family: Routed>>(&self, tablet: TabletId, call: C) -> Request {
+        let mut request = Request::of(call);
+        self.0.registry.mark(&mut request, tablet);
+        request
+    }
+
+    /// The same for the view of a fragment.
+    pub(crate) fn set_expected(&self, view: &mut ReadView, tablet: TabletId) {
+        self.0.registry.mark_view(view, [tablet]);
+    }
+
+    /// Notes that a tablet has acknowledged a write or a lock. Until all nodes can read what calls expect, nothing is noted.
+    pub fn note_open(&self, transaction: TransactionId, tablet: TabletId) {
+        if self.is_enabled(Feature::IntegrityChecks) {
+            self.0.registry.note_open(transaction, tablet);
+        }
+    }
+
+    /// What a call may state if the caller knows by itself whether the transaction is open on the tablet.
+    pub(crate) fn expecting(&self, is_open: bool) -> Expected {
+        if is_open && self.is_enabled(Feature::IntegrityChecks) { Expected::Open } else { Expected::Nothing }
+    }
+
+    /// The transactions that this core coordinates.
+    pub fn registry(&self) -> &Rc<Registry> {
+        &self.0.registry
     }
 
     /// Calls a core of this node.
@@ -136,7 +173,7 @@ impl Router {
 
     /// Calls a tablet on one particular core, without looking for its leader.
     pub async fn call_at<C: Call<Family: Routed>>(&self, seat: Seat, tablet: TabletId, call: C) -> Result<C::Reply> {
-        let request = Request::of(call);
+        let request = self.request_for(tablet, call);
         let response = match seat.node == self.node() {
             true => Box::pin(self.send_to_core(seat.core, tablet, request)).await?,
             false => {

@@ -65,6 +65,7 @@ impl Loading {
                 tables,
                 step,
                 lock_timeout: None,
+                expected: crate::txn::Expected::Nothing,
             })
             .await?;
         }
@@ -74,7 +75,15 @@ impl Loading {
     async fn write(&self, statement: u32, writes: Vec<Write>) -> crate::Result<()> {
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
         let tables = Vec::new();
-        let request = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None };
+        let request = calls::BufferWrites {
+            transaction,
+            snapshot,
+            statement,
+            writes,
+            tables,
+            lock_timeout: None,
+            expected: crate::txn::Expected::Nothing,
+        };
         self.request(request).await.map(|_| ())
     }
 
@@ -88,7 +97,13 @@ impl Loading {
     }
 
     fn view(&self, statement: u32) -> ReadView {
-        ReadView { snapshot: self.snapshot.timestamp(), transaction: Some(self.transaction), statement, schema: None }
+        ReadView {
+            snapshot: self.snapshot.timestamp(),
+            transaction: Some(self.transaction),
+            statement,
+            schema: None,
+            expected: crate::txn::Expected::Nothing,
+        }
     }
 }
 

@@ -201,6 +201,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
                 writes,
                 tables: Vec::new(),
                 lock_timeout: None,
+                expected: crate::txn::Expected::Nothing,
             };
             shard.router().call(TabletId(0), request).await.unwrap();
         }
@@ -210,6 +211,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
             transaction: Some(transaction),
             statement,
             schema: None,
+            expected: crate::txn::Expected::Nothing,
         };
         assert_eq!(count_rows(&shard, view(4)).await, 120);
         assert_eq!(count_rows(&shard, view(2)).await, 40);
@@ -234,6 +236,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
             writes: vec![Write { key: user_key("1-00"), kind: WriteKind::Delete }, put("2-00", "new")],
             tables: Vec::new(),
             lock_timeout: None,
+            expected: crate::txn::Expected::Nothing,
         };
         shard.router().call(TabletId(0), request).await.unwrap();
         shard.router().call(TabletId(0), calls::CommitTransaction { transaction }).await.unwrap();
@@ -279,6 +282,7 @@ fn a_transaction_over_two_cores_is_there_as_a_whole() {
                 writes: vec![insert("a", "1")],
                 tables: Vec::new(),
                 lock_timeout: None,
+                expected: crate::txn::Expected::Nothing,
             };
             shard.router().call(TabletId(target), request).await.unwrap();
         }
@@ -325,6 +329,7 @@ fn undecided_prepares_are_decided_by_a_restart() {
                     writes: vec![insert("a", "1")],
                     tables: Vec::new(),
                     lock_timeout: None,
+                    expected: crate::txn::Expected::Nothing,
                 };
                 shard.router().call(TabletId(target), request).await.unwrap();
             }
@@ -477,6 +482,7 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
             writes: vec![put(key, "1")],
             tables: vec![TableUse { table, version }],
             lock_timeout: None,
+            expected: crate::txn::Expected::Nothing,
         };
         fn begin<C: Call<Family: ToTablet> + 'static>(shard: &Shard, request: C) -> Task<crate::Result<C::Reply>> {
             let shard = shard.clone();

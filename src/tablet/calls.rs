@@ -11,8 +11,8 @@ use crate::{
     catalog::Catalog,
     cluster::proto::{Median, MedianRequest, Proto},
     txn::{
-        Decision, KeyState, LoadStep, LockRequest, MigrationToken, Outcome, Ownership, Page, ReadView, Span, TableUse,
-        Wanted,
+        Decision, Expected, KeyState, LoadStep, LockRequest, MigrationToken, Outcome, Ownership, Page, ReadView, Span,
+        TableUse, Wanted,
     },
 };
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
@@ -43,6 +43,8 @@ macro_rules! tablet_calls {
             tables: Vec<TableUse>,
             /// Longest wait for a row lock before the write fails with 55P03. `None` waits without limit.
             lock_timeout: Option<Duration>,
+            /// Set by the router. It must be the last field: its default takes no bytes.
+            expected: Expected,
         } -> (), once;
         /// Takes bulk writes of keys that nothing else in the statement writes. Any step may report duplicates and conflicts, and
         /// the last one does.
@@ -55,13 +57,15 @@ macro_rules! tablet_calls {
             step: LoadStep,
             /// As in [`BufferWrites`].
             lock_timeout: Option<Duration>,
+            expected: Expected,
         } -> (), once;
         /// Discards the writes of these statements, and releases their locks unless the statement is about to run again. Calls of
         /// statements up to the last one that are still in flight have no effect.
         6 Rollback { transaction: TransactionId, statements: RangeInclusive<u32>, keep_locks: bool } -> (), copied;
         /// Commits a transaction that has written to this tablet only. It may have no writes left.
         8 CommitTransaction { transaction: TransactionId } -> Timestamp, copied;
-        /// The first phase of two-phase commit. A participant without writes prepares too.
+        /// The first phase of two-phase commit. A participant without writes prepares too, but only if the transaction
+        /// is open there: this call and [`CommitTransaction`] always expect that.
         9 Prepare { transaction: TransactionId, participants: Vec<TabletId> } -> Timestamp, copied;
         /// Ends a transaction, prepared or not, and replies once the decision is durable. Without `flush` that is with the next
         /// write or tick. Aborting an unknown transaction or repeating a decision is no error.
@@ -101,6 +105,7 @@ macro_rules! tablet_calls {
             request: LockRequest,
             tables: Vec<TableUse>,
             lock_timeout: Option<Duration>,
+            expected: Expected,
         } -> Vec<KeyState>, repeatable;
         /// Whether a transaction still has its locks here. It counts as used.
         52 RenewLocks { transaction: TransactionId } -> bool, repeatable;

@@ -56,10 +56,12 @@ impl Tablet {
         Ok(match request {
             TabletRequest::Get(_) | TabletRequest::GetVersion(_) => self.start_get(request)?,
             TabletRequest::BufferWrites(call) => {
+                transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
                 Started::Writing((writer, call.snapshot), call.writes, call.tables)
             }
             TabletRequest::Load(call) => {
+                transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
                 Started::Loading(writer, call.writes, call.tables, call.step)
             }
@@ -86,6 +88,7 @@ impl Tablet {
                 Started::LockingTable(transactions.ask(call.table, call.transaction)?, true)
             }
             TabletRequest::LockKeys(call) => {
+                transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
                 Started::LockingKeys(writer, Box::new(call))
             }

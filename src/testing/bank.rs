@@ -26,7 +26,7 @@ use crate::{
     error::{Effect, Error, Result},
     rpc::calls,
     shard::Shard,
-    txn::{Decision, LoadStep, ReadView, Snapshot},
+    txn::{Decision, Expected, LoadStep, ReadView, Snapshot},
 };
 use std::{
     cell::RefCell,
@@ -170,7 +170,7 @@ impl<'a> Teller<'a> {
 
     fn view(&self) -> ReadView {
         let (snapshot, transaction) = (self.snapshot.timestamp(), Some(self.transaction));
-        ReadView { snapshot, transaction, statement: u32::MAX, schema: None }
+        ReadView { snapshot, transaction, statement: u32::MAX, schema: None, expected: Expected::Nothing }
     }
 
     /// Notes how a transaction ended for its client.
@@ -311,6 +311,7 @@ impl<'a> Teller<'a> {
             tables: Vec::new(),
             step,
             lock_timeout: None,
+            expected: Expected::Nothing,
         };
         self.shard.router().call(target, request).await.map(|_| ())
     }
@@ -345,7 +346,15 @@ impl<'a> Teller<'a> {
         self.writers.insert(target);
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
         let (statement, tables) = (self.statement, Vec::new());
-        let request = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None };
+        let request = calls::BufferWrites {
+            transaction,
+            snapshot,
+            statement,
+            writes,
+            tables,
+            lock_timeout: None,
+            expected: Expected::Nothing,
+        };
         self.shard.router().call(target, request).await?;
         self.commit().await
     }
@@ -377,6 +386,7 @@ impl<'a> Teller<'a> {
             writes: vec![Write { key: row_key(target, kind, name), kind: change }],
             tables: Vec::new(),
             lock_timeout: None,
+            expected: Expected::Nothing,
         };
         self.shard.router().call(target, request).await.map(|_| ())
     }

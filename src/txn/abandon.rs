@@ -43,7 +43,7 @@ impl Transactions {
         drop(state);
         for transaction in open {
             tracing::info!(%transaction, "rolling back a transaction that its session will not end");
-            self.abort(transaction);
+            self.abort_unilaterally(transaction);
         }
         changers
     }

@@ -21,4 +21,10 @@ pub enum Broken {
     PreparesAlone,
     /// A core decides a transaction that has participants elsewhere too.
     DecidesForOthers,
+    /// A leader keeps its own aborts in the list that it may forget. What calls expect must protect the transactions.
+    ForgetsAborts,
+    /// A leader ignores what calls expect, as if an older build had sent them.
+    IgnoresExpected,
+    /// Both of these.
+    TrustsMemory,
 }

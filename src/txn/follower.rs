@@ -301,7 +301,11 @@ impl Follower {
             sequencer: common.sequencer.clone(),
             snapshots: common.snapshots.clone(),
             catalog: common.catalog.clone(),
-            state: RefCell::new(State::new(journal.durable_end(), common.sequencer.clone())),
+            state: RefCell::new(State::new(
+                journal.durable_end(),
+                common.sequencer.clone(),
+                common.options.aborts_remembered_max,
+            )),
             lsm: self.lsm.clone(),
             retained: self.retained.clone(),
             journal,

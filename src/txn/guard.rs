@@ -11,7 +11,7 @@
 use super::{
     Failure, ReadView, Transactions,
     commit::changes_of,
-    failure::{conflict, moved, taken_over},
+    failure::{conflict, moved},
     gate::Gate,
     ownership::{MigrationToken, Ownership, Period, Span, row_key},
     state::Open,
@@ -151,15 +151,6 @@ impl Transactions {
         let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(()) };
         match ownership.since(keyspace, snapshot) {
             Some(periods) if !is_owned_in(&periods[..periods.len().min(1)], &position) => Err(moved()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if the reader may have written to a former leader: it would miss its own rows, and learn why only at its commit.
-    fn check_own_writes(&self, view: &ReadView) -> Result<(), Failure> {
-        let is_inherited = |transaction| self.0.state.borrow().readable(transaction).is_some();
-        match view.transaction {
-            Some(transaction) if transaction.0 < self.0.led_from.0 && !is_inherited(transaction) => Err(taken_over()),
             _ => Ok(()),
         }
     }

@@ -30,9 +30,7 @@ use crate::{
         time::Timestamp,
         write::WriteKind,
     },
-    cluster::proto::{
-        AbortedStatements, BufferedWrite, LeaderState, LockedKey, OpenTransaction, SpilledVersion, WrittenTable,
-    },
+    cluster::proto::{BufferedWrite, LeaderState, LockedKey, OpenTransaction, SpilledVersion, WrittenTable},
     error::Error,
 };
 use bytes::Bytes;
@@ -166,16 +164,14 @@ impl Transactions {
         if self.0.options.forget_open_transactions {
             open.clear();
         }
-        let aborted = state
-            .aborted
-            .iter()
-            .map(|(transaction, last_statement)| AbortedStatements { transaction: transaction.0, last_statement });
+        let (aborted, forgotten_below) = state.aborted.export();
+        let led_from = self.0.led_from.0.max(forgotten_below.0);
         Some(LeaderState {
             last_index: self.0.journal.end().0,
-            led_from: left_out.iter().map(|transaction| transaction.0 + 1).fold(self.0.led_from.0, u64::max),
+            led_from: left_out.iter().map(|transaction| transaction.0 + 1).fold(led_from, u64::max),
             open,
             awaited: handover.awaited.borrow().iter().map(|transaction| transaction.0).collect(),
-            aborted: aborted.collect(),
+            aborted,
         })
     }
 
@@ -183,7 +179,7 @@ impl Transactions {
     pub(super) fn adopt(&self, inherited: LeaderState) {
         let (mut state, now) = (self.0.state.borrow_mut(), self.0.env.now());
         for aborted in inherited.aborted {
-            state.aborted.add(TransactionId(aborted.transaction), aborted.last_statement);
+            state.aborted.import(aborted);
         }
         for (transaction, prepared) in &mut state.prepared {
             if !inherited.awaited.contains(&transaction.0) {

@@ -27,12 +27,14 @@
 //!   but its keys are pending until the log has synced it.
 //! - Writes are applied in log order (`applying.rs`), but for decisions, which are safe to apply at once.
 //! - A prepare is remembered until every participant has the decision durable (`attachment.rs`).
+//! - A transaction that has lost writes or locks here cannot read, write or prepare here any more (`aborted.rs`).
 //! - No borrow of the state is held across an await.
 //!
 //! Start with [`Transactions`], then `write.rs`, `load.rs`, `locks.rs`, `commit.rs`, `two_phase.rs`, `read.rs` and `recover.rs`;
 //! `journal.rs`, `follower.rs` and `image.rs` are what replication needs.
 
 mod abandon;
+mod aborted;
 mod applying;
 mod attachment;
 mod blind;
@@ -86,6 +88,7 @@ mod unlocked;
 mod waits;
 mod write;
 
+pub use aborted::Expected;
 pub use applying::Changes;
 pub use blind::flush_when_durable;
 pub use changed::{Changed, Counts};
@@ -156,12 +159,14 @@ pub struct ReadView {
     pub statement: u32,
     /// What the read was planned with. `None` for reads that do not depend on a table's definition.
     pub schema: Option<SchemaVersion>,
+    /// Set by the router for the tablet that it sends the read to.
+    pub expected: Expected,
 }
 
 impl ReadView {
     /// The view of a reader that has written nothing.
     pub fn at(snapshot: Timestamp) -> ReadView {
-        ReadView { snapshot, transaction: None, statement: 0, schema: None }
+        ReadView { snapshot, transaction: None, statement: 0, schema: None, expected: Expected::Nothing }
     }
 }
 
@@ -187,6 +192,8 @@ pub struct Options {
     pub load_bytes_max: usize,
     /// A transaction that nobody has used for so long is rolled back, as its session must be gone.
     pub idle_max: Duration,
+    /// The most aborted transactions in each of a tablet's two lists (`aborted.rs`).
+    pub aborts_remembered_max: usize,
     /// A prepared transaction that waits so long for its decision is settled with the other participants.
     pub in_doubt_after: Duration,
     /// Deliberately broken: commits are acknowledged before they are durable. The control of the crash tests.
@@ -228,6 +235,7 @@ impl Default for Options {
             load_bytes_min: limits::TRANSACTION_BUFFER_BYTES_MAX / 2,
             load_bytes_max: 16 * limits::TRANSACTION_BUFFER_BYTES_MAX,
             idle_max: Duration::from_secs(24 * 3600),
+            aborts_remembered_max: limits::ABORTED_REMEMBERED_MAX,
             in_doubt_after: Duration::from_secs(10),
             acknowledge_before_sync: false,
             write_anywhere: false,
@@ -442,7 +450,7 @@ impl Transactions {
         let idle = self.0.state.borrow().idle_since(now.saturating_sub(self.0.options.idle_max));
         for transaction in idle {
             tracing::warn!(%transaction, "rolling back a transaction that nobody has used for long");
-            self.abort_open(transaction);
+            self.abort_unilaterally(transaction);
         }
     }
 

@@ -41,6 +41,8 @@ impl Transactions {
             }
         }
         let value: Option<ValueRef> = self.0.lsm.get(&self.tree_view(view), key).await?;
+        // An abort during the read lets the tree drop the transaction's provisional versions.
+        self.check_own_writes(view)?;
         Ok(value.and_then(|value| once(&value)))
     }
 
@@ -56,6 +58,8 @@ impl Transactions {
                     Own::Deleted => return Ok(Look::Own(None)),
                     Own::Nothing => {}
                 }
+            } else {
+                self.check_own_writes(view)?;
             }
         }
         if let Some(gate) = self.commit_before(view, key) {

@@ -86,7 +86,8 @@ impl Transactions {
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let check_leader = |()| if is_resumed && self.has_handed_over() { Ok(()) } else { self.check_leads() };
-        let refusal = match self.admit_snapshot(view.snapshot).and_then(check_leader) {
+        let admitted = self.admit_snapshot(view.snapshot).and_then(check_leader);
+        let refusal = match admitted.and_then(|()| self.check_own_writes(&view)) {
             Err(Failure::Error(error)) => Some(error),
             _ => None,
         };
@@ -129,6 +130,7 @@ impl Scan {
             return Err(error.clone().into());
         }
         if self.overlay.is_some() {
+            self.transactions.check_own_writes(&self.view)?;
             return self.try_next_of_both();
         }
         Ok(match self.cursor.try_next()? {

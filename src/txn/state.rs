@@ -2,6 +2,7 @@
 
 use super::{
     Queue, TableUse,
+    aborted::Aborted,
     applying::Changes,
     buffer::Buffer,
     changed::Written,
@@ -18,7 +19,6 @@ use crate::{
     base::{
         hash::HashMap,
         ids::{StorageId, TabletId, TransactionId},
-        limits::ABORTED_REMEMBERED_MAX,
         lock_mode::{LockMode, LockModes},
         time::Timestamp,
     },
@@ -107,42 +107,6 @@ pub enum Ender {
     Participants { are_asked: bool },
 }
 
-/// The transactions and statements aborted last, so that a write of theirs that comes late, by another way, does not open a
-/// transaction: nobody would take it back then. Such a write is sent before its sender hears of the end, so it is never late by much.
-#[derive(Default)]
-pub struct Aborted {
-    /// The last statement that is over.
-    known: HashMap<TransactionId, u32>,
-    order: VecDeque<(TransactionId, u32)>,
-}
-
-impl Aborted {
-    /// Remembers that a transaction's statements up to `last` are over, and forgets the oldest such thing.
-    pub fn add(&mut self, transaction: TransactionId, last: u32) {
-        if self.contains(transaction, last) {
-            return;
-        }
-        self.known.insert(transaction, last);
-        self.order.push_back((transaction, last));
-        if self.order.len() > ABORTED_REMEMBERED_MAX
-            && let Some((oldest, last)) = self.order.pop_front()
-            && self.known.get(&oldest) == Some(&last)
-        {
-            self.known.remove(&oldest);
-        }
-    }
-
-    /// The transactions with their last such statement, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = (TransactionId, u32)> {
-        self.order.iter().copied()
-    }
-
-    /// Whether a statement is one of them.
-    pub fn contains(&self, transaction: TransactionId, statement: u32) -> bool {
-        self.known.get(&transaction).is_some_and(|last| statement <= *last)
-    }
-}
-
 /// Everything under way.
 pub struct State {
     pub open: HashMap<TransactionId, Open>,
@@ -173,7 +137,7 @@ pub struct State {
 
 impl State {
     /// Nothing under way; the log is applied up to `applied`.
-    pub fn new(applied: LogPosition, sequencer: Arc<Sequencer>) -> State {
+    pub fn new(applied: LogPosition, sequencer: Arc<Sequencer>, aborts_max: usize) -> State {
         State {
             open: HashMap::default(),
             is_closed: false,
@@ -182,7 +146,7 @@ impl State {
             decided: BTreeMap::new(),
             deciding: VecDeque::new(),
             forgettable: Vec::new(),
-            aborted: Aborted::default(),
+            aborted: Aborted::new(aborts_max),
             asked_up_to: TransactionId(sequencer.last().0),
             confirmed_at: Timestamp::MIN,
             pending: PendingTable::default(),

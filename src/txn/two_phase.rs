@@ -294,7 +294,7 @@ impl Transactions {
                 (None, Some((Decision::Commit(at), _))) => return Ok(Outcome::Committed(*at)),
                 (None, Some((Decision::Abort, _)) | None) => {
                     drop(state);
-                    self.abort(transaction);
+                    self.abort_unilaterally(transaction);
                     let asked_up_to = &mut self.0.state.borrow_mut().asked_up_to;
                     *asked_up_to = transaction.max(*asked_up_to);
                     return Ok(Outcome::Unknown);

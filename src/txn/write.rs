@@ -29,6 +29,7 @@ use crate::{
     },
     storage::lsm::{Newest, Resolution},
 };
+use hashbrown::hash_map::Entry;
 use std::{mem, ops::RangeInclusive, rc::Rc, time::Duration};
 
 /// Rows between two looks at the clock.
@@ -92,15 +93,25 @@ impl Transactions {
         self.admit_snapshot(snapshot)?;
         let now = self.0.env.now();
         let mut state = self.0.state.borrow_mut();
-        let is_over = state.prepared.contains_key(&transaction) || state.decided.contains_key(&transaction);
-        if is_over || state.aborted.contains(transaction, statement) {
+        let state = &mut *state;
+        let open = match state.open.entry(transaction) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(place) => {
+                let is_over = state.prepared.contains_key(&transaction) || state.decided.contains_key(&transaction);
+                if is_over || state.aborted.refuses(transaction, statement) {
+                    return Err(gone());
+                }
+                if transaction.0 < self.0.led_from.0 {
+                    // What it may have written to the former leader is lost: the rest must not be committed alone.
+                    return Err(taken_over());
+                }
+                let first_alive = state.aborted.take_rolled_back(transaction).map_or(0, |last| last + 1);
+                place.insert(Open { first_alive, ..Open::new(snapshot, &self.0.no_versions, now) })
+            }
+        };
+        if statement < open.first_alive {
             return Err(gone());
         }
-        if transaction.0 < self.0.led_from.0 && !state.open.contains_key(&transaction) {
-            // What it may have written to the former leader is lost: the rest must not be committed alone.
-            return Err(taken_over());
-        }
-        let open = state.open.entry(transaction).or_insert_with(|| Open::new(snapshot, &self.0.no_versions, now));
         open.used = now;
         open.snapshot = snapshot;
         Ok(Writer { transaction, statement, patience })
@@ -318,7 +329,7 @@ impl Transactions {
         let state = &mut *state;
         let Some(open) = state.open.get_mut(&transaction) else {
             // It may have overtaken their first write.
-            return state.aborted.add(transaction, *statements.end());
+            return state.aborted.roll_back(transaction, *statements.end());
         };
         open.first_alive = open.first_alive.max(statements.end().saturating_add(1));
         let before = open.buffer.bytes();
@@ -372,7 +383,7 @@ impl Transactions {
 
     /// Ends a transaction that may have writes here, now or on their way by way of another core: those come too late.
     pub fn abort(&self, transaction: TransactionId) {
-        self.0.state.borrow_mut().aborted.add(transaction, u32::MAX);
+        self.0.state.borrow_mut().aborted.end(transaction);
         self.abort_open(transaction);
     }
 

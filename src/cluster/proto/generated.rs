@@ -469,6 +469,9 @@ pub struct AbortedStatements {
     pub transaction: u64,
     #[prost(uint32, tag = "2")]
     pub last_statement: u32,
+    /// Its coordinator may go on, so the next leader must not forget it.
+    #[prost(bool, tag = "3")]
+    pub is_lost: bool,
 }
 /// Asks a leader to send a damaged follower a copy of its tree, or how far that has come (src/tablet/raft/rebuild.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

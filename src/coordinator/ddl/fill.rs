@@ -31,7 +31,7 @@ use crate::{
             expressions::{column, is_volatile},
         },
     },
-    txn::{ReadView, Snapshot},
+    txn::{Expected, ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -294,7 +294,13 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
     };
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());
-    let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
+    let view = ReadView {
+        snapshot: snapshot.timestamp(),
+        transaction: own,
+        statement: u32::MAX,
+        schema: None,
+        expected: Expected::Nothing,
+    };
     let context = execution.context(Vec::new());
     let catalog = execution.connection.catalog();
     let place = Place::of(execution.connection, &catalog);

@@ -22,7 +22,7 @@ use crate::{
     error::{Effect, Result},
     kv::Kv,
     rpc::calls,
-    txn::{Decision, ReadView, Snapshot},
+    txn::{Decision, Expected, ReadView, Snapshot},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -115,6 +115,7 @@ fn write(transaction: &Transaction, snapshot: Timestamp, writes: Vec<Write>) -> 
         writes,
         tables: Vec::new(),
         lock_timeout: None,
+        expected: Expected::Nothing,
     }
 }
 

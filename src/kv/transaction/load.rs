@@ -15,7 +15,7 @@ use crate::{
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
     rpc::calls,
-    txn::{LoadStep, TableUse},
+    txn::{Expected, LoadStep, TableUse},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -130,7 +130,16 @@ impl Loader {
         let (snapshot, statement) = (transaction.view().snapshot, transaction.statement);
         transaction.participants.insert(tablet);
         let (tables, bytes) = (self.tables.clone(), writes.bytes());
-        let call = calls::Load { transaction: transaction.id, snapshot, statement, writes, tables, step, lock_timeout };
+        let call = calls::Load {
+            transaction: transaction.id,
+            snapshot,
+            statement,
+            writes,
+            tables,
+            step,
+            lock_timeout,
+            expected: Expected::Nothing,
+        };
         let (router, flight) = (transaction.kv.router().clone(), self.flight.clone());
         flight.packs.set(flight.packs.get() + 1);
         flight.bytes.set(flight.bytes.get() + bytes);

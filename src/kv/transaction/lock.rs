@@ -6,7 +6,7 @@ use crate::{
     catalog::system_tablet,
     error::Result,
     rpc::calls,
-    txn::{KeyState, LockRequest, LockTarget, TableUse},
+    txn::{Expected, KeyState, LockRequest, LockTarget, TableUse},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -34,7 +34,16 @@ impl Transaction {
         let parts: Vec<(TabletId, &[usize])> = parts.collect();
         let call = |&(tablet, positions): &(TabletId, &[usize])| {
             let (keys, tables) = (positions.iter().map(|position| keys[*position].clone()).collect(), tables.clone());
-            let call = calls::LockKeys { transaction, snapshot, statement, keys, request, tables, lock_timeout };
+            let call = calls::LockKeys {
+                transaction,
+                snapshot,
+                statement,
+                keys,
+                request,
+                tables,
+                lock_timeout,
+                expected: Expected::Nothing,
+            };
             kv.router().call(tablet, call)
         };
         let replies = all(parts.iter().map(call).collect()).await?;
@@ -72,6 +81,7 @@ impl Transaction {
             request: LockRequest { mode, waits, skips_changed: false, is_covered: false },
             tables: Vec::new(),
             lock_timeout,
+            expected: Expected::Nothing,
         };
         Ok(self.kv.router().call(system, call).await? == [KeyState::Locked])
     }

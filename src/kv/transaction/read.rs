@@ -9,7 +9,7 @@ use crate::{
     catalog::Table,
     error::Result,
     rpc::{Reread, calls},
-    txn::{ReadView, Snapshot},
+    txn::{Expected, ReadView, Snapshot},
 };
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ impl Transaction {
         let own = self.kv.router().tablets().own();
         let snapshot = self.snapshot.get_or_insert_with(|| Rc::new(own.begin_snapshot())).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
-        ReadView { snapshot, transaction, statement: self.statement + 1, schema: None }
+        ReadView { snapshot, transaction, statement: self.statement + 1, schema: None, expected: Expected::Nothing }
     }
 
     /// Between two statements under READ COMMITTED: the next read takes a new snapshot, and earlier reads no longer count.

@@ -18,7 +18,7 @@ use crate::{
     catalog::Catalog,
     error::{Effect, Result},
     rpc::calls,
-    txn::TableUse,
+    txn::{Expected, TableUse},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -124,7 +124,15 @@ impl Transaction {
         while let Some((tablet, Pending { writes, .. })) = next() {
             self.participants.insert(tablet);
             let tables = batch.tables.clone();
-            let call = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout };
+            let call = calls::BufferWrites {
+                transaction,
+                snapshot,
+                statement,
+                writes,
+                tables,
+                lock_timeout,
+                expected: Expected::Nothing,
+            };
             sending.push(self.kv.router().call(tablet, call));
         }
         batch.sent = true;
@@ -234,8 +242,15 @@ impl Transaction {
     pub async fn write_to(&mut self, tablet: TabletId, read_at: Timestamp, writes: Vec<Write>) -> Result<()> {
         self.participants.insert(tablet);
         let (transaction, statement, lock_timeout) = (self.id, self.statement, Some(Duration::ZERO));
-        let call =
-            calls::BufferWrites { transaction, snapshot: read_at, statement, writes, tables: Vec::new(), lock_timeout };
+        let call = calls::BufferWrites {
+            transaction,
+            snapshot: read_at,
+            statement,
+            writes,
+            tables: Vec::new(),
+            lock_timeout,
+            expected: Expected::Nothing,
+        };
         self.kv.router().call(tablet, call).await
     }
 
@@ -246,6 +261,9 @@ impl Transaction {
 
     /// For the same caller: these tablets hold writes now.
     pub fn add_participants(&mut self, tablets: impl IntoIterator<Item = TabletId>) {
-        self.participants.extend(tablets);
+        for tablet in tablets {
+            self.participants.insert(tablet);
+            self.kv.router().note_open(self.id, tablet);
+        }
     }
 }

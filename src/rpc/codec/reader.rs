@@ -43,6 +43,10 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() { Ok(()) } else { Err(broken("it is longer than what it says")) }
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     pub(super) fn catalog(&self) -> Result<&'a Arc<Catalog>> {
         self.catalog.ok_or_else(|| broken("it names what is in the catalog"))
     }

@@ -32,7 +32,9 @@ use crate::{
     },
     tablet::raft::{Ailing, Ailment},
     testing::any_bytes,
-    txn::{Decision, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, TableUse, WaitsFor, Wanted},
+    txn::{
+        Decision, Expected, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, TableUse, WaitsFor, Wanted,
+    },
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -55,7 +57,13 @@ pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
 }
 
 pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
-    let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3, schema: None };
+    let view = ReadView {
+        snapshot: Timestamp(77),
+        transaction: Some(TransactionId(5)),
+        statement: 3,
+        schema: None,
+        expected: Expected::Nothing,
+    };
     let positions = span().positions;
     FragmentRequest {
         plan,
@@ -217,7 +225,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
     let schema =
         Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse { table: TableId(3), version: 2 }) });
-    let view = ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema };
+    let view =
+        ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema, expected: Expected::Nothing };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
     let tables = vec![TableUse { table: TableId(7), version: 8 }];
     let writes = list(random, write);
@@ -239,6 +248,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             writes,
             tables: tables.clone(),
             lock_timeout: patience,
+            expected: Expected::Nothing,
         }),
         Request::of(calls::ChangeRow {
             key: random.bytes(9),
@@ -252,6 +262,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             tables,
             step: LoadStep::Ready,
             lock_timeout: patience,
+            expected: Expected::Nothing,
         }),
         Request::of(calls::Rollback { transaction, statements: 3..=900, keep_locks: true }),
         Request::of(calls::ValidateReads { reads, from: snapshot, to: Timestamp::MAX }),
@@ -276,6 +287,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             },
             tables: Vec::new(),
             lock_timeout: None,
+            expected: Expected::Nothing,
         }),
         Request::of(calls::PrepareMany { transaction, tablets: vec![TabletId(1)], participants: vec![TabletId(2)] }),
         Request::of(calls::CommitMany { transaction, tablets: vec![TabletId(1), TabletId(300)], at: snapshot }),

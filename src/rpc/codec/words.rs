@@ -2,7 +2,7 @@
 
 use super::{
     form::{Form, choice, record},
-    reader::{Reader, broken},
+    reader::{Reader, broken, unknown_tag},
     writer::Writer,
 };
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    txn::{Decision, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, WaitsFor},
+    txn::{Decision, Expected, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, WaitsFor},
 };
 
 /// The form of a newtype is that of what it holds.
@@ -35,7 +35,50 @@ macro_rules! newtype {
 
 newtype!(DatabaseId IndexId NodeId PartitionId ShardId TabletId StorageId TableId TransactionId Timestamp);
 
-record!(ReadView { snapshot, transaction, statement, schema });
+/// Whether there is a transaction, and what is expected of it, share a byte. Its first two values are those of an option.
+impl Form for ReadView {
+    fn write(&self, to: &mut Writer<'_>) {
+        let ReadView { snapshot, transaction, statement, schema, expected } = self;
+        snapshot.write(to);
+        to.byte(transaction.map_or(0, |_| 1 + u8::from(*expected == Expected::Open)));
+        transaction.iter().for_each(|transaction| transaction.write(to));
+        statement.write(to);
+        schema.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<ReadView> {
+        let snapshot = Form::read(from)?;
+        let (transaction, expected) = match from.byte()? {
+            0 => (None, Expected::Nothing),
+            1 => (Some(Form::read(from)?), Expected::Nothing),
+            2 => (Some(Form::read(from)?), Expected::Open),
+            other => return Err(unknown_tag("kind of reader", other)),
+        };
+        Ok(ReadView { snapshot, transaction, statement: Form::read(from)?, schema: Form::read(from)?, expected })
+    }
+}
+
+/// Only as the last field of a call, where older builds have nothing.
+impl Form for Expected {
+    const BYTES_MIN: usize = 0;
+
+    fn write(&self, to: &mut Writer<'_>) {
+        if *self == Expected::Open {
+            to.byte(1);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Expected> {
+        if from.is_at_end() {
+            return Ok(Expected::Nothing);
+        }
+        match from.byte()? {
+            1 => Ok(Expected::Open),
+            other => Err(unknown_tag("expected state", other)),
+        }
+    }
+}
+
 record!(SchemaVersion { catalog, table });
 record!(TableUse { table, version });
 record!(WaitsFor { serial, waiter, holder });

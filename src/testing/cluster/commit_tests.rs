@@ -18,7 +18,7 @@ use crate::{
     coordinator::{PartitionAction, TableName},
     rpc::calls,
     sql::modify::Layout,
-    txn::{Broken, Outcome, ReadView},
+    txn::{Broken, Expected, Outcome, ReadView},
 };
 use std::{cell::RefCell, ops::Range};
 
@@ -219,7 +219,15 @@ fn deposed_leader_answers(adjust: Adjust) -> [bool; 2] {
         let view = ReadView { transaction: Some(transaction), ..ReadView::at(snapshot) };
         let reads = router.call(tablet, calls::Get { view, key: key.clone() }).await.is_ok();
         let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Vec::new());
-        let write = calls::BufferWrites { transaction, snapshot, statement: 2, writes, tables, lock_timeout: None };
+        let write = calls::BufferWrites {
+            transaction,
+            snapshot,
+            statement: 2,
+            writes,
+            tables,
+            lock_timeout: None,
+            expected: Expected::Nothing,
+        };
         answers.set([reads, router.call(tablet, write).await.is_ok()]);
     });
     result.get()

@@ -17,7 +17,7 @@ use crate::{
     rpc::{calls, reads::follower_term},
     storage::lsm::{self, Direction},
     tablet::raft::FollowerTerm,
-    txn::{Decision, ReadView},
+    txn::{Decision, Expected, ReadView},
 };
 use futures_lite::future::zip;
 use std::ops::Bound;
@@ -72,7 +72,15 @@ fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
             let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Vec::new());
             shard.router().call(
                 tablet,
-                calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None },
+                calls::BufferWrites {
+                    transaction,
+                    snapshot,
+                    statement,
+                    writes,
+                    tables,
+                    lock_timeout: None,
+                    expected: Expected::Nothing,
+                },
             )
         };
         let (first, second) = zip(write(1), write(2)).await;

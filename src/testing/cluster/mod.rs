@@ -38,6 +38,8 @@ mod linearizable;
 mod load_tests;
 #[cfg(test)]
 mod lock_tests;
+#[cfg(test)]
+mod lost_state_tests;
 mod machines;
 mod members;
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
     replication::raft::{self, Broken},
     rpc::calls,
     shard::{self, Shard},
-    txn::Transactions,
+    txn::{Expected, Transactions},
 };
 use std::sync::Arc;
 
@@ -202,7 +202,15 @@ async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<
             .router()
             .call(
                 tablet,
-                calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: patience },
+                calls::BufferWrites {
+                    transaction,
+                    snapshot,
+                    statement,
+                    writes,
+                    tables,
+                    lock_timeout: patience,
+                    expected: Expected::Nothing,
+                },
             )
             .await?;
     }

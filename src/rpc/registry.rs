@@ -1,0 +1,133 @@
+//! The transactions that this core coordinates, and the tablets on which each has left writes or locks.
+//!
+//! The router notes a tablet when it acknowledges such a call, and states that in every later call of the transaction to it
+//! ([`Expected`]). So a tablet that has lost the transaction refuses it, whatever that tablet remembers.
+//!
+//! Invariant: a transaction is registered before its first call, and unregistered only when nothing of it can commit any more
+//! unless it has prepared. `kv/orphans.rs` relies on this.
+
+use super::{
+    Request,
+    calls::{FragmentCall, TabletRequest},
+};
+use crate::{
+    base::{
+        hash::HashMap,
+        ids::{TabletId, TransactionId},
+    },
+    txn::{Expected, ReadView},
+};
+use std::{cell::RefCell, rc::Rc};
+
+/// The open transactions of one core.
+#[derive(Default)]
+pub struct Registry(RefCell<HashMap<TransactionId, Entry>>);
+
+#[derive(Default)]
+struct Entry {
+    /// The process id of its session.
+    session: Option<i32>,
+    /// The tablets that have acknowledged a write or a lock, ascending.
+    open_on: Vec<TabletId>,
+}
+
+impl Registry {
+    /// Registers a transaction until the result is dropped.
+    pub fn register(self: &Rc<Self>, id: TransactionId) -> Registration {
+        self.0.borrow_mut().insert(id, Entry::default());
+        Registration { registry: self.clone(), id }
+    }
+
+    /// The transactions that have a session, with its process id.
+    pub fn sessions(&self) -> Vec<(TransactionId, i32)> {
+        self.0.borrow().iter().filter_map(|(id, entry)| Some((*id, entry.session?))).collect()
+    }
+
+    /// Notes that a tablet has acknowledged a write or a lock. A transaction of another core is ignored.
+    pub(super) fn note_open(&self, transaction: TransactionId, tablet: TabletId) {
+        if let Some(entry) = self.0.borrow_mut().get_mut(&transaction)
+            && let Err(position) = entry.open_on.binary_search(&tablet)
+        {
+            entry.open_on.insert(position, tablet);
+        }
+    }
+
+    /// What a call may expect of all of these tablets.
+    fn expected(&self, transaction: TransactionId, tablets: impl IntoIterator<Item = TabletId>) -> Expected {
+        let is_open = |entry: &Entry| tablets.into_iter().all(|tablet| entry.open_on.binary_search(&tablet).is_ok());
+        if self.0.borrow().get(&transaction).is_some_and(is_open) { Expected::Open } else { Expected::Nothing }
+    }
+
+    /// Sets what a read of these tablets expects. The view may come from a call to another tablet.
+    #[inline]
+    pub(super) fn mark_view(&self, view: &mut ReadView, tablets: impl IntoIterator<Item = TabletId>) {
+        if let Some(transaction) = view.transaction {
+            view.expected = self.expected(transaction, tablets);
+        }
+    }
+
+    /// Sets what a call to a tablet expects.
+    pub(super) fn mark(&self, request: &mut Request, tablet: TabletId) {
+        let mark_write = |transaction, expected: &mut Expected| {
+            // A fragment that writes to other tablets sets it by itself.
+            if *expected == Expected::Nothing {
+                *expected = self.expected(transaction, [tablet]);
+            }
+        };
+        match request {
+            Request::Tablet(request) => match request {
+                TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),
+                TabletRequest::Load(call) => mark_write(call.transaction, &mut call.expected),
+                TabletRequest::LockKeys(call) => mark_write(call.transaction, &mut call.expected),
+                TabletRequest::Get(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::GetVouched(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::GetMany(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::GetVersion(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::ScanRange(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::ScanVersions(call) => self.mark_view(&mut call.view, [tablet]),
+                _ => {}
+            },
+            Request::Fragment(call) => match call {
+                FragmentCall::ChangeRow(call) => self.mark_view(&mut call.change.view, [tablet]),
+                FragmentCall::ChangeRowVouched(call) => self.mark_view(&mut call.change.view, [tablet]),
+                FragmentCall::ReadShort(call) => {
+                    self.mark_view(&mut call.request.view, call.others.iter().map(|part| part.0).chain([tablet]));
+                }
+                FragmentCall::ScanFirst(call) => self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0)),
+                FragmentCall::ValidateReads(_) | FragmentCall::ValidateCommit(_) => {}
+            },
+            Request::Control(_) | Request::Core(_) | Request::Multi(_) => {}
+        }
+    }
+
+    /// Those of the transactions that are not registered.
+    pub fn find_ended(&self, mut transactions: Vec<TransactionId>) -> Vec<TransactionId> {
+        let open = self.0.borrow();
+        transactions.retain(|transaction| !open.contains_key(transaction));
+        transactions
+    }
+}
+
+/// Keeps a transaction registered as open.
+pub struct Registration {
+    registry: Rc<Registry>,
+    id: TransactionId,
+}
+
+impl Registration {
+    /// Names the transaction's session in lists of locks.
+    pub fn set_session(&self, process_id: i32) {
+        self.registry.0.borrow_mut().entry(self.id).or_default().session = Some(process_id);
+    }
+
+    /// The transaction's id.
+    pub fn id(&self) -> TransactionId {
+        self.id
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.registry.0.borrow_mut().remove(&self.id);
+    }
+}

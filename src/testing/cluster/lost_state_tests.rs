@@ -1,0 +1,73 @@
+//! A transaction that a tablet has rolled back by itself neither reads nor commits without that part.
+
+use super::{
+    commit_tests::small,
+    statement_tests::{BALANCED, ask, session},
+    tests::with_table_of,
+    *,
+};
+use crate::txn::Broken;
+
+const GROUPS: usize = 12;
+
+/// Leaves transactions with a debit each idle until the tablets give them up, and lets other transactions fill the tablets' lists.
+/// Returns how many of them then read a row without their debit, and how many commit a credit without it.
+fn torn(adjust: Adjust) -> (usize, usize) {
+    let result = Rc::new(Cell::new((0, 0)));
+    let counts = result.clone();
+    with_table_of(Plan { adjust, ..small(1) }, async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (other, idle) = (&machines.all[0], &machines.all[2]);
+        let mut admin = session(other);
+        let create = "CREATE TABLE a (g INT, n INT, v INT, PRIMARY KEY (g, n)) PARTITION BY HASH (g)";
+        ask(&mut admin, create).await.unwrap();
+        let fill =
+            format!("INSERT INTO a SELECT g, n, 100 FROM generate_series(1, {GROUPS}) g, generate_series(1, 2) n");
+        ask(&mut admin, &fill).await.unwrap();
+        let mut sessions = [(); GROUPS].map(|()| session(idle));
+        for (g, session) in (1..).zip(&mut sessions) {
+            ask(session, &format!("BEGIN; UPDATE a SET v = v - 10 WHERE g = {g} AND n = 1")).await.unwrap();
+        }
+        env.sleep(Duration::from_secs(8)).await;
+        for _ in 0..8 {
+            ask(&mut admin, "DELETE FROM a WHERE v < 0").await.unwrap();
+        }
+        env.sleep(Duration::from_secs(1)).await;
+        let mut misread = 0;
+        for (g, session) in (1..).zip(&mut sessions) {
+            let text = match g % 3 {
+                0 => format!("SELECT 1 FROM a WHERE g = {g} AND n = 1 AND v = 100"),
+                1 => format!("SELECT 1 FROM a WHERE g + 0 = {g} AND n = 1 AND v = 100"),
+                _ => format!("UPDATE a SET v = v + 10 WHERE g = {g} AND n = 2; COMMIT"),
+            };
+            match ask(session, &text).await {
+                Ok(answer) => misread += usize::from(answer.ends_with("SELECT 1")),
+                Err(error) => assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE, "{text}"),
+            }
+        }
+        let unbalanced = ask(&mut admin, "SELECT g FROM a GROUP BY g HAVING sum(v) <> 200").await.unwrap();
+        counts.set((misread, unbalanced.rsplit(' ').next().unwrap().parse().unwrap()));
+    });
+    result.get()
+}
+
+fn forgetful(options: &mut crate::txn::Options, broken: Option<Broken>) {
+    (options.idle_max, options.aborts_remembered_max, options.broken) = (Duration::from_secs(5), 2, broken);
+}
+
+#[test]
+fn a_transaction_that_has_lost_a_write_is_refused() {
+    assert_eq!(torn(|options| forgetful(&mut options.transactions, None)), (0, 0));
+    let (misread, halves) = torn(|options| forgetful(&mut options.transactions, Some(Broken::TrustsMemory)));
+    assert!(misread > 0 && halves > 0, "the control: {misread}, {halves}");
+}
+
+#[test]
+fn what_calls_expect_protects_it_when_the_tablet_has_forgotten() {
+    assert_eq!(torn(|options| forgetful(&mut options.transactions, Some(Broken::ForgetsAborts))), (0, 0));
+}
+
+#[test]
+fn the_tablet_protects_it_when_calls_state_nothing() {
+    assert_eq!(torn(|options| forgetful(&mut options.transactions, Some(Broken::IgnoresExpected))), (0, 0));
+}
