@@ -69,25 +69,33 @@ impl Contact {
 pub async fn join(env: &Env, contacts: &[Contact], newcomer: &Newcomer) -> Result<Topology> {
     let until = env.now() + JOIN_MAX;
     loop {
-        let mut last = None;
+        let mut refusals = Vec::new();
         for contact in contacts {
             match contact.ask(newcomer).await {
                 // The leader's disk may have room again soon, or another node may take over.
-                Err(error) if is_transient(&error) || error.state() == SqlState::DISK_FULL => last = Some(error),
+                Err(error) if is_transient(&error) || error.state() == SqlState::DISK_FULL => refusals.push(error),
                 answer => return answer,
             }
         }
         if env.now() >= until {
-            let error = Error::new(SqlState::CONNECTION_FAILURE, "no node of the cluster lets this one join")
-                .with_hint(
-                    "Is one running at --join, and is its certificate for that host (`distdb cert node --host`)?",
-                );
-            return Err(match last {
-                Some(last) => error.with_detail(last.message().to_string()).with_cause(last),
-                None => error,
-            });
+            return Err(not_joined(refusals));
         }
         env.sleep(PAUSE).await;
+    }
+}
+
+/// The error for the refusals of the last round. A full disk shows that the cluster was reached, so it is reported as it is.
+fn not_joined(mut refusals: Vec<Error>) -> Error {
+    if let Some(full) = refusals.iter().position(|error| error.state() == SqlState::DISK_FULL) {
+        return refusals
+            .swap_remove(full)
+            .with_hint("Free disk space on the cluster's nodes, and start this node again.");
+    }
+    let error = Error::new(SqlState::CONNECTION_FAILURE, "no node of the cluster lets this one join")
+        .with_hint("Is one running at --join, and is its certificate for that host (`distdb cert node --host`)?");
+    match refusals.pop() {
+        Some(last) => error.with_detail(last.message().to_string()).with_cause(last),
+        None => error,
     }
 }
 
@@ -157,4 +165,16 @@ impl Handler for Nobody {
     }
 
     fn message(&self, _from: &Peer, _core: ShardId, _class: Class, _body: Bytes) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_stays_full_is_reported_whichever_node_was_asked_last() {
+        let state = |states: &[SqlState]| not_joined(states.iter().map(|it| Error::new(*it, "no")).collect()).state();
+        assert_eq!(state(&[SqlState::DISK_FULL, SqlState::CANNOT_CONNECT_NOW]), SqlState::DISK_FULL);
+        assert_eq!(state(&[SqlState::CANNOT_CONNECT_NOW]), SqlState::CONNECTION_FAILURE);
+    }
 }

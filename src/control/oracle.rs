@@ -120,7 +120,8 @@ async fn stored_reservation(system: &Tablet) -> Result<u64> {
     let snapshot = system.transactions.begin_snapshot();
     let view = ReadView::at(snapshot.timestamp());
     let stored = system.transactions.get(&view, &reservation_key()).await.map_err(|failure| system.error(failure))?;
-    Ok(stored.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
+    let Some(bytes) = stored else { return Ok(0) };
+    bytes.try_into().map(u64::from_be_bytes).map_err(|_| Error::corrupt("the reservation of epochs cannot be decoded"))
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ impl Orphans {
             return Ok(false);
         }
         self.control.fetch_catalog().await?;
-        transactions.unfence(transaction, None);
+        transactions.unfence_abandoned(transaction);
         Ok(true)
     }
 }

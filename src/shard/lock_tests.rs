@@ -197,7 +197,11 @@ fn a_wait_can_be_made_to_give_way_and_no_later_one_is() {
         holder.roll_back(0).await;
         waits.await.unwrap().unwrap();
         // Those who change a table, too.
-        let fence = |transaction| calls::LockTable { table: crate::base::ids::TableId(7), transaction };
+        let fence = |transaction| calls::LockTable {
+            table: crate::base::ids::TableId(7),
+            transaction,
+            expected: crate::txn::Expected::Nothing,
+        };
         shard.router().call(TabletId(0), fence(holder.id)).await.unwrap();
         let (asking, request) = (shard.clone(), fence(other.id));
         let waits =

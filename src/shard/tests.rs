@@ -493,7 +493,11 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
         }
         let waiting = || shard.transactions().statistics().lock_waiters;
         shard.router().call(TabletId(0), write(theirs, "a", 1)).await.unwrap();
-        let fenced = shard.router().call(TabletId(0), calls::LockTable { table, transaction: ours }).await.unwrap();
+        let fenced = shard
+            .router()
+            .call(TabletId(0), calls::LockTable { table, transaction: ours, expected: crate::txn::Expected::Nothing })
+            .await
+            .unwrap();
         assert_eq!(fenced, [theirs]);
         let new = begin(&shard, write(late, "b", 1));
         let drained = begin(&shard, calls::DrainWriters { table, transaction: ours });
@@ -502,8 +506,11 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
         }
         // Who has begun goes on, also with what it waits for; who waits for it would never be through.
         shard.router().call(TabletId(0), write(theirs, "c", 1)).await.unwrap();
-        let circle =
-            shard.router().call(TabletId(0), calls::LockTable { table, transaction: theirs }).await.unwrap_err();
+        let circle = shard
+            .router()
+            .call(TabletId(0), calls::LockTable { table, transaction: theirs, expected: crate::txn::Expected::Nothing })
+            .await
+            .unwrap_err();
         assert_eq!(circle.state(), SqlState::DEADLOCK_DETECTED);
         shard.router().call(TabletId(0), calls::CommitTransaction { transaction: theirs }).await.unwrap();
         drained.await.unwrap().unwrap();
@@ -529,7 +536,7 @@ fn a_request_for_a_fence_that_is_taken_back_takes_none() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {
         let (table, first, second) = (TableId(7), TransactionId(1), TransactionId(2));
-        let fence = |transaction| calls::LockTable { table, transaction };
+        let fence = |transaction| calls::LockTable { table, transaction, expected: crate::txn::Expected::Nothing };
         shard.router().call(TabletId(0), fence(first)).await.unwrap();
         let other = shard.clone();
         let request = fence(second);

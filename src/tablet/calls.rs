@@ -90,7 +90,12 @@ macro_rules! tablet_calls {
         12 GetOutcome { transaction: TransactionId } -> Outcome, idempotent;
         /// Takes a table lock: until [`UnlockTable`], no other transaction begins to write to the table, which need not be in the
         /// catalog. Replies with the open transactions that have written to it, in ascending order.
-        14 LockTable { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
+        14 LockTable {
+            table: TableId,
+            transaction: TransactionId,
+            /// `Open` if the transaction upgrades a shared lock, which must still be held. The last field, as in [`BufferWrites`].
+            expected: Expected,
+        } -> Vec<TransactionId>, repeatable;
         /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
         /// is sent once the new catalog is installed.
         15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;

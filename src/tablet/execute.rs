@@ -81,6 +81,7 @@ impl Tablet {
             }
             TabletRequest::LockTable(call) => {
                 transactions.check_accepts()?;
+                transactions.check_expected_fence(call.table, call.transaction, call.expected)?;
                 Started::LockingTable(transactions.ask(call.table, call.transaction)?, false)
             }
             TabletRequest::LockTableShared(call) => {

@@ -118,6 +118,16 @@ pub(super) fn gone() -> Failure {
     )
 }
 
+/// Versions that the snapshot needs may have been collected (72000).
+#[cold]
+pub(super) fn snapshot_too_old() -> Failure {
+    Failure::Error(
+        Error::new(SqlState::SNAPSHOT_TOO_OLD, "snapshot too old")
+            .with_detail("Its node was out of reach for too long, and old row versions were removed.")
+            .with_hint("Run the transaction again."),
+    )
+}
+
 /// The key belongs to another tablet now, or did at the snapshot (40001); a later snapshot, and a newer catalog, would do.
 pub(super) fn moved() -> Failure {
     Failure::Error(

@@ -19,7 +19,7 @@
 //! statement) waits no longer and takes no fence.
 
 use super::{
-    Failure, TableUse, Transactions,
+    Expected, Failure, TableUse, Transactions,
     failure::{gone, lock_timeout, stale, table_changed, taken_over, too_many_waits},
     gate::Gate,
     locks::Refused,
@@ -48,6 +48,8 @@ struct Fence {
     is_shared: bool,
     /// When it was taken, or its owner was last found to be gone.
     since: Duration,
+    /// The leader is about to release it without its owner, by a catalog that lacks any change that prepares from now on.
+    is_abandoned: bool,
     /// Who may write all the same: transactions that had written to the table on some core before.
     holders: HashSet<TransactionId>,
     /// Opens when the fence is taken away.
@@ -146,6 +148,15 @@ impl Fences {
         self.standing.range((table, TransactionId(0))..=(table, TransactionId(u64::MAX))).map(|(_, fence)| fence)
     }
 
+    /// Fails with 40001 unless a transaction can still rely on its fence of a table.
+    fn check_held(&self, table: TableId, transaction: TransactionId) -> Result<(), Failure> {
+        match self.standing.get(&(table, transaction)) {
+            None => Err(taken_over()),
+            Some(fence) if fence.is_abandoned => Err(gone()),
+            Some(_) => Ok(()),
+        }
+    }
+
     /// The writers that wait for a fence, with their tables.
     pub fn waiting_writers(&self) -> impl Iterator<Item = (TableId, TransactionId)> {
         let writers = self.waiters.iter().filter(|waiter| waiter.statement.is_some());
@@ -188,7 +199,7 @@ impl Fences {
     ) -> Vec<TransactionId> {
         let mut owners = Vec::new();
         for fence in self.standing.values_mut().filter(|fence| is_gone(fence.owner, fence.since)) {
-            fence.since = now;
+            (fence.since, fence.is_abandoned) = (now, true);
             owners.push(fence.owner);
         }
         owners.sort_unstable();
@@ -297,6 +308,19 @@ impl Transactions {
         self.enter(table, transaction, None)
     }
 
+    /// Fails with 40001 if a call expects a fence that is lost. Taking it anew would hide the writers that came in between.
+    pub fn check_expected_fence(
+        &self,
+        table: TableId,
+        transaction: TransactionId,
+        expected: Expected,
+    ) -> Result<(), Failure> {
+        match expected {
+            Expected::Nothing => Ok(()),
+            Expected::Open => self.0.state.borrow().fences.check_held(table, transaction),
+        }
+    }
+
     fn enter(&self, table: TableId, transaction: TransactionId, statement: Option<u32>) -> Result<Waiting, Failure> {
         let mut state = self.0.state.borrow_mut();
         if state.fences.waiters.len() >= LOCK_WAITERS_MAX {
@@ -330,6 +354,7 @@ impl Transactions {
                         owner: transaction,
                         is_shared,
                         since: self.0.env.now(),
+                        is_abandoned: false,
                         holders: HashSet::default(),
                         gone: Gate::default(),
                     });
@@ -369,9 +394,7 @@ impl Transactions {
             waiting.check()?;
             let (holders, gate) = {
                 let mut state = self.0.state.borrow_mut();
-                if !state.fences.standing.contains_key(&(table, transaction)) {
-                    return Err(taken_over());
-                }
+                state.fences.check_held(table, transaction)?;
                 let holders = holders(&state, table, transaction);
                 let others = |pending: &Pending| pending.transaction != Some(transaction);
                 let pending = storage.and_then(|storage| state.pending.on_storage(storage, others)).cloned();
@@ -409,6 +432,14 @@ impl Transactions {
         let mut state = self.0.state.borrow_mut();
         let own = state.fences.standing.values_mut().filter(|fence| fence.owner == transaction);
         own.for_each(|fence| fence.since = Duration::ZERO);
+    }
+
+    /// Takes the fences of an orphaned transaction away, unless it has released the abandoned ones itself and gone on.
+    pub fn unfence_abandoned(&self, transaction: TransactionId) {
+        let is_abandoned = |fence: &Fence| fence.owner == transaction && fence.is_abandoned;
+        if self.0.state.borrow().fences.standing.values().any(is_abandoned) {
+            self.unfence(transaction, None);
+        }
     }
 
     /// Takes fences of a transaction away, that of one table or all, and takes back what it asks for.

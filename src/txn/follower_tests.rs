@@ -69,7 +69,7 @@ fn tree(dir: &str) -> lsm::Options {
     }
 }
 
-async fn replica_with(env: &Env, dir: &str, sequencer: Sequencer) -> (Common, Follower) {
+pub(super) async fn replica_with(env: &Env, dir: &str, sequencer: Sequencer) -> (Common, Follower) {
     let sequencer = Arc::new(sequencer);
     let follower = Follower::open(env, tree(dir), sequencer.clone()).await.unwrap();
     let options = Options { buffer_bytes_max: 2 << 10, ..Options::default() };

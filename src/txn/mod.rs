@@ -50,6 +50,8 @@ mod fence;
 mod follower;
 #[cfg(test)]
 mod follower_tests;
+#[cfg(test)]
+mod forgetting_tests;
 mod gate;
 mod guard;
 mod handover;
@@ -415,9 +417,7 @@ impl Transactions {
         // The tree's is later if its files came from another replica; the node's is later until the next tick.
         let of_node = if self.0.is_reader { Timestamp::MIN } else { self.0.sequencer.horizon() };
         if snapshot < self.0.retained.retention.horizon.get().max(of_node) {
-            let error = Error::new(SqlState::SNAPSHOT_TOO_OLD, "snapshot too old");
-            let error = error.with_detail("Its node was out of reach for too long, and old row versions were removed.");
-            return Err(error.with_hint("Run the transaction again.").into());
+            return Err(failure::snapshot_too_old());
         }
         self.0.sequencer.saw(snapshot);
         Ok(())

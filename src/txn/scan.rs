@@ -35,6 +35,8 @@ pub struct Scan {
     overlay: Option<Overlay>,
     /// Whether the current entry is the overlay's.
     from_overlay: bool,
+    /// The view has spilled writes, which the cursor skips from the moment their transaction is aborted.
+    sees_spilled: bool,
     /// Why the cursor may lack what the view must see.
     refused: Option<Error>,
 }
@@ -82,7 +84,9 @@ impl Transactions {
         if let Some((storage, ..)) = bound.and_then(|bound| key::split(bound)) {
             self.wait_for_commits(&view, storage).await;
         }
-        let cursor = self.0.lsm.cursor(self.tree_view(&view), range.clone(), direction);
+        let tree_view = self.tree_view(&view);
+        let sees_spilled = !tree_view.own.is_empty();
+        let cursor = self.0.lsm.cursor(tree_view, range.clone(), direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let check_leader = |()| if is_resumed && self.has_handed_over() { Ok(()) } else { self.check_leads() };
@@ -106,6 +110,7 @@ impl Transactions {
             at: At::Behind,
             overlay,
             from_overlay: false,
+            sees_spilled,
             refused: refusal,
         };
         scan.advance_overlay();
@@ -132,6 +137,9 @@ impl Scan {
         if self.overlay.is_some() {
             self.transactions.check_own_writes(&self.view)?;
             return self.try_next_of_both();
+        }
+        if self.sees_spilled {
+            self.transactions.check_own_writes(&self.view)?;
         }
         Ok(match self.cursor.try_next()? {
             lsm::Step::Entry => Step::Entry,

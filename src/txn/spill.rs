@@ -71,7 +71,7 @@ impl Transactions {
             if let Err(failure) = self.apply_provisional(transaction, at, &changes) {
                 // What was in the buffer is lost (the disk is full), and so is the transaction.
                 versions.iter().for_each(|(_, version)| self.resolve(&[*version], Resolution::Aborted));
-                self.abort(transaction);
+                self.abort_unilaterally(transaction);
                 return Err(failure);
             }
         }

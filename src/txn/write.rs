@@ -300,6 +300,10 @@ impl Transactions {
         insert: bool,
         own: &[Timestamp],
     ) -> Result<Option<Timestamp>, Failure> {
+        // The horizon may have passed the snapshot while the writer waited. The tombstone of a later delete may be gone then.
+        if snapshot < self.0.retained.retention.horizon.get() && self.0.sequencer.follows() {
+            return Err(super::failure::snapshot_too_old());
+        }
         let Newest::Version { at, live } = newest else { return Ok(None) };
         let resolution = self.0.retained.retention.provisional.borrow().get(at);
         let committed = match resolution {

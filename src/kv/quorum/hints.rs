@@ -227,10 +227,10 @@ impl HintStore {
         let topology = self.router.topology();
         let has_origin = |id: OperationId| topology.places(tablet).any(|place| place.id() == id.origin());
         // Causal stability has not waited for the operations of a removed origin, so they may be too old as well.
-        let is_orphan = |it: &&Operation| it.id.is_none_or(|id| replica.is_some() && !has_origin(id));
+        let is_orphan = |it: &&Operation| it.id.is_none_or(|id| !has_origin(id));
         let orphans = Vec::from_iter(operations.iter().filter(is_orphan).flat_map(|it| it.entries.clone()));
         let operations = Vec::from_iter(operations.into_iter().filter(|it| it.id.is_some()));
-        // If the tablet is gone, the origins of numbered operations have handed their rows on.
+        // If the tablet is gone, all are orphans: an origin may have been lost before it could hand its rows on.
         if let Some(replica) = replica.filter(|_| !operations.is_empty()) {
             let call = calls::PushOperations { request: Proto(PushRequest { operations, ..PushRequest::default() }) };
             self.router.call_replica(replica, tablet, call).await?;

@@ -7,8 +7,10 @@
 //! aborted rows of the storages. So the catalog's counters alone are committed before its lock is released.
 
 use super::{
-    Transaction,
-    commit::{decide, dismiss_bystanders, outcome_unknown, prepare, prepare_some, resolve_in_background},
+    Transaction, all,
+    commit::{
+        decide, dismiss_bystanders, log_undelivered, outcome_unknown, prepare, prepare_some, resolve_in_background,
+    },
     table_lock::{CATALOG, check_still_held, unlock},
 };
 use crate::{
@@ -63,10 +65,14 @@ pub(super) async fn commit(transaction: &mut Transaction, change: CatalogChange)
     match prepared {
         Ok(at) => {
             let involved = &transaction.lock_tablets | &transaction.participants;
-            let installed = kv.control().install_catalog(&Arc::new(catalog), &involved).await;
+            let catalog = Arc::new(catalog);
+            let installed = kv.control().install_catalog(&catalog, &involved).await;
             decide(kv, id, &participants, Decision::Commit(at), true).await;
-            unlock(kv, id, &transaction.lock_tablets, None).await;
-            installed.map_err(|error| error.with_effect(Effect::Unknown))
+            match installed {
+                Ok(()) => unlock(kv, id, &transaction.lock_tablets, None).await,
+                Err(_) => install_and_unlock(kv, id, &catalog, &transaction.lock_tablets).await,
+            }
+            installed.map_err(|error| outcome_unknown(error.with_effect(Effect::Unknown)))
         }
         Err(error) => {
             if error.effect() == Effect::NotDone {
@@ -163,10 +169,22 @@ async fn resolve(kv: &Kv, id: TransactionId, version: u64, involved: &BTreeSet<T
     // Nobody else has changed it: the lock of the catalog is still ours.
     let committed = catalog.version() >= version;
     tracing::info!(transaction = %id, committed, "a change of the catalog is resolved");
-    if let Err(error) = kv.control().install_catalog(&catalog, involved).await {
-        tracing::error!(%error, "a core has an old catalog until the next start");
+    match kv.control().install_catalog(&catalog, involved).await {
+        Ok(()) => unlock(kv, id, involved, None).await,
+        Err(_) => install_and_unlock(kv, id, &catalog, involved).await,
     }
-    unlock(kv, id, involved, None).await;
+}
+
+/// After a failed installation: releases the table locks only on the tablets whose leaders take the catalog now. Any other leader
+/// would admit writers by the old one. It keeps the locks until it finds them orphaned and fetches the catalog (`kv/orphans.rs`).
+async fn install_and_unlock(kv: &Kv, transaction: TransactionId, catalog: &Arc<Catalog>, tablets: &BTreeSet<TabletId>) {
+    let release = |tablet: TabletId| async move {
+        kv.router().call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
+        kv.router().call(tablet, calls::UnlockTable { transaction, only: None }).await
+    };
+    if let Err(error) = all(tablets.iter().copied().map(release).collect()).await {
+        log_undelivered(&error, format_args!("tables stay locked until their leader has the new catalog"));
+    }
 }
 
 /// The catalog that holds once a transaction is decided on the system tablet: reading its rows waits for that.
@@ -248,7 +266,7 @@ mod tests {
     /// A change of the catalog that has transaction, with the lock that keeps others out.
     async fn begin(shard: &Shard, name: &str) -> (Transaction, CatalogChange, Catalog) {
         let transaction = Transaction::begin(shard.kv());
-        let lock = calls::LockTable { table: TableId(0), transaction: transaction.id() };
+        let lock = calls::LockTable { table: TableId(0), transaction: transaction.id(), expected: Expected::Nothing };
         shard.router().call(system_tablet(&shard.catalog()), lock).await.unwrap();
         let base = shard.catalog();
         let mut catalog = Catalog::clone(&base);
@@ -281,6 +299,29 @@ mod tests {
                 // The next one may change it.
                 let (next, ..) = begin(&shard, "next").await;
                 unlock(kv, next.id(), &[TabletId(0)].into(), None).await;
+            }
+        });
+    }
+
+    #[test]
+    fn a_leader_that_has_missed_the_catalog_gets_it_before_its_tables_are_unlocked() {
+        let dir = tempfile::tempdir().unwrap();
+        together(dir.path().into(), 2, |shard| async move {
+            shard.control().start_node().await.unwrap();
+            let (transaction, change, catalog) = begin(&shard, "new").await;
+            let (table, id, tablets) = (TableId(7), transaction.id(), [TabletId(0), TabletId(1)]);
+            for tablet in tablets {
+                let lock = calls::LockTable { table, transaction: id, expected: Expected::Nothing };
+                shard.router().call(tablet, lock).await.unwrap();
+            }
+            assert_eq!(versions(&shard).await, [change.base.version(); 2]);
+
+            // One more tablet cannot be reached.
+            let (catalog, involved) = (Arc::new(catalog), [TabletId(0), TabletId(1), TabletId(9)].into());
+            install_and_unlock(shard.kv(), id, &catalog, &involved).await;
+            assert_eq!(versions(&shard).await, [catalog.version(); 2]);
+            for tablet in tablets {
+                shard.router().call(tablet, calls::DrainWriters { table, transaction: id }).await.unwrap_err();
             }
         });
     }

@@ -87,6 +87,8 @@ pub struct Transaction {
     lock_tablets: BTreeSet<TabletId>,
     /// Those of `table_locks` that other transactions may hold too.
     shared_tables: BTreeSet<TableId>,
+    /// Those that were asked for again while they were held, so that earlier statements may have relied on them.
+    relocked_tables: BTreeSet<TableId>,
     level: Level,
     /// The last statement that has locked the catalog.
     catalog_statement: u32,
@@ -134,6 +136,7 @@ impl Transaction {
             table_locks: TableLocks::default(),
             lock_tablets: BTreeSet::new(),
             shared_tables: BTreeSet::new(),
+            relocked_tables: BTreeSet::new(),
             level: Level::Snapshot,
             catalog_statement: 0,
             needs_full_commit: false,
@@ -321,8 +324,9 @@ impl Transaction {
     }
 
     /// Makes the next [`Transaction::lock_table`] of these tables ask every tablet again, because new tablets lack the locks.
+    /// A lock of an earlier statement is not taken anew, which would hide that it has lapsed: the commit fails instead.
     pub fn invalidate_table_locks(&mut self, tables: &[TableId]) {
-        self.table_locks.retain(|table, _| !tables.contains(table));
+        self.table_locks.retain(|table, _| !tables.contains(table) || self.relocked_tables.contains(table));
     }
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.

@@ -14,6 +14,7 @@ use crate::{
     error::{Effect, Error, Result},
     kv::Kv,
     rpc::calls,
+    txn::Expected,
 };
 use futures_lite::future;
 use std::{
@@ -45,6 +46,10 @@ pub(super) async fn acquire(
     interrupt: impl Future<Output = Error>,
 ) -> Result<()> {
     let was_held = transaction.table_locks.contains_key(&table);
+    match was_held {
+        true => transaction.relocked_tables.insert(table),
+        false => transaction.relocked_tables.remove(&table),
+    };
     if transaction.has_locked_table(table) || was_held && fencing.is_shared {
         return Ok(());
     }
@@ -53,7 +58,8 @@ pub(super) async fn acquire(
     transaction.shared_tables.insert(table);
     transaction.lock_tablets.extend(tablets);
     let (kv, id) = (&transaction.kv, transaction.id);
-    let taking = future::or(async { Err(interrupt.await) }, take(kv, (table, fencing), id, tablets));
+    let expected = kv.router().expecting(was_held);
+    let taking = future::or(async { Err(interrupt.await) }, take(kv, (table, fencing), (id, expected), tablets));
     let taken = match timeout {
         None => taking.await,
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
@@ -74,7 +80,7 @@ pub(super) async fn acquire(
 async fn take(
     kv: &Kv,
     (table, fencing): (TableId, Fencing),
-    transaction: TransactionId,
+    (transaction, expected): (TransactionId, Expected),
     tablets: &[TabletId],
 ) -> Result<()> {
     let mut holders = BTreeSet::new();
@@ -82,7 +88,7 @@ async fn take(
         let call = |tablet: TabletId| async move {
             match fencing.is_shared {
                 true => kv.router().call(tablet, calls::LockTableShared { table, transaction }).await,
-                false => kv.router().call(tablet, calls::LockTable { table, transaction }).await,
+                false => kv.router().call(tablet, calls::LockTable { table, transaction, expected }).await,
             }
         };
         all(tablets.iter().copied().map(call).collect())

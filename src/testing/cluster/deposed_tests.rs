@@ -99,7 +99,9 @@ fn it_does_not_say_that_a_fence_stands() {
         let shard = shard(&machines.all[0]);
         let (begun, catalog) = (shard.kv().begin_transaction(), shard.catalog());
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
-        assert_sends_elsewhere(shard.router().call(tablet, calls::LockTable { table, transaction }).await);
+        assert_sends_elsewhere(
+            shard.router().call(tablet, calls::LockTable { table, transaction, expected: Expected::Nothing }).await,
+        );
         assert_sends_elsewhere(shard.router().call(tablet, calls::DrainWriters { table, transaction }).await);
     });
 }

@@ -61,3 +61,32 @@ fn the_holders_of_lost_advisory_locks_cannot_go_on() {
         assert_eq!(written, Some(SqlState::SERIALIZATION_FAILURE));
     });
 }
+
+/// Locks a table in SHARE mode, and tries to upgrade the lock and commit. If `is_lost`, another session writes in between.
+fn upgrade_table_lock(is_lost: bool, expected: Option<SqlState>) {
+    with_table_of(plan(1), async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let [mut holder, mut writer] = [(); 2].map(|()| session(&machines.all[0]));
+        ask(&mut holder, "CREATE TABLE t (k INT PRIMARY KEY)").await.unwrap();
+        ask(&mut holder, "BEGIN; LOCK TABLE t IN SHARE MODE").await.unwrap();
+        if is_lost {
+            // What the leaders do when the holder's node has been silent for two seconds.
+            for door in machines.all.iter().flat_map(Machine::doors) {
+                for tablet in
+                    door.coordinator.shard().tablets().led().iter().filter(|it| it.id != CLUSTER_SYSTEM_TABLET)
+                {
+                    let owners = tablet.transactions.abandon(|_, _| true);
+                    owners.into_iter().for_each(|owner| tablet.transactions.unfence_abandoned(owner));
+                }
+            }
+            ask(&mut writer, "INSERT INTO t VALUES (1)").await.unwrap();
+        }
+        assert_eq!(state(&mut holder, "LOCK TABLE t IN EXCLUSIVE MODE; COMMIT").await, expected);
+    });
+}
+
+#[test]
+fn an_upgrade_does_not_hide_that_a_table_lock_was_lost() {
+    upgrade_table_lock(false, None);
+    upgrade_table_lock(true, Some(SqlState::SERIALIZATION_FAILURE));
+}

@@ -263,7 +263,7 @@ fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
 
 /// Writes 20 rows while their only replica is down, cuts the power of the nodes that keep the hints, and counts the rows when all
 /// nodes are back.
-fn hand_off(skips_a_hint: bool, expected: &'static str) {
+fn hand_off(tampering: Tampering, expected: &'static str) {
     with_table_of(plan(1), move |Scenario { env, machines, .. }| async move {
         let create = LOOSE.replace("partitions = 1", "partitions = 1, rf = 1, sloppy = true");
         run_all(&mut session(&machines.all[0]), &[&create]).await;
@@ -279,8 +279,8 @@ fn hand_off(skips_a_hint: bool, expected: &'static str) {
             let upsert = format!("INSERT INTO t VALUES ({key}, '') ON CONFLICT (k) DO UPDATE SET v = excluded.v");
             run_all(&mut session(holders[key % 2]), &[&upsert]).await;
         }
-        if skips_a_hint {
-            assert!(drop_a_hint(holders[0]).await || drop_a_hint(holders[1]).await);
+        if tampering != Tampering::None {
+            assert!(tamper_with_a_hint(holders[0], tampering).await || tamper_with_a_hint(holders[1], tampering).await);
         }
         holders.iter().for_each(|machine| machines.stop(machine, true));
         machines.all.iter().for_each(|machine| machines.start(machine).unwrap());
@@ -291,26 +291,51 @@ fn hand_off(skips_a_hint: bool, expected: &'static str) {
     });
 }
 
-/// Deletes the first row of a node's hint store (`kv/quorum/hints.rs`), if it has one.
-async fn drop_a_hint(machine: &Machine) -> bool {
+#[derive(Clone, Copy, PartialEq)]
+enum Tampering {
+    None,
+    Delete,
+    /// Makes it an operation of a lost replica, for a tablet that is gone.
+    Orphan,
+}
+
+/// Changes the first row of a node's hint store (`kv/quorum/hints.rs`), if it has one.
+async fn tamper_with_a_hint(machine: &Machine, tampering: Tampering) -> bool {
+    use crate::replication::multi::proto::{Operation, OperationId};
+    use prost::Message;
     let shard = shard(machine);
     let own = shard.tablets().own();
     let [from, to] = [8, 9].map(|index| key::prefix(SYSTEM_STORAGE, IndexId(index), PartitionId(0)).to_vec());
     let snapshot = own.begin_snapshot();
     let range = (Bound::Included(from), Bound::Excluded(to));
     let mut scan = own.scan(ReadView::at(snapshot.timestamp()), range, Direction::Forward).await;
-    matches!(scan.next().await, Ok(true))
-        && own.commit_blind(vec![Write { key: scan.key().to_vec(), kind: WriteKind::Delete }]).await.is_ok()
+    if !scan.next().await.unwrap() {
+        return false;
+    }
+    let mut writes = vec![Write { key: scan.key().to_vec(), kind: WriteKind::Delete }];
+    if tampering == Tampering::Orphan {
+        let mut operation = Operation::decode(scan.value()).unwrap();
+        operation.id = Some(OperationId { node: 9, sequence: 1 });
+        let mut row_key = scan.key().to_vec();
+        row_key[key::PREFIX_BYTES + 4..][..4].copy_from_slice(&9999_u32.to_be_bytes());
+        writes.push(Write { key: row_key, kind: WriteKind::Put(operation.encode_to_vec()) });
+    }
+    own.commit_blind(writes).await.is_ok()
 }
 
 #[test]
 fn hinted_writes_survive_a_power_cut_and_reach_their_replica() {
-    hand_off(false, "Int8(20)");
+    hand_off(Tampering::None, "Int8(20)");
+}
+
+#[test]
+fn a_hint_outlasts_its_origin_and_its_tablet() {
+    hand_off(Tampering::Orphan, "Int8(20)");
 }
 
 #[test]
 fn skipping_a_hint_is_caught() {
-    hand_off(true, "Int8(19)");
+    hand_off(Tampering::Delete, "Int8(19)");
 }
 
 #[test]
