@@ -51,6 +51,9 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
     for (number, subplan) in statement.subplans.iter().enumerate() {
         match subplan.runs {
             SubplanRuns::Once => lines.push(format!("SubPlan {} ({:?})", number + 1, subplan.kind)),
+            SubplanRuns::WhenNeeded | SubplanRuns::Before(_) => {
+                lines.push(format!("SubPlan {} ({:?}, when needed)", number + 1, subplan.kind));
+            }
             SubplanRuns::PerRow => lines.push(format!("SubPlan {} ({:?}, for each row)", number + 1, subplan.kind)),
             SubplanRuns::Slot => {
                 lines.push(format!("SubPlan {} (a value of the row around)", number + 1));

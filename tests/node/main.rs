@@ -56,6 +56,7 @@ mod modes;
 mod monitoring;
 mod multi_leader;
 mod multi_sql;
+mod nested;
 mod objects;
 mod operation;
 mod ordered_keys;

@@ -19,7 +19,10 @@ use crate::{
     sql::{
         bind::write_rules::may_run_statements,
         expr::Context,
-        plan::write::{RowProgram, TableRules},
+        plan::{
+            expressions::{RoutineCalls, effects},
+            write::{RowProgram, TableRules},
+        },
     },
 };
 use std::sync::Arc;
@@ -70,7 +73,9 @@ impl RowWriter {
         let mut pipeline = Pipeline::new(execution, context.clone());
         begin_change(execution, &mut pipeline, &rules, TriggerEvent::Insert, &[]).await?;
         let may_load = !filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions).any(may_run_statements);
+        pipeline.calls = RoutineCalls::of(filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions));
         let stage = Stage::new(execution, &pipeline, &rules, TriggerEvent::Insert, &[]).loading(may_load);
+        pipeline.calls = RoutineCalls::None;
         Ok(RowWriter { context, defaults, filter, pipeline: Some((pipeline, stage)) })
     }
 
@@ -78,7 +83,25 @@ impl RowWriter {
     pub async fn write(
         &mut self,
         execution: &mut Execution<'_>,
-        ParsedRows { mut rows, .. }: ParsedRows,
+        ParsedRows { rows, .. }: ParsedRows,
+        mut inserter: Option<&mut Inserter>,
+    ) -> Result<u64> {
+        let expressions = || self.filter.iter().chain([&self.defaults.1]).flat_map(|it| &it.expressions);
+        // A volatile routine sees the earlier rows, and `currval` the value that its own row has drawn.
+        if RoutineCalls::of(expressions()) != RoutineCalls::Volatile && expressions().map(effects).sum::<usize>() < 2 {
+            return self.write_together(execution, rows, inserter).await;
+        }
+        let mut count = 0;
+        for row in rows {
+            count += Box::pin(self.write_together(execution, vec![row], inserter.as_deref_mut())).await?;
+        }
+        Ok(count)
+    }
+
+    async fn write_together(
+        &mut self,
+        execution: &mut Execution<'_>,
+        mut rows: Vec<Row>,
         inserter: Option<&mut Inserter>,
     ) -> Result<u64> {
         if rows.is_empty() {

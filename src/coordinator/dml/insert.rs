@@ -193,11 +193,22 @@ pub enum InsertInput<'a> {
 }
 
 impl InsertInput<'_> {
+    /// Whether it is known to have no more rows.
+    pub fn has_ended(&self) -> bool {
+        matches!(self, InsertInput::Values { rows: [], .. } | InsertInput::Query(None))
+    }
+
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Batch>> {
+        self.next_rows(execution, false).await
+    }
+
+    /// With `singly`, it computes one row of VALUES at a time. A query does so by itself where it calls a volatile routine.
+    pub async fn next_rows(&mut self, execution: &mut Execution<'_>, singly: bool) -> Result<Option<Batch>> {
         match self {
             InsertInput::Values { rows: [], .. } => Ok(None),
             InsertInput::Values { rows, types, context } => {
-                let batch = execution.evaluate(|| sql::execute::values(rows, types, context)).await?;
+                let part = if singly { &rows[..1] } else { &rows[..] };
+                let batch = execution.evaluate(|| sql::execute::values(part, types, context)).await?;
                 let all = *rows;
                 *rows = &all[batch.rows..];
                 Ok(Some(batch))

@@ -177,7 +177,7 @@ pub fn reads_latest(execution: &Execution<'_>) -> bool {
 /// The view for a point read in a transaction.
 pub fn point_view(execution: &mut Execution<'_>) -> ReadView {
     // The snapshot also keeps the latest version from being collected during the read.
-    let view = execution.read_view();
+    let view = execution.statement_view();
     if reads_latest(execution) { ReadView { snapshot: Timestamp::MAX, ..view } } else { view }
 }
 
@@ -292,7 +292,7 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
         execution.connection.note_plan(&statement);
-        execution.state.uses_tables = !statement.dependencies.is_empty() || !matches!(statement.body, Body::Query(_));
+        super::tables_in_use::note(execution.state, &statement);
         execution.state.multi_use = statement.multi_use;
         if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
             continue;
@@ -305,7 +305,9 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         // Boxed: every statement would have to have room for it.
         if !Box::pin(execution.connection.refresh_snapshot(mark)).await? {
             let message = format!("table \"{}\" was made or emptied after the transaction's snapshot", table.name);
-            return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."));
+            let error = Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.");
+            // The statement around it may hold the snapshot, and can run again at a later one.
+            return Err(if execution.state.depth > 0 { error.with_stale_snapshot() } else { error });
         }
     }
 }

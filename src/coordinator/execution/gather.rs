@@ -14,6 +14,7 @@ use super::{
     stages::StagedGather,
     starter::{FragmentStarter, is_multi},
     views::ViewScan,
+    visibility::QueryVisibility,
 };
 use crate::{
     base::{
@@ -68,7 +69,8 @@ pub struct Query {
     /// Whether there was room for that batch. What is left of it takes no more, so it is never refused.
     is_admitted: bool,
     /// Keeps what the query reads from being collected.
-    _snapshot: Option<Rc<Snapshot>>,
+    pub(super) snapshot: Option<Rc<Snapshot>>,
+    pub(super) visibility: QueryVisibility,
     started: bool,
     pub in_background: bool,
     pub(super) followers: Option<Rc<Followers>>,
@@ -183,7 +185,8 @@ impl Query {
             leftover: None,
             held,
             is_admitted: false,
-            _snapshot: snapshot,
+            snapshot,
+            visibility: QueryVisibility::default(),
             started: false,
             in_background: false,
             followers: None,

@@ -55,14 +55,8 @@ pub trait Runtime {
     fn trigger<'a>(&'a self, execution: &'a mut Execution<'_>, call: TriggerCall<'a>)
     -> Served<'a, Option<Vec<Value>>>;
 
-    /// Whether the session has taken a row, table or advisory lock since the last call.
-    fn take_has_locked(&self) -> bool;
-
     /// The cursors that functions have left open, by name.
     fn take_cursors(&self) -> BTreeMap<String, Cursor>;
-
-    /// Forgets what `currval` and `lastval` give.
-    fn discard_sequences(&self);
 }
 
 /// The runtime of the statement's session. Background jobs have none.

@@ -327,7 +327,7 @@ impl Run<'_, '_> {
         if let Some(followers) = Followers::of(execution) {
             return cancel.race(Box::pin(read_follower(execution, &followers, table, (tablet, key)))).await;
         }
-        let view = execution.read_view().of_table(table);
+        let view = execution.statement_view().of_table(table);
         cancel.race(execution.transaction().get_at(view, tablet, key)).await
     }
 }

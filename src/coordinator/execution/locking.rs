@@ -23,6 +23,9 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::LockRow { table, key, mode, wait } => {
             execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
             before_nested_reads(execution).await?;
+            if execution.state.depth == 0 {
+                execution.connection.cursor_rows.note_lock(table, &key);
+            }
             // The lock needs the snapshot.
             execution.transaction();
             let table = execution.connection.catalog().table(table).cloned();

@@ -6,6 +6,7 @@
 pub(crate) mod backend;
 pub(crate) mod batched;
 pub mod catch_up;
+pub(crate) mod current_of;
 pub mod explain;
 mod followers;
 pub mod gather;
@@ -33,13 +34,15 @@ pub mod stamp;
 pub(crate) mod starter;
 pub(crate) mod statistics_views;
 pub mod subplans;
+pub mod tables_in_use;
 pub(crate) mod utility;
 mod views;
+pub mod visibility;
 pub(crate) mod with_rows;
 pub mod write;
 
 use crate::{
-    base::{batch::Batch, time::Timestamp, value::Value},
+    base::{batch::Batch, ids::TableId, time::Timestamp, value::Value},
     catalog::{Catalog, Table},
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
@@ -93,9 +96,9 @@ pub struct StatementState {
     pub outer_micros: Option<i64>,
     /// Its plan reads nothing, so the clock was not brought up to date for it.
     pub has_old_clock: bool,
-    /// It is anything but a query without tables, or is inside such a statement.
-    pub uses_tables: bool,
-    pub is_inside_table_use: bool,
+    pub visibility: visibility::Visibility,
+    /// The tables that it and the statements around it read or write. No nested statement may redefine them.
+    pub tables_in_use: Vec<TableId>,
     /// Present in CALL or DO if that may end its transaction. Once it has, it cannot be run again.
     pub has_ended_transaction: Option<Rc<Cell<bool>>>,
 }
@@ -148,7 +151,7 @@ impl Execution<'_> {
         }
     }
 
-    /// The context of a statement with these parameters.
+    /// Starts a run of a statement with these parameters: fixes its command number, and gives its context.
     pub fn context(&mut self, parameters: Vec<Value>) -> Arc<Context> {
         let env = self.connection.core.shard.env();
         let now = env.wall_micros();
@@ -156,6 +159,7 @@ impl Execution<'_> {
         self.connection.seed = self.connection.seed.wrapping_add(SEED_STEP);
         let memory = self.connection.settings.memory();
         let transaction = self.connection.transaction.as_ref();
+        self.state.visibility.start(transaction.map_or(0, |transaction| transaction.kv.statement()));
         let definition = self.connection.catalog_change();
         let context = Arc::new(Context {
             seed: self.connection.seed,
@@ -193,7 +197,10 @@ impl Execution<'_> {
     /// The next rows of a query; `None` after the last.
     pub async fn next_batch(&mut self, query: &mut Query) -> Result<Option<Batch>> {
         let core = self.connection.core.clone();
-        host::drive(self, std::pin::pin!(query.next(&core))).await
+        let interrupted = query.visibility.enter(self, query.snapshot.as_ref());
+        let batch = host::drive(self, std::pin::pin!(query.next(&core))).await;
+        interrupted.resume(self);
+        batch
     }
 
     /// Does what the statement asked for by `set_config` and `pg_sleep`.
@@ -236,6 +243,15 @@ impl Execution<'_> {
         }
     }
 
+    /// What the running statement reads: unlike [`Execution::read_view`], nothing that was written since it started.
+    pub fn statement_view(&mut self) -> ReadView {
+        let view = self.read_view();
+        match self.state.visibility.command() {
+            Some(statement) if self.state.multi_use != MultiUse::Only => ReadView { statement, ..view },
+            _ => view,
+        }
+    }
+
     /// The transaction, with its snapshot taken. Reads and writes go through this, so that the tables that the snapshot shows are known.
     pub fn transaction(&mut self) -> &mut kv::Transaction {
         let open = self.connection.open_transaction();
@@ -252,13 +268,13 @@ impl Execution<'_> {
 
     /// Sets up a plan to be fetched from.
     pub fn query(&mut self, node: &Node, context: Arc<Context>) -> Result<Query> {
-        let view = self.read_view();
+        let view = self.statement_view();
         self.query_at(node, context, view, None)
     }
 
     /// Sets up the query that a statement has its rows from: it is measured if the statement is watched.
     pub fn main_query(&mut self, node: &Node, context: &Arc<Context>) -> Result<Query> {
-        let (view, clock) = (self.read_view(), self.state.watch.as_ref().map(|watch| watch.clock.clone()));
+        let (view, clock) = (self.statement_view(), self.state.watch.as_ref().map(|watch| watch.clock.clone()));
         self.query_at(node, context.clone(), view, clock)
     }
 
@@ -288,6 +304,7 @@ impl Execution<'_> {
                 self.count_op(&catalog, table, &row_key);
             }
         }
+        query.visibility = visibility::QueryVisibility::of(self);
         query.followers = followers::Followers::of(self);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
         if self.state.multi_use != MultiUse::Only {

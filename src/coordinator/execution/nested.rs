@@ -1,7 +1,7 @@
 //! Statements that run inside another: those of functions, triggers and DDL.
 //!
-//! A nested statement has its own [`StatementState`], and shares the transaction, the snapshot and the cancel flag of the outermost
-//! one. It sees all writes that were sent before it. It never commits and is never retried by itself: its error reaches the
+//! A nested statement has its own [`StatementState`], and shares the transaction and the cancel flag of the outermost
+//! one. `visibility.rs` decides what it sees. It never commits and is never retried by itself: its error reaches the
 //! session, which runs the outermost statement again if that may help.
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
     plan::CachedPlan,
     point::point_read,
     subplans::statement_context,
+    visibility,
 };
 use crate::{
     base::{
@@ -28,7 +29,6 @@ use crate::{
         trigger::{Trigger, TriggerEvent},
     },
     error::{Error, Result},
-    kv::Level,
     sql::{
         access::Need,
         parse::{Parsed, Script, Tree},
@@ -178,11 +178,7 @@ pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<
     state.has_ended_transaction = execution.state.has_ended_transaction.clone().filter(|_| is_call);
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
-        let has_moved = follow_lock(&mut inner)?;
         let statement = current_plan(&mut inner, plan, &values).await?;
-        if has_moved {
-            inner.transaction();
-        }
         let started = match &statement.body {
             Body::Define(_) | Body::Utility(_) | Body::Explain(_) => {
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
@@ -204,19 +200,6 @@ pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<
     Ok(Cursor { fields, rows, ready, query, state })
 }
 
-/// Under READ COMMITTED, a statement that follows a lock must see what the lock's last holder has committed. Gives whether it
-/// needs a new snapshot. There is none inside a statement on tables, whose writes are checked against the one it has read at.
-fn follow_lock(execution: &mut Execution<'_>) -> Result<bool> {
-    let (runtime, open) = (runtime(execution)?, execution.connection.open_transaction());
-    let moves =
-        open.kv.level() == Level::ReadCommitted && !execution.state.is_inside_table_use && runtime.take_has_locked();
-    if moves {
-        open.has_queried = true;
-        open.kv.drop_snapshot();
-    }
-    Ok(moves)
-}
-
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
 pub fn locks_rows(statement: &Statement) -> bool {
     let is_update = |need: &Need| match need {
@@ -230,6 +213,7 @@ pub fn locks_rows(statement: &Statement) -> bool {
 async fn enter(execution: &mut Execution<'_>) -> Result<StatementState> {
     execution.connection.cancel.check()?;
     let state = deeper(execution)?;
+    visibility::next_statement(execution);
     before_nested_reads(execution).await?;
     execution.connection.open_transaction();
     Ok(state)
@@ -245,7 +229,8 @@ pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
     Ok(StatementState {
         depth: outer.depth + 1,
         runtime: outer.runtime.clone(),
-        is_inside_table_use: outer.is_inside_table_use || outer.uses_tables,
+        visibility: outer.visibility.nested(),
+        tables_in_use: outer.tables_in_use.clone(),
         outer_micros: outer.outer_micros.or(outer.context.as_ref().map(|context| context.statement_micros)),
         ..StatementState::default()
     })
@@ -289,7 +274,14 @@ pub async fn run_query(
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
         batches = Kept::counted(execution.connection.core.shard.scratch().budget());
+        let is_of_client = execution.state.depth == 0;
+        if is_of_client {
+            execution.connection.cursor_rows.restart_recording();
+        }
         while let Some(batch) = execution.next_batch(&mut query).await? {
+            if is_of_client {
+                execution.connection.cursor_rows.note_rows(batch.rows)?;
+            }
             rows += batch.rows as u64;
             batches.push(batch)?;
         }

@@ -47,7 +47,7 @@ pub async fn read(execution: &mut Execution<'_>, plan: &PagePlan, context: &Arc<
         return Ok(None);
     };
     let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
-    let (view, planned_with) = (execution.read_view(), execution.state.planned_with);
+    let (view, planned_with) = (execution.statement_view(), execution.state.planned_with);
     let mut reader =
         Reader { shard: &core.shard, plan, context, view, planned_with, tablets: Vec::new(), keys: Vec::new() };
     let mut page = cancel.race(async { Ok(reader.page(rows).await) }).await?;

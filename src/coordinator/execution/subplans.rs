@@ -1,9 +1,10 @@
-//! Subqueries in expressions: those that name nothing of the query around them are run once, before their statement and in
-//! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
-//! name, or for each row if they are volatile.
+//! Subqueries in expressions. Those that name nothing of the query around them run once: before their statement, where an error
+//! waits until a row needs the value, or when first needed (`sql/bind/lazy_subquery.rs`). The others run when the plan around them
+//! asks for their values, once for each combination of the values that they name, or for each row if they are volatile.
 
 use super::{
-    Execution, batched::Asked, gather::Query, inner_plan::Parent, sample::catalog_with_sizes, with_rows::WithRows,
+    Execution, batched::Asked, gather::Query, inner_plan::Parent, nested::with_stack, sample::catalog_with_sizes,
+    with_rows::WithRows,
 };
 use crate::{
     base::{
@@ -41,7 +42,9 @@ pub async fn statement_context(
     if let Some(catalog) = sized {
         Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
     }
-    if statement.subplans.iter().any(|subplan| subplan.runs == SubplanRuns::PerRow) {
+    if statement.subplans.iter().any(|subplan| matches!(subplan.runs, SubplanRuns::PerRow | SubplanRuns::WhenNeeded)) {
+        // Fixes the snapshot now, also for a point read, which would need none by itself.
+        execution.statement_view();
         Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
     }
     for (number, subplan) in statement.subplans.iter().enumerate() {
@@ -54,11 +57,31 @@ pub async fn statement_context(
                 }
                 value => value?,
             },
-            SubplanRuns::PerRow | SubplanRuns::Slot | SubplanRuns::Never => Value::Null,
+            SubplanRuns::WhenNeeded
+            | SubplanRuns::Before(_)
+            | SubplanRuns::PerRow
+            | SubplanRuns::Slot
+            | SubplanRuns::Never => Value::Null,
         };
         Arc::make_mut(&mut context).subplans.push(value);
     }
     Ok(context)
+}
+
+/// Serves the host call for the value of a subquery.
+pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut context: Arc<Context>) -> Result<Value> {
+    let subplans = context.correlated.clone().ok_or_else(|| Error::internal("a subquery without a plan"))?;
+    for (inner, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs == SubplanRuns::Before(number)) {
+        let value = run_once(execution, inner, subplan, &mut context).await;
+        let Context { subplans: values, subplan_errors, .. } = Arc::make_mut(&mut context);
+        values.resize(values.len().max(inner + 1), Value::Null);
+        match value {
+            Err(error) if depends_on_data(&error) => subplan_errors.push((inner, error)),
+            value => values[inner] = value?,
+        }
+    }
+    let subplan = subplans.get(number).ok_or_else(|| Error::internal("a subquery without a plan"))?;
+    with_stack(Box::pin(run_once(execution, number, subplan, &mut context))).await
 }
 
 async fn run_once(
@@ -67,7 +90,7 @@ async fn run_once(
     subplan: &Subplan,
     context: &mut Arc<Context>,
 ) -> Result<Value> {
-    let view = execution.read_view();
+    let view = execution.statement_view();
     run_once_at(execution, number, subplan, context, view).await
 }
 

@@ -29,7 +29,7 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
         Utility::Listen(channel) => execution.connection.on_commit(Action::Listen(channel.clone()))?,
         Utility::Unlisten(channel) => execution.connection.on_commit(Action::Unlisten(channel.clone()))?,
         Utility::Notify { channel, payload } => notify(execution.connection, channel.clone(), payload.clone())?,
-        Utility::DiscardSequences => execution.state.runtime.iter().for_each(|runtime| runtime.discard_sequences()),
+        Utility::DiscardSequences => execution.connection.sequences.restore(Default::default()),
         _ => return Ok(false),
     }
     Ok(true)

@@ -18,6 +18,7 @@ use crate::{
         execution::{
             Execution,
             nested::{self, TriggerCall, with_stack},
+            visibility,
         },
         state::connection::Connection,
     },
@@ -138,6 +139,7 @@ async fn run(
     execution.connection.open_transaction();
     let owner = routine.is_security_definer.then(|| execution.connection.catalog().owner(Object::Routine(routine.oid)));
     let caller = owner.map(|owner| execution.connection.set_definer(Some(owner)));
+    let saved = visibility::enter_routine(&mut execution, outer.state, code.may_write());
     let mut replaced = Vec::new();
     let running = async {
         change_settings(execution.connection, &routine.settings, &mut replaced)?;
@@ -155,7 +157,11 @@ async fn run(
     if let Some(caller) = caller {
         execution.connection.set_definer(caller);
     }
-    outer.state.has_old_clock = state.has_old_clock;
+    // A caller that gets its snapshot back has not profited from a newer clock.
+    if saved.is_none() {
+        outer.state.has_old_clock = state.has_old_clock;
+    }
+    visibility::restore_snapshot(outer.connection, saved);
     value.map_err(Error::without_position).and_then(|value| restored.map(|()| value))
 }
 

@@ -1,6 +1,5 @@
 //! DDL, EXPLAIN and utility statements inside a function.
 
-use super::Routines;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -11,7 +10,7 @@ use crate::{
     coordinator::{
         ddl::run_define_with,
         dml::{run_change, set_constraints},
-        execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, utility},
+        execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, tables_in_use, utility},
         vacuum::maintain,
     },
     error::{Error, Result},
@@ -19,21 +18,17 @@ use crate::{
 };
 
 /// Runs the statement, and gives its rows.
-pub async fn run(
-    routines: &Routines,
-    execution: &mut Execution<'_>,
-    plan: &CachedPlan,
-    values: Vec<Value>,
-) -> Result<Kept> {
+pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>) -> Result<Kept> {
     let statement = plan.statement(execution.connection).await?;
-    if matches!(statement.body, Body::Utility(Utility::Lock { .. })) {
-        routines.has_locked.set(true);
-    }
     let lines = match &statement.body {
         Body::Explain(explain) => Box::pin(run_explain(execution, explain, values, run_change)).await?,
         Body::Utility(Utility::Show(Some(name))) => vec![execution.connection.settings.show(name)?],
         Body::Utility(utility) => return run_utility(execution, utility, plan).await.map(|()| Kept::default()),
-        _ => return Box::pin(run_define_with(execution, plan, &values)).await.map(|_| Kept::default()),
+        _ => {
+            let before = execution.connection.catalog();
+            let tag = Box::pin(run_define_with(execution, plan, &values)).await?;
+            return tables_in_use::check_unchanged(execution, &before, &tag).map(|()| Kept::default());
+        }
     };
     let mut column = Column::new(DataType::of(TypeKind::Text));
     lines.iter().for_each(|line| column.push(Value::text(line)));

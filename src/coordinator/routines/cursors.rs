@@ -15,7 +15,9 @@ use std::{
 /// The open cursors of a session's running functions.
 #[derive(Default)]
 pub struct Cursors {
-    open: RefCell<BTreeMap<String, RowReader>>,
+    open: RefCell<BTreeMap<String, (u64, RowReader)>>,
+    /// Cursors that were opened so far. Each open one has its number.
+    opened: Cell<u64>,
     /// Cursors that were given a name so far.
     unnamed: Cell<u64>,
 }
@@ -26,7 +28,17 @@ impl Cursors {
         if self.open.borrow().is_empty() {
             return BTreeMap::new();
         }
-        self.open.take().into_iter().map(|(name, reader)| (name, reader.into_cursor())).collect()
+        self.open.take().into_iter().map(|(name, (_, reader))| (name, reader.into_cursor())).collect()
+    }
+
+    /// A mark for [`Cursors::close_since`].
+    pub fn mark(&self) -> u64 {
+        self.opened.get()
+    }
+
+    /// Closes the cursors that a block has opened before it was rolled back.
+    pub fn close_since(&self, mark: u64) {
+        self.open.borrow_mut().retain(|_, (number, _)| *number < mark);
     }
 }
 
@@ -72,14 +84,14 @@ pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows:
         Some(rows) => open_query(frame, rows).await?,
         None => open_bound(frame, cursor, arguments).await?,
     };
-    cursors.open.borrow_mut().insert(name, reader);
+    cursors.open.borrow_mut().insert(name, (cursors.opened.replace(cursors.mark() + 1), reader));
     Ok(())
 }
 
 pub async fn fetch(frame: &mut Frame<'_>, cursor: usize, into: &[Target]) -> Result<()> {
-    let (name, mut reader) = take(frame, cursor)?;
+    let (name, (number, mut reader)) = take(frame, cursor)?;
     let (row, no_row) = (reader.next(&mut frame.execution).await?, Typed::null(reader.row_type));
-    frame.routines.cursors.open.borrow_mut().insert(name, reader);
+    frame.routines.cursors.open.borrow_mut().insert(name, (number, reader));
     frame.row_count = row.is_some().into();
     frame.set_found(row.is_some());
     frame.assign_row(into, row.unwrap_or(no_row)).await
@@ -89,7 +101,7 @@ pub fn close(frame: &Frame<'_>, cursor: usize) -> Result<()> {
     take(frame, cursor).map(drop)
 }
 
-fn take(frame: &Frame<'_>, cursor: usize) -> Result<(String, RowReader)> {
+fn take(frame: &Frame<'_>, cursor: usize) -> Result<(String, (u64, RowReader))> {
     let name = name_of(frame, cursor)?;
     let found = frame.routines.cursors.open.borrow_mut().remove_entry(&name);
     found.ok_or_else(|| Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist")))

@@ -21,7 +21,7 @@ const NOTICE_BYTES_MAX: usize = 8 << 10;
 
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
 pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
-    let connection = &mut *frame.execution.connection;
+    let (connection, cursors) = (&mut *frame.execution.connection, frame.routines.cursors.mark());
     let savepoint = connection.open_transaction().savepoints();
     // No SQL identifier is empty, so no statement can name it.
     connection.open_transaction().set_savepoint("", 0)?;
@@ -41,6 +41,7 @@ pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
         release(connection, savepoint);
         return Err(error);
     };
+    frame.routines.cursors.close_since(cursors);
     connection.settings.roll_back_to(savepoint + 1);
     let undone = connection.open_transaction().rollback_to_savepoint(savepoint).await;
     connection.release_advisory_since_savepoint().await;

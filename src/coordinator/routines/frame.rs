@@ -14,7 +14,7 @@ use crate::{
         types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    coordinator::execution::{Execution, plan::CachedPlan},
+    coordinator::execution::{Execution, plan::CachedPlan, visibility},
     error::{Error, Result},
     sql::{
         execute::memory::Held,
@@ -265,6 +265,7 @@ impl<'a> Frame<'a> {
 
     /// The value of an expression.
     pub async fn evaluate(&mut self, sql: &Sql) -> Result<Typed> {
+        visibility::next_statement(&mut self.execution);
         let (plan, values) = self.prepare(sql).await?;
         let statement = plan.statement(self.execution.connection).await?;
         let [field] = statement.fields.as_slice() else {

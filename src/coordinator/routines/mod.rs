@@ -25,6 +25,7 @@ use super::{
         kept::Kept,
         nested::{Cursor, TriggerCall},
         plan::CachedPlan,
+        subplans::run_when_needed,
     },
 };
 use crate::{
@@ -39,32 +40,25 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 /// The runtime of one session.
 #[derive(Default)]
 pub struct Routines {
-    sequences: sequences::SessionSequences,
     code: code::CodeCache,
     cursors: cursors::Cursors,
     /// The plan with which a value was last checked against a domain.
     domain_check: Cell<Option<CachedPlan>>,
     /// Triggers that are running.
     trigger_depth: Cell<i32>,
-    /// See [`Runtime::take_has_locked`].
-    has_locked: Cell<bool>,
 }
 
 impl Runtime for Routines {
     fn serve<'a>(&'a self, execution: &'a mut Execution<'_>, call: HostCall) -> Served<'a, Value> {
         match call {
-            HostCall::Sequence(call) => Box::pin(self.sequences.serve(execution.connection, call)),
+            HostCall::Sequence(call) => Box::pin(execution.connection.sequences.serve(execution.connection, call)),
+            HostCall::Subquery(number, context) => Box::pin(run_when_needed(execution, number, context)),
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
-            HostCall::Transaction(call) => {
-                self.has_locked.set(true);
-                Box::pin(super::execution::locking::serve(execution, call))
-            }
+            HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
             HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
-            HostCall::Cursor(wanted) => {
-                Box::pin(std::future::ready(execution.connection.cursor_rows.value(&wanted, execution.state.depth > 0)))
-            }
+            HostCall::Cursor(wanted) => Box::pin(super::execution::current_of::serve(execution, wanted)),
             HostCall::RandomBytes(count) => {
                 let mut bytes = vec![0; count];
                 execution.connection.core.shard.env().fill_random(&mut bytes);
@@ -88,7 +82,7 @@ impl Runtime for Routines {
         plan: &'a CachedPlan,
         values: Vec<Value>,
     ) -> Served<'a, Kept> {
-        Box::pin(command::run(self, execution, plan, values))
+        Box::pin(command::run(execution, plan, values))
     }
 
     fn trigger<'a>(
@@ -99,15 +93,7 @@ impl Runtime for Routines {
         Box::pin(call::fire(self, execution, call))
     }
 
-    fn take_has_locked(&self) -> bool {
-        self.has_locked.take()
-    }
-
     fn take_cursors(&self) -> BTreeMap<String, Cursor> {
         self.cursors.take_all()
-    }
-
-    fn discard_sequences(&self) {
-        self.sequences.clear();
     }
 }

@@ -8,33 +8,14 @@ use crate::{
     },
     coordinator::{
         execution::sequences::{current_state, exhausted, next_value, set_value, take_value},
-        state::connection::Connection,
+        state::{connection::Connection, drawn::SessionSequences},
     },
     error::{Error, Result},
     sql::expr::host::SequenceCall,
 };
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    sync::Arc,
-};
-
-/// What one session has drawn.
-#[derive(Default)]
-pub struct SessionSequences {
-    /// `currval` by oid.
-    current: RefCell<BTreeMap<u32, i64>>,
-    /// The sequence of the last `nextval`.
-    last: Cell<Option<u32>>,
-}
+use std::sync::Arc;
 
 impl SessionSequences {
-    /// DISCARD SEQUENCES.
-    pub fn clear(&self) {
-        self.current.take();
-        self.last.take();
-    }
-
     /// Answers a call.
     pub async fn serve(&self, connection: &Connection, call: SequenceCall) -> Result<Value> {
         let (core, cancel) = (&*connection.core, &*connection.cancel);
@@ -49,8 +30,7 @@ impl SessionSequences {
                     // Boxed: every value would have to have room for a transaction.
                     None => Box::pin(next_value(core, cancel, &sequence)).await?,
                 };
-                self.remember(connection, oid, value);
-                self.last.set(Some(oid));
+                self.remember((oid, value), true, || connection.catalog());
                 Value::Int8(value)
             }
             SequenceCall::Current(oid) => {
@@ -58,7 +38,7 @@ impl SessionSequences {
                 self.drawn(oid).ok_or_else(|| undefined(&format!("currval of sequence \"{}\"", sequence.name)))?
             }
             SequenceCall::Last => {
-                let last = self.last.get().filter(|oid| connection.catalog().sequence(*oid).is_some());
+                let last = self.values().last.filter(|oid| connection.catalog().sequence(*oid).is_some());
                 let oid = find(connection, last.ok_or_else(|| undefined("lastval"))?, &to_read)?.oid;
                 self.drawn(oid).ok_or_else(|| undefined("lastval"))?
             }
@@ -71,7 +51,7 @@ impl SessionSequences {
                     _ => Box::pin(set_value(core, cancel, &sequence, new)).await?,
                 }
                 if is_called {
-                    self.remember(connection, oid, value);
+                    self.remember((oid, value), false, || connection.catalog());
                 }
                 Value::Int8(value)
             }
@@ -85,16 +65,7 @@ impl SessionSequences {
     }
 
     fn drawn(&self, oid: u32) -> Option<Value> {
-        self.current.borrow().get(&oid).copied().map(Value::Int8)
-    }
-
-    fn remember(&self, connection: &Connection, oid: u32, value: i64) {
-        const PRUNE_INTERVAL: usize = 1024;
-        let mut current = self.current.borrow_mut();
-        if current.insert(oid, value).is_none() && current.len().is_multiple_of(PRUNE_INTERVAL) {
-            let catalog = connection.catalog();
-            current.retain(|oid, _| catalog.sequence(*oid).is_some());
-        }
+        self.values().current.get(&oid).copied().map(Value::Int8)
     }
 }
 

@@ -89,12 +89,14 @@ pub(super) async fn declare_cursor(
     let sees_own_writes =
         session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
     portal.hold = is_held.then(|| Hold { ahead: Kept::counted(budget), sees_own_writes, is_lasting: false });
-    portal.current = Some(session.connection.cursor_rows.open(name, portal.prepared.shared_fields()));
+    let fields = portal.prepared.shared_fields();
+    let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
+    portal.current = Some(current);
     session.portals.insert(name, portal);
     let last_in_batch = session.state.last_in_batch;
-    begin_portal(session, name).await?;
-    session.state.last_in_batch = last_in_batch;
-    Ok(())
+    let begun = begin_portal(session, name).await;
+    session.connection.cursor_rows.end_recording();
+    begun.map(|()| session.state.last_in_batch = last_in_batch)
 }
 
 /// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as

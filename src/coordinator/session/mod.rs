@@ -453,6 +453,7 @@ impl Session {
             return Err(cannot_be_run(portal));
         }
         if let Some(run) = found.suspended.take() {
+            found.current.iter().for_each(|current| current.lose_position());
             self.run = run;
             self.state.context = found.context.clone();
             self.running_portal = Some(portal.to_string());

@@ -15,10 +15,10 @@ use crate::{
             Execution, READ_TRIES_MAX,
             catch_up::{before_nested_reads, reads_latest},
         },
-        state::connection::Connection,
+        state::{checkpoint::Checkpoint, connection::Connection},
     },
     error::{Effect, Error, Result},
-    kv::{Level, Mark, closed},
+    kv::{Level, closed},
     sql::plan::MultiUse,
     txn::is_interrupted,
 };
@@ -44,21 +44,21 @@ pub(super) struct Retry {
     tries_left: u32,
     /// Write conflicts under READ COMMITTED, which use up no tries.
     conflicts: u32,
-    /// Where the transaction stood before the statement.
-    mark: Mark,
+    /// Where the session stood before the statement.
+    start: Checkpoint,
 }
 
 impl Retry {
     pub fn of_read(execution: &Execution<'_>) -> Retry {
-        let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
-        Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, conflicts: 0, mark }
+        let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
+        Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, conflicts: 0, start }
     }
 
     pub fn of_change(execution: &Execution<'_>) -> Retry {
-        let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
+        let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
         // Multi-leader tables have no conflicts and no elections to wait out.
         let tries = if execution.state.multi_use == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
-        Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, mark }
+        Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, start }
     }
 
     pub fn is_read(&self) -> bool {
@@ -99,7 +99,7 @@ impl Retry {
         self.tries_left -= u32::from(!error.is_damaged_replica() && !is_free);
         self.conflicts += u32::from(is_free);
         connection.cancel.check()?;
-        connection.undo_attempt(self.mark).await;
+        self.start.restore(connection).await?;
         // A damaged leader interrupts every try until it has handed over.
         if is_interrupted(&error) && self.tries_left < CONFLICT_TRIES_MAX - 3 {
             connection.core.shard.env().sleep(INTERRUPTED_PAUSE).await;
@@ -117,12 +117,12 @@ impl Retry {
             false if session.state.multi_use == MultiUse::Only => !self.is_autocommit,
             false if !self.is_autocommit && (error.has_lost_leader() || is_interrupted(&error)) => {
                 connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
-                connection.restart_statement(self.mark).await?
+                connection.restart_statement(self.start.mark).await?
             }
             false if error.is_stale_snapshot() && error.is_stale_catalog() => {
                 self.follow_moved_rows(connection).await?
             }
-            false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
+            false => error.is_stale_snapshot() && connection.refresh_snapshot(self.start.mark).await?,
         };
         if keeps_transaction {
             return if is_free { self.escalate(connection).await } else { Ok(()) };
@@ -145,7 +145,7 @@ impl Retry {
     async fn follow_moved_rows(&self, connection: &mut Connection) -> Result<bool> {
         for _ in 0..READ_TRIES_MAX {
             let version = connection.catalog().version();
-            if connection.refresh_snapshot(self.mark).await? {
+            if connection.refresh_snapshot(self.start.mark).await? {
                 return Ok(true);
             }
             connection.refresh_catalog().await?;

@@ -27,14 +27,14 @@ const RENEW_ALONE: Duration = Duration::from_secs(600);
 const LOCKS_MAX: usize = 10_000;
 
 type Lock = (AdvisoryKey, LockMode);
+/// How often a session has taken each of its session-level locks.
+pub(super) type SessionLocks = BTreeMap<Lock, u32>;
 
 /// The advisory locks that one session holds.
 #[derive(Default)]
 pub struct AdvisoryLocks {
     owner: Option<Box<Owner>>,
     held: BTreeMap<Lock, Held>,
-    /// The session-level locks that the running statement has taken, in case it runs again.
-    in_attempt: Vec<Lock>,
 }
 
 struct Owner {
@@ -68,15 +68,13 @@ impl AdvisoryLocks {
         }
     }
 
-    /// A statement of the client begins.
-    pub(super) fn start_statement(&mut self) {
-        self.in_attempt.clear();
-    }
-
-    /// Gives back the session-level locks of a statement that is about to run again.
-    pub async fn undo_attempt(&mut self) {
-        for lock in std::mem::take(&mut self.in_attempt) {
-            self.unlock(lock).await;
+    /// The session-level locks as they are now.
+    pub(super) fn session_locks(&self) -> SessionLocks {
+        let held = self.held.iter().filter(|(_, held)| held.by_session > 0);
+        if self.held.is_empty() {
+            SessionLocks::new()
+        } else {
+            held.map(|(lock, held)| (*lock, held.by_session)).collect()
         }
     }
 
@@ -143,17 +141,30 @@ impl Connection {
             self.advisory.held.insert(lock, Held { statement, by_session: 0, by_transaction: None });
         }
         let statement = self.open_transaction().kv.statement();
-        let AdvisoryLocks { owner, held, in_attempt } = &mut self.advisory;
+        let AdvisoryLocks { owner, held } = &mut self.advisory;
         match held.get_mut(&lock) {
             Some(held) if is_for_session => {
                 held.by_session = held.by_session.saturating_add(1);
-                in_attempt.extend((in_attempt.len() < LOCKS_MAX).then_some(lock));
                 owner.iter().for_each(|owner| owner.has_session_locks.set(true));
             }
             Some(held) => _ = held.by_transaction.get_or_insert(statement),
             None => {}
         }
         self.see_previous_holder().await.map(|()| true)
+    }
+
+    /// Before a statement runs again: releases the session-level locks that it took, and takes again those that it released.
+    pub(super) async fn restore_session_locks(&mut self, before: &SessionLocks) -> Result<()> {
+        for lock in before.keys() {
+            if !self.advisory.held.contains_key(lock) {
+                Box::pin(self.lock_advisory(*lock, true, true)).await?;
+            }
+        }
+        for (lock, held) in &mut self.advisory.held {
+            held.by_session = before.get(lock).copied().unwrap_or(0);
+        }
+        self.advisory.release_unused().await;
+        Ok(())
     }
 
     /// Asks the system tablet; gives the owner's statement that holds the lock.

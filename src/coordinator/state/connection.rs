@@ -79,6 +79,7 @@ pub struct Connection {
     pub activity: Rc<SessionActivity>,
     pub advisory: AdvisoryLocks,
     pub listening: Listening,
+    pub sequences: super::drawn::SessionSequences,
     pub cursor_rows: super::cursor_rows::CursorRows,
     pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
@@ -135,6 +136,7 @@ impl Connection {
             activity,
             advisory: AdvisoryLocks::default(),
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
+            sequences: Default::default(),
             temporary: Default::default(),
             cursor_rows: Default::default(),
             writes_only_temporary: false,

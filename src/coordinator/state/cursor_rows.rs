@@ -1,61 +1,178 @@
 //! The rows on which a session's cursors stand, for `WHERE CURRENT OF`.
+//!
+//! A cursor with a locking clause stands on the rows that it has locked, whatever it selects. It has read all of them when it was
+//! declared, and their keys were recorded then. Any other cursor stands on the row whose primary key it selects.
 
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, ids::TableId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
-    sql::{expr::functions::current_of::CursorColumn, plan::Field},
+    sql::{
+        execute::memory::{Budget, Held},
+        expr::functions::{current_of::CursorColumn, locks::locked_table},
+        plan::{Body, Field, Node, expressions::walk},
+    },
 };
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     rc::{Rc, Weak},
 };
+
+/// What it takes to keep a key, besides its bytes.
+const KEY_BYTES: usize = 64;
+
+/// The user key of a locked row for each table.
+type Keys = Vec<(TableId, Vec<u8>)>;
 
 /// The current row of one cursor. The cursor owns it, so closing the cursor needs no further step.
 pub struct CursorRow {
     fields: Rc<[Field]>,
-    values: RefCell<Option<Vec<Value>>>,
+    /// The tables that its locking clause names, or without one those that it scans. Each comes as often as in the query.
+    tables: Vec<TableId>,
+    has_locks: bool,
+    current: RefCell<Option<(Vec<Value>, Keys)>>,
+    /// Those of the rows that were not fetched yet.
+    locked: RefCell<VecDeque<Keys>>,
+    held: RefCell<Held>,
+}
+
+/// How a cursor identifies its row of a table.
+pub enum CurrentRow {
+    /// The value of the column that was asked for.
+    Value(Value),
+    Key(Vec<u8>),
 }
 
 impl CursorRow {
-    /// The cursor stands on the last of these rows, or on none.
+    /// The cursor has passed these rows and stands on the last of them, or on none.
     pub fn stand_on(&self, rows: Option<&Batch>) {
-        *self.values.borrow_mut() = rows.and_then(|rows| Some(rows.row(rows.rows.checked_sub(1)?)));
+        let mut locked = self.locked.borrow_mut();
+        let passed = rows.map_or(0, |rows| rows.rows).min(locked.len());
+        let keys = locked.drain(..passed).next_back().unwrap_or_default();
+        *self.current.borrow_mut() = rows.and_then(|rows| Some((rows.row(rows.rows.checked_sub(1)?), keys)));
     }
+
+    /// The client fetches rows by the protocol, which does not tell the cursor's position.
+    pub fn lose_position(&self) {
+        self.current.take();
+        self.locked.take();
+    }
+}
+
+/// The tables of the locking clause at the top of a plan.
+fn locked_tables(mut plan: &Node) -> Vec<TableId> {
+    let mut tables = Vec::new();
+    loop {
+        plan = match plan {
+            Node::Project { input, .. } | Node::Limit { input, .. } => input,
+            Node::Filter { input, predicate } => {
+                walk(predicate, &mut |part| tables.extend(locked_table(part)));
+                input
+            }
+            _ => return tables,
+        };
+    }
+}
+
+fn scanned_tables(plan: &Node) -> Vec<TableId> {
+    let (mut tables, mut pending) = (Vec::new(), vec![plan]);
+    while let Some(node) = pending.pop() {
+        if let Node::Scan(scan) = node {
+            tables.push(scan.table.id);
+        }
+        pending.extend(node.inputs());
+    }
+    tables
 }
 
 /// The current rows by the names of their cursors.
 #[derive(Default)]
-pub struct CursorRows(BTreeMap<String, Weak<CursorRow>>);
+pub struct CursorRows {
+    by_name: BTreeMap<String, Weak<CursorRow>>,
+    /// The cursor that is being declared, if it has a locking clause.
+    recording: Weak<CursorRow>,
+    /// What its query has locked last.
+    last_locked: Keys,
+}
 
 impl CursorRows {
-    /// Registers a cursor that stands before its first row.
-    pub fn open(&mut self, name: &str, fields: Rc<[Field]>) -> Rc<CursorRow> {
-        self.0.retain(|_, row| row.strong_count() > 0);
-        let row = Rc::new(CursorRow { fields, values: RefCell::new(None) });
-        self.0.insert(name.to_owned(), Rc::downgrade(&row));
+    /// Registers a cursor that stands before its first row. Its locks are recorded until [`CursorRows::end_recording`].
+    pub fn open(&mut self, name: &str, fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
+        self.by_name.retain(|_, row| row.strong_count() > 0);
+        let locked = if let Body::Query(plan) = body { locked_tables(plan) } else { Vec::new() };
+        let has_locks = !locked.is_empty();
+        let tables = match body {
+            Body::PointRead(read) => vec![read.table.id],
+            Body::Query(plan) if !has_locks => scanned_tables(plan),
+            _ => locked,
+        };
+        let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
+        let row = Rc::new(CursorRow { fields, tables, has_locks, current, locked, held });
+        self.by_name.insert(name.to_owned(), Rc::downgrade(&row));
+        self.recording = if has_locks { Rc::downgrade(&row) } else { Weak::new() };
         row
     }
 
-    /// Answers the host call. `is_nested` says that a function asks, which may mean a cursor of its own.
-    pub fn value(&self, wanted: &CursorColumn, is_nested: bool) -> Result<Value> {
+    /// The query of the cursor that is being declared starts, perhaps not for the first time.
+    pub fn restart_recording(&mut self) {
+        self.last_locked.clear();
+        if let Some(row) = self.recording.upgrade() {
+            row.lose_position();
+            row.held.borrow_mut().change(0);
+        }
+    }
+
+    /// The client's statement locks a row.
+    pub fn note_lock(&mut self, table: TableId, key: &[u8]) {
+        if self.recording.strong_count() > 0 {
+            self.last_locked.retain(|(other, _)| *other != table);
+            self.last_locked.push((table, key.to_vec()));
+        }
+    }
+
+    /// The client's query has produced rows. One with a locking clause produces each right after its locks.
+    pub fn note_rows(&mut self, count: usize) -> Result<()> {
+        let Some(row) = self.recording.upgrade() else { return Ok(()) };
+        let keys = std::mem::take(&mut self.last_locked);
+        row.held.borrow_mut().grow(keys.iter().map(|(_, key)| key.len()).sum::<usize>() + count * KEY_BYTES)?;
+        row.locked.borrow_mut().extend(std::iter::repeat_n(if count == 1 { keys } else { Keys::new() }, count));
+        Ok(())
+    }
+
+    /// The cursor is declared.
+    pub fn end_recording(&mut self) {
+        self.recording = Weak::new();
+    }
+
+    /// Finds a cursor's row. `is_nested` says that a function asks, which may mean a cursor of its own.
+    pub fn find(&self, wanted: &CursorColumn, is_nested: bool) -> Result<CurrentRow> {
         let name = &wanted.cursor;
-        let Some(row) = self.0.get(name).and_then(Weak::upgrade) else {
+        let Some(row) = self.by_name.get(name).and_then(Weak::upgrade) else {
             return Err(match is_nested {
                 true => Error::unsupported("WHERE CURRENT OF with a cursor of PL/pgSQL")
                     .with_hint("Name the row by its primary key."),
                 false => Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist")),
             });
         };
-        let origin = Some((wanted.table.0, wanted.column.0 + 1));
-        let mut places = (0..row.fields.len()).filter(|place| row.fields[*place].origin == origin);
-        let (Some(place), None) = (places.next(), places.next()) else {
-            let message = format!("cursor \"{name}\" is not a simply updatable scan of the table");
-            let hint = "The cursor must select each column of the table's primary key, once.";
-            return Err(Error::new(SqlState::INVALID_CURSOR_STATE, message).with_hint(hint));
+        let invalid =
+            |problem: &str| Error::new(SqlState::INVALID_CURSOR_STATE, format!("cursor \"{name}\" {problem}"));
+        let not_updatable = || {
+            invalid("is not a simply updatable scan of the table").with_hint(
+                "The cursor must lock the table once with FOR UPDATE, or read it once and select its primary key.",
+            )
         };
-        let value = row.values.borrow().as_ref().and_then(|values| values.get(place).cloned());
-        let message = || format!("cursor \"{name}\" is not positioned on a row");
-        value.ok_or_else(|| Error::new(SqlState::INVALID_CURSOR_STATE, message()))
+        if row.tables.iter().filter(|table| **table == wanted.table).count() != 1 {
+            return Err(not_updatable());
+        }
+        let current = row.current.borrow();
+        let found = if row.has_locks {
+            let key = current.iter().flat_map(|(_, keys)| keys).find(|(table, _)| *table == wanted.table);
+            key.map(|(_, key)| CurrentRow::Key(key.clone()))
+        } else {
+            let origin = Some((wanted.table.0, wanted.column.0 + 1));
+            let place = row.fields.iter().position(|field| field.origin == origin).ok_or_else(not_updatable)?;
+            current.as_ref().and_then(|(values, _)| values.get(place).cloned()).map(CurrentRow::Value)
+        };
+        found.ok_or_else(|| invalid("is not positioned on a row"))
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     base::{features::Feature, ids::TableId},
     catalog::{Object, Privileges},
     error::{Effect, Result},
-    kv::{Level, Mark},
+    kv::Level,
     sql::{access::Need, plan::Statement},
 };
 
@@ -30,14 +30,10 @@ impl Connection {
     pub fn start_statement(&mut self) {
         self.statement_storages.clear();
         self.contended = None;
-        self.advisory.start_statement();
         let Some(open) = &mut self.transaction else { return };
         open.kv.set_level(self.settings.level());
-        (open.earlier_actions, open.earlier_statements) = (open.actions.len(), open.kv.statement());
-        open.has_queried |= open.kv.snapshot().is_some();
-        if open.kv.level() == Level::ReadCommitted {
-            open.kv.drop_snapshot();
-        }
+        open.earlier_statements = open.kv.statement();
+        open.end_statement_snapshot();
     }
 
     /// Before a statement runs, also within another: notes the tables that it may read and write, where that matters.
@@ -59,16 +55,6 @@ impl Connection {
             self.statement_storages.extend(tables.map(|table| table.storage));
             self.kv().iter().for_each(|kv| kv.recorder().set_statement_storages(&self.statement_storages));
         }
-    }
-
-    /// Takes back what a statement has done outside of its reads and writes, before it runs again.
-    pub async fn undo_attempt(&mut self, mark: Mark) {
-        if let Some(open) = &mut self.transaction {
-            open.actions.truncate(open.earlier_actions);
-            open.constraints.discard_from(mark.next_statement());
-        }
-        self.advisory.undo_attempt().await;
-        self.temporary.undo_since(mark.next_statement());
     }
 
     /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
@@ -178,7 +164,7 @@ impl Connection {
 }
 
 /// The tables on which a statement needs one of these privileges.
-fn tables_needing<'a>(statement: &'a Statement, any_of: &'a [Privileges]) -> impl Iterator<Item = TableId> + 'a {
+pub fn tables_needing<'a>(statement: &'a Statement, any_of: &'a [Privileges]) -> impl Iterator<Item = TableId> + 'a {
     statement.needs.iter().filter_map(move |need| match *need {
         Need::Table(table, needed) | Need::ThroughView(_, Object::Table(table), needed) => {
             any_of.iter().any(|privilege| needed.contains(*privilege)).then_some(table)

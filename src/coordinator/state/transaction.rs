@@ -24,8 +24,6 @@ pub struct SessionTransaction {
     pub constraints: DeferredChecks,
     /// Its LISTEN, UNLISTEN and NOTIFY.
     pub actions: PendingActions,
-    /// How many of these came before the running statement.
-    pub(super) earlier_actions: usize,
     /// The last statement number before the client's running statement.
     pub(super) earlier_statements: u32,
     /// A statement before the running one has taken a snapshot.
@@ -63,12 +61,19 @@ impl SessionTransaction {
             audited: Vec::new(),
             constraints: DeferredChecks::default(),
             actions: PendingActions::default(),
-            earlier_actions: 0,
             earlier_statements: 0,
             has_queried: false,
             link: None,
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
+        }
+    }
+
+    /// Between two statements: under READ COMMITTED the next one takes a new snapshot.
+    pub fn end_statement_snapshot(&mut self) {
+        self.has_queried |= self.kv.snapshot().is_some();
+        if self.kv.level() == kv::Level::ReadCommitted {
+            self.kv.drop_snapshot();
         }
     }
 

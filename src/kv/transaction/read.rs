@@ -32,7 +32,14 @@ impl Transaction {
         (self.snapshot, self.reads) = (None, ReadSet::default());
     }
 
-    /// Exchanges the snapshot, and what was read at it, for a schema change that checks the newest rows by a query.
+    /// Keeps the snapshot from moving while the result lives. For a statement that starts reads after nested statements have run.
+    pub fn hold_snapshot(&mut self) -> Rc<()> {
+        let hold = self.reads.hold.upgrade().unwrap_or_default();
+        self.reads.hold = Rc::downgrade(&hold);
+        hold
+    }
+
+    /// Exchanges the snapshot, and what was read at it, for a nested statement that has its own.
     pub fn replace_snapshot(&mut self, with: (Option<Rc<Snapshot>>, ReadSet)) -> (Option<Rc<Snapshot>>, ReadSet) {
         (std::mem::replace(&mut self.snapshot, with.0), std::mem::replace(&mut self.reads, with.1))
     }

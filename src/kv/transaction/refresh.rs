@@ -35,7 +35,10 @@ use crate::{
     txn::{ReadView, Snapshot},
 };
 use futures_lite::future;
-use std::{collections::BTreeMap, rc::Rc};
+use std::{
+    collections::BTreeMap,
+    rc::{Rc, Weak},
+};
 
 /// What a transaction has read that others may change meanwhile.
 #[derive(Default)]
@@ -43,6 +46,8 @@ pub struct ReadSet {
     list: Vec<(TabletId, Reread)>,
     /// More was read than is remembered, or what was read cannot be watched.
     unknown: bool,
+    /// Alive while a running statement will read more at the snapshot; see [`Transaction::hold_snapshot`].
+    pub(super) hold: Weak<()>,
     /// The same reads without that bound, for the commit of a serializable transaction.
     pub(super) recorder: Recorder,
 }
@@ -92,9 +97,14 @@ impl ReadSet {
         !self.unknown
     }
 
-    /// Whether nothing was read.
+    /// Whether nothing was read, or is about to be.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty() && !self.unknown
+        self.list.is_empty() && self.is_complete()
+    }
+
+    /// Whether the list has all reads that a later snapshot must agree with.
+    fn is_complete(&self) -> bool {
+        !self.unknown && self.hold.strong_count() == 0
     }
 }
 
@@ -115,7 +125,7 @@ impl Mark {
 }
 
 pub(super) fn mark(transaction: &Transaction) -> Mark {
-    let ReadSet { list, unknown, recorder } = &transaction.reads;
+    let ReadSet { list, unknown, recorder, .. } = &transaction.reads;
     Mark { reads: list.len(), recorded: recorder.len(), unknown: *unknown, statement: transaction.statement }
 }
 
@@ -171,7 +181,7 @@ async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) ->
 /// See [`Transaction::move_snapshot_to_now`].
 pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     let Some(old) = &transaction.snapshot else { return Ok(true) };
-    if transaction.reads.unknown || is_held_by_definition(transaction) {
+    if !transaction.reads.is_complete() || is_held_by_definition(transaction) {
         return Ok(false);
     }
     let router = transaction.kv.router();

@@ -28,8 +28,12 @@ const NESTED_LINKS_MAX: usize = 16;
 impl Binder<'_> {
     /// Binds an expression; its type may still be unknown (a literal or parameter that nothing decided).
     pub(super) fn expression(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
-        let bound = self.descend(|binder| binder.expression_node(tree, scope))?;
+        let first_subplan = self.subplans.len();
+        let mut bound = self.descend(|binder| binder.expression_node(tree, scope))?;
         self.trace_expression(tree, &bound);
+        if self.subplans.len() > first_subplan && self.lookup.trace.is_none() {
+            self.defer_subqueries(&mut bound, first_subplan, scope)?;
+        }
         Ok(bound)
     }
 

@@ -126,11 +126,25 @@ fn are_comparable(child: DataType, parent: DataType) -> bool {
     if child.array || parent.array {
         return child.array == parent.array && child.kind == parent.kind;
     }
+    is_implicit(child, parent) || share_operators(child, parent)
+}
+
+/// The type in which a child's column is compared with its parent's. That is the parent's, as in PostgreSQL. The child's own is
+/// used where it gives the same results, so that an index of the child can serve the comparison.
+pub fn compared_type(child: DataType, parent: DataType) -> DataType {
+    let keeps_equality = matches!(
+        (child.kind, parent.kind),
+        (TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar, TypeKind::Text | TypeKind::Varchar)
+            | (TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8, TypeKind::Numeric)
+    );
+    if child.kind == parent.kind || keeps_equality || share_operators(child, parent) { child } else { parent.bare() }
+}
+
+fn share_operators(child: DataType, parent: DataType) -> bool {
     let families: [&[TypeKind]; 3] = [
         &[TypeKind::Int2, TypeKind::Int4, TypeKind::Int8],
         &[TypeKind::Float4, TypeKind::Float8],
         &[TypeKind::Date, TypeKind::Timestamp, TypeKind::Timestamptz],
     ];
-    is_implicit(child, parent)
-        || families.iter().any(|family| family.contains(&child.kind) && family.contains(&parent.kind))
+    families.iter().any(|family| family.contains(&child.kind) && family.contains(&parent.kind))
 }

@@ -43,6 +43,7 @@ mod index;
 mod insert;
 mod join;
 pub(crate) mod lateral;
+mod lazy_subquery;
 mod like;
 mod literal;
 pub(crate) mod locking;

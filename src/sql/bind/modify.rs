@@ -17,7 +17,7 @@ use crate::{
         parse::dml::CURRENT_OF,
         plan::{
             JoinKind, SubplanKind, SubplanRuns,
-            expressions::{column, conjuncts, needs_coordinator},
+            expressions::{RoutineCalls, column, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
@@ -208,6 +208,7 @@ impl Binder<'_> {
         matches!(change.rows, Logical::Scan { .. })
             && !self.always_needs_pipeline(target)
             && !change.expressions().any(needs_coordinator)
+            && self.calls_in(change.expressions()) != RoutineCalls::Volatile
             && is_local_change(table, event)
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }

@@ -216,6 +216,13 @@ impl Binder<'_> {
             && on_conflict.is_none()
             && target.view_checks().is_empty()
             && !self.runs_statements(&input, returning.as_ref());
+        let input_calls = self.calls_in_plan(&input);
+        let update = on_conflict.iter().flat_map(|clause| &clause.update);
+        let for_rows = update
+            .flat_map(|update| update.assignments.iter().map(|(_, value)| value).chain(&update.condition))
+            .chain(target.view_checks().iter().map(|(_, check)| check))
+            .chain(returning.iter().flat_map(|returning| &returning.expressions));
+        let row_calls = self.calls_in(for_rows);
         let conflict = on_conflict.map(|clause| self.conflict_programs(clause));
         let (names, checks): (Vec<String>, Vec<Expr>) = target.view_checks().iter().cloned().unzip();
         let view_checks = (!names.is_empty()).then(|| (names, self.row_program(checks)));
@@ -223,7 +230,7 @@ impl Binder<'_> {
             Some(Returning { expressions, fields }) => (Some(self.row_program(expressions)), fields),
             None => (None, Vec::new()),
         };
-        let change = Some(Change { rules, source, conflict, view_checks, returning, may_load });
+        let change = Some(Change { rules, source, conflict, view_checks, returning, may_load, input_calls, row_calls });
         Ok(Bound::Write(Box::new(BoundWrite { input, change, fields, with: Vec::new() })))
     }
 

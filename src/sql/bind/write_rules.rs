@@ -2,7 +2,10 @@
 
 use super::{BindContext, Binder, stored::Row};
 use crate::{
-    base::{types::DeclaredType, value::Value},
+    base::{
+        types::{DataType, DeclaredType},
+        value::Value,
+    },
     catalog::{Column, Table},
     error::{Error, Result},
     sql::{
@@ -43,18 +46,21 @@ pub fn check_condition(table: &Table, oid: u32, context: &BindContext<'_>) -> Re
 }
 
 /// A query for `columns` and the key of the rows that have one of `keys` at `positions`. Where keys have several columns,
-/// it also finds rows that mix the values of different keys. NULL matches NULL.
+/// it also finds rows that mix the values of different keys. NULL matches NULL. The columns are compared in `types`.
 pub fn rows_with_keys(
     table: &Arc<Table>,
     columns: &[usize],
-    positions: &[usize],
+    (positions, types): (&[usize], &[DataType]),
     keys: &[Vec<Value>],
     context: &BindContext<'_>,
 ) -> Node {
     let mut filter = Vec::with_capacity(positions.len());
     for (place, &position) in positions.iter().enumerate() {
-        let data_type = table.columns[position].data_type;
-        let operand = || Box::new(column(columns.partition_point(|other| *other < position), data_type));
+        let (stored, data_type) = (table.columns[position].data_type, types[place]);
+        let operand = || {
+            let operand = Box::new(column(columns.partition_point(|other| *other < position), stored));
+            if stored == data_type { operand } else { Box::new(Expr::Cast { operand, to: data_type, explicit: false }) }
+        };
         let mut values: Vec<&Value> = keys.iter().map(|key| &key[place]).filter(|value| !value.is_null()).collect();
         let has_null = values.len() < keys.len();
         values.sort_by(|left, right| left.compare(right));

@@ -17,7 +17,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr, evaluate, predicate, project},
+        expr::{Context, Expr, evaluate, functions::subquery::needed_by, predicate, project},
         plan::expressions::{any, column},
     },
 };
@@ -58,6 +58,8 @@ impl<F: FnMut(usize, &[usize], Vec<DataType>) -> usize> Stages<F> {
                 let (keys, data_type) = (std::mem::take(keys), *data_type);
                 *expr = self.push(Stage::Subquery { source, keys, guard: guard.cloned(), data_type }, data_type);
             }
+            // Its effects come before those of the subqueries behind it.
+            Expr::Call { .. } if needed_by(expr).is_some() => self.compute(expr, guard),
             Expr::And(parts) => self.until(parts, guard, |part| is_not(part, false)),
             Expr::Or(parts) => self.until(parts, guard, |part| is_not(part, true)),
             Expr::Coalesce { operands, .. } => {
@@ -104,6 +106,11 @@ impl<F: FnMut(usize, &[usize], Vec<DataType>) -> usize> Stages<F> {
     /// Replaces an expression by a column that has its value, and NULL outside the guard.
     fn store(&mut self, expr: &mut Expr, guard: Option<&Expr>) {
         self.split(expr, guard);
+        self.compute(expr, guard);
+    }
+
+    /// The same for an expression without subqueries that are run for each row.
+    fn compute(&mut self, expr: &mut Expr, guard: Option<&Expr>) {
         let data_type = expr.data_type();
         let mut value = std::mem::replace(expr, Expr::Row(Vec::new()));
         if let Some(guard) = guard {

@@ -42,7 +42,7 @@ use crate::{
         plan::{
             Node, Scan,
             coordinated::{Batching, Nesting, Operation},
-            expressions::effects,
+            expressions::{RoutineCalls, any, effects},
         },
     },
 };
@@ -132,7 +132,18 @@ pub(crate) enum Operator {
 }
 
 fn is_correlated(expr: &Expr) -> bool {
-    crate::sql::plan::expressions::any(expr, &|part| matches!(part, Expr::Correlated { .. }))
+    any(expr, &|part| matches!(part, Expr::Correlated { .. }))
+}
+
+/// Whether the effects of a projection must happen row by row, and only for the rows that are fetched.
+fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
+    let subplans = context.correlated.as_deref().unwrap_or_default();
+    let is_volatile_subquery = |part: &Expr| matches!(part, Expr::Correlated { number, .. } if subplans.get(*number).is_some_and(|it| it.is_volatile));
+    match expressions.iter().map(effects).sum::<usize>() {
+        2.. => true,
+        1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,
+        _ => !subplans.is_empty() && expressions.iter().any(|expr| any(expr, &is_volatile_subquery)),
+    }
 }
 
 /// An input with the types of its columns.
@@ -163,7 +174,7 @@ impl Operator {
                 Operator::Filter(Filter { input, predicate: predicate.clone(), portions: Portions::default() })
             }
             Node::Project { input: below, expressions } => {
-                Operator::projection((input(below)?, below), expressions, sources)
+                Operator::projection((input(below)?, below), expressions, context, sources)
             }
             Node::Sequential { input: below, operation } => Operator::sequential(input(below)?, operation),
             Node::Nested { outer, inner, nesting } => Operator::nested((input(outer)?, outer), inner, nesting, sources),
@@ -215,8 +226,13 @@ impl Operator {
         })
     }
 
-    fn projection((input, below): (Box<Operator>, &Node), expressions: &[Expr], sources: &mut Leaves) -> Operator {
-        let input = if expressions.iter().map(effects).sum::<usize>() > 1 { RowByRow::over(input) } else { input };
+    fn projection(
+        (input, below): (Box<Operator>, &Node),
+        expressions: &[Expr],
+        context: &Context,
+        sources: &mut Leaves,
+    ) -> Operator {
+        let input = if needs_single_rows(expressions, context) { RowByRow::over(input) } else { input };
         if !expressions.iter().any(is_correlated) {
             return Operator::Project(Project {
                 input,

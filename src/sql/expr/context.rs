@@ -77,6 +77,8 @@ pub struct SettingChange {
 pub struct Effects {
     setting_changes: Mutex<Vec<SettingChange>>,
     warnings: Mutex<Vec<Error>>,
+    /// The values of the subqueries that were run when they were needed, by number.
+    subqueries: Mutex<std::collections::BTreeMap<usize, Value>>,
     /// How long the statement is to wait, in microseconds.
     sleep_micros: AtomicU64,
     /// How many random numbers were drawn, over all rows and cores.
@@ -182,6 +184,16 @@ impl Context {
             temporary_bytes_max: u64::MAX,
             effects: Arc::default(),
         }
+    }
+
+    /// The value of a subquery that runs when it is needed, if it has run.
+    pub(crate) fn subquery_value(&self, number: usize) -> Option<Value> {
+        self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get(&number).cloned()
+    }
+
+    /// Keeps that value for the rest of the statement.
+    pub(crate) fn keep_subquery_value(&self, number: usize, value: Value) {
+        self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(number, value);
     }
 
     /// `now()` as a timestamptz value.

@@ -20,6 +20,8 @@ pub enum HostCall {
     Transaction(super::functions::locks::TransactionCall),
     Backend(super::functions::backend::BackendCall),
     Cursor(super::functions::current_of::CursorColumn),
+    /// The value of an uncorrelated subquery, by its number in the statement of this context.
+    Subquery(usize, std::sync::Arc<super::Context>),
     /// `pg_trigger_depth`.
     TriggerDepth,
     /// The body of DO.

@@ -53,6 +53,7 @@ const MODULES: &[&[Entry]] = &[
     functions::series::ENTRIES,
     functions::server::ENTRIES,
     functions::statistics::ENTRIES,
+    functions::subquery::ENTRIES,
     functions::text_search::ENTRIES,
     functions::type_facts::ENTRIES,
     functions::unicode::ENTRIES,

@@ -8,6 +8,7 @@ use crate::{
     sql::expr::{
         Aggregate, Expr,
         function::{self, Volatility},
+        functions::routines::calls_routine,
         volatility,
     },
 };
@@ -78,6 +79,34 @@ pub(crate) fn effects(expr: &Expr) -> usize {
         }
     });
     count
+}
+
+/// The least predictable kind of user-defined routine that some expressions call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RoutineCalls {
+    #[default]
+    None,
+    /// Stable or immutable. It can still write, by calling a volatile one.
+    Stable,
+    Volatile,
+}
+
+impl RoutineCalls {
+    /// Of some expressions, without their subqueries.
+    pub fn of<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> RoutineCalls {
+        let mut calls = RoutineCalls::None;
+        for expr in expressions {
+            walk(expr, &mut |part| {
+                if let Expr::Call { function, .. } = part
+                    && calls_routine(*function)
+                {
+                    let is_volatile = function::volatility(*function) == Volatility::Volatile;
+                    calls = calls.max(if is_volatile { RoutineCalls::Volatile } else { RoutineCalls::Stable });
+                }
+            });
+        }
+        calls
+    }
 }
 
 /// The first slot from which on some expressions read none. A plan with only these expressions may be given values there.

@@ -206,7 +206,7 @@ impl Logical {
     }
 
     /// This operator and those below in preorder, each with its level from 1.
-    fn operators(&self) -> impl Iterator<Item = (&Logical, usize)> {
+    pub(crate) fn operators(&self) -> impl Iterator<Item = (&Logical, usize)> {
         let mut pending = vec![(self, 1)];
         std::iter::from_fn(move || {
             let (operator, level) = pending.pop()?;

@@ -310,6 +310,10 @@ impl Subplan {
 pub enum SubplanRuns {
     /// Before the statement.
     Once,
+    /// Once, when an expression first needs its value.
+    WhenNeeded,
+    /// Just before the subplan of this number, which contains it and runs when it is needed.
+    Before(usize),
     /// For each row around it, with the values of that row in its slots.
     PerRow,
     /// Never: it is a slot, which whoever runs the subquery fills.

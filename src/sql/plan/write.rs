@@ -1,5 +1,6 @@
 //! Plans for the write pipeline: statements whose rows the coordinator changes, and what a table requires of its rows.
 
+use super::expressions::RoutineCalls;
 use super::{Node, OnConflict, Subplan};
 use crate::{
     base::types::DataType,
@@ -42,6 +43,10 @@ pub struct Change {
     pub returning: Option<RowProgram>,
     /// Nothing else writes while its rows are inserted, so they may go on as a bulk load.
     pub may_load: bool,
+    /// The routines that compute its input.
+    pub input_calls: RoutineCalls,
+    /// Those of `conflict`, `view_checks` and `returning`.
+    pub row_calls: RoutineCalls,
 }
 
 /// The kind of a change, and the columns of its input. All begin with the table's live columns.

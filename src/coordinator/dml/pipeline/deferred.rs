@@ -4,7 +4,7 @@ use super::{Pipeline, events};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Catalog, Table, constraint::Deferral},
-    coordinator::execution::Execution,
+    coordinator::{execution::Execution, state::checkpoint::Checkpoint},
     error::{Error, Result},
     sql::plan::MultiUse,
 };
@@ -31,7 +31,8 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
         execution.state.multi_use = MultiUse::None;
         execution.state.made = execution.connection.made_by_now();
         execution.state.planned_with = execution.connection.committed_catalog_version();
-        let (mark, actions) = (execution.connection.mark(), execution.connection.open_transaction().actions.len());
+        execution.state.tables_in_use.clear();
+        let start = Checkpoint::of(execution.connection);
         let error = match attempt(execution, is_commit).await {
             Err(error) if error.is_stale_snapshot() => error,
             ended => return ended,
@@ -40,10 +41,8 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
         if error.is_stale_catalog() {
             execution.connection.refresh_catalog().await?;
         }
-        let open = execution.connection.open_transaction();
-        open.constraints.discard_from(mark.next_statement());
-        open.actions.truncate(actions);
-        if !execution.connection.refresh_snapshot(mark).await? {
+        start.restore(execution.connection).await?;
+        if !execution.connection.refresh_snapshot(start.mark).await? {
             return Err(error);
         }
     }

@@ -6,7 +6,7 @@
 
 use super::{
     Pipeline,
-    lookup::{Lookup, exactly_as, identity, keys_at_once},
+    lookup::{Lookup, cast_to, exactly_as, identity, keys_at_once, types_at},
     rows::{Row, Stage, at_positions, by_position, may_show_values},
     triggers::begin_change,
 };
@@ -14,7 +14,9 @@ use crate::{
     base::{
         ids::{ColumnId, IndexId, TableId},
         lock_mode::{LockWait, RowLockMode},
+        row,
         sqlstate::SqlState,
+        types::DataType,
         value::Value,
     },
     catalog::{
@@ -24,13 +26,13 @@ use crate::{
         trigger::TriggerEvent,
     },
     coordinator::{
-        execution::{Execution, write::layout},
+        execution::{Execution, tables_in_use, write::layout},
         state::constraints::{Event, EventKind},
     },
     error::{Error, Result},
     kv::KeyState,
     sql::{
-        bind::write_rules::column_defaults,
+        bind::{foreign_key::compared_type, write_rules::column_defaults},
         expr::{Context, convert::convert},
         modify::Layout,
     },
@@ -80,12 +82,19 @@ fn action_of(key: &ForeignKey, is_update: bool) -> ReferentialAction {
 }
 
 impl Link {
+    /// Whether an update has replaced the key by an equal one that looks different, as 1.10 for 1.1. Actions follow that too.
+    fn is_respelled(&self, table: &Table, row: &Row) -> bool {
+        let types = types_at(table, &self.positions);
+        let stored = |values: &[Value]| row::encode(0, &at_positions(values, &self.positions), &types);
+        stored(&row.old) != stored(&row.new)
+    }
+
     /// Queues the event that a changed row causes, if any.
     pub fn queue(&self, pipeline: &mut Pipeline, table: &Table, row: &Row) -> Result<()> {
         let values = if self.is_referenced { &row.old } else { &row.new };
         let nulls = self.positions.iter().filter(|position| values[**position].is_null()).count();
         let is_exempt = nulls == self.positions.len() || nulls > 0 && (self.is_referenced || !self.match_full);
-        if is_exempt || !row.changes(&self.positions) {
+        if is_exempt || !(row.changes(&self.positions) || self.is_referenced && self.is_respelled(table, row)) {
             return Ok(());
         }
         let values = at_positions(values, &self.positions);
@@ -108,6 +117,8 @@ pub struct Reference {
     pub parent: Arc<Table>,
     pub child_positions: Vec<usize>,
     parent_positions: Vec<usize>,
+    /// See [`compared_type`].
+    compared_types: Vec<DataType>,
 }
 
 impl Reference {
@@ -119,7 +130,9 @@ impl Reference {
             tables.find_map(|child| Some((child, child.foreign_keys.iter().find(|key| key.oid == oid)?)))?;
         let (child, parent, key) = (child.clone(), catalog.table(key.parent)?.clone(), key.clone());
         let (child_positions, parent_positions) = (positions(&key.columns), positions(&key.parent_columns));
-        Some(Reference { catalog, key, child, parent, child_positions, parent_positions })
+        let pairs = types_at(&child, &child_positions).into_iter().zip(types_at(&parent, &parent_positions));
+        let compared_types = pairs.map(|(child, parent)| compared_type(child, parent)).collect();
+        Some(Reference { catalog, key, child, parent, child_positions, parent_positions, compared_types })
     }
 
     fn of_events(execution: &Execution<'_>, events: &[Event]) -> Option<Reference> {
@@ -130,15 +143,21 @@ impl Reference {
         layout(&self.catalog, &self.parent)
     }
 
-    /// The values of one side in the types of the other; `None` if no row there can have them.
+    /// A child's values in the types in which they are compared.
+    fn compared(&self, values: &[Value], context: &Context) -> Result<Vec<Value>> {
+        let each = self.child_positions.iter().zip(&self.compared_types).zip(values);
+        each.map(|((child, to), value)| cast_to(value, self.child.columns[*child].data_type, *to, context)).collect()
+    }
+
+    /// Compared values in the types of the parent, or the reverse; `None` if no row on the other side can have them.
     fn translated(&self, values: &[Value], to_parent: bool, context: &Context) -> Option<Vec<Value>> {
-        let pairs = self.child_positions.iter().zip(&self.parent_positions).zip(values);
-        let each = pairs.map(|((child, parent), value)| {
-            let (child, parent) = (self.child.columns[*child].data_type, self.parent.columns[*parent].data_type);
+        let pairs = self.compared_types.iter().zip(&self.parent_positions).zip(values);
+        let each = pairs.map(|((&compared, parent), value)| {
+            let parent = self.parent.columns[*parent].data_type;
             if to_parent {
-                exactly_as(value, child, parent, context)
+                exactly_as(value, compared, parent, context)
             } else {
-                exactly_as(value, parent, child, context)
+                exactly_as(value, parent, compared, context)
             }
         });
         each.collect()
@@ -146,6 +165,10 @@ impl Reference {
 
     /// The user key that a parent must have for the values of a child; `None` if none can.
     pub fn parent_key(&self, layout: &Layout<'_>, values: &[Value], context: &Context) -> Option<Vec<u8>> {
+        self.key_of_compared(layout, &self.compared(values, context).ok()?, context)
+    }
+
+    fn key_of_compared(&self, layout: &Layout<'_>, values: &[Value], context: &Context) -> Option<Vec<u8>> {
         let values = self.translated(values, true, context).filter(|values| !values.iter().any(Value::is_null))?;
         let mut row = by_position(&self.parent, &self.parent_positions, values);
         row.resize(row.len() + self.parent.index_expressions().count(), Value::Null);
@@ -198,7 +221,7 @@ impl Reference {
         self.violation(message, format!("{key} is still referenced from table \"{child}\"."))
     }
 
-    /// For each of some children's values whether the parent exists. Those that do are locked.
+    /// For each of some compared values whether the parent exists. Those that do are locked.
     async fn lock_parents(
         &self,
         execution: &mut Execution<'_>,
@@ -206,7 +229,7 @@ impl Reference {
         values: impl Iterator<Item = &[Value]>,
     ) -> Result<Vec<bool>> {
         let layout = self.parent_layout()?;
-        let keys: Vec<_> = values.map(|values| self.parent_key(&layout, values, &pipeline.context)).collect();
+        let keys: Vec<_> = values.map(|values| self.key_of_compared(&layout, values, &pipeline.context)).collect();
         let distinct = Vec::from_iter(BTreeSet::from_iter(keys.iter().flatten().cloned()));
         let mut states = Vec::with_capacity(distinct.len());
         pipeline.output.flush(execution).await?;
@@ -229,7 +252,8 @@ impl Reference {
         keys: &[Vec<Value>],
         columns: &[usize],
     ) -> Result<Lookup<'_>> {
-        Lookup::start(execution, pipeline, (&self.child, &self.child_positions), keys, columns).await
+        let keys = (keys, self.compared_types.clone());
+        Lookup::in_types(execution, pipeline, (&self.child, &self.child_positions), keys, columns).await
     }
 }
 
@@ -247,7 +271,9 @@ pub async fn without_parent(
     events: Vec<Event>,
 ) -> Result<Vec<Event>> {
     let Some(reference) = Reference::of_events(execution, &events) else { return Ok(Vec::new()) };
-    let exists = reference.lock_parents(execution, pipeline, events.iter().map(values_of)).await?;
+    let compared = events.iter().map(|event| reference.compared(values_of(event), &pipeline.context));
+    let compared = compared.collect::<Result<Vec<_>>>()?;
+    let exists = reference.lock_parents(execution, pipeline, compared.iter().map(Vec::as_slice)).await?;
     Ok(events.into_iter().zip(exists).filter(|(_, exists)| !exists).map(|(event, _)| event).collect())
 }
 
@@ -261,14 +287,15 @@ pub async fn check_referencing(
     let Some(reference) = Reference::of_events(execution, &missing) else { return Ok(()) };
     // The row may have been changed or deleted since.
     for part in missing.chunks(keys_at_once(&reference.child_positions)) {
-        let keys: Vec<Vec<Value>> = part.iter().map(|event| values_of(event).to_vec()).collect();
+        let keys = part.iter().map(|event| reference.compared(values_of(event), &pipeline.context));
+        let keys = keys.collect::<Result<Vec<_>>>()?;
         let mut lookup = reference.children(execution, pipeline, &keys, &[]).await?;
         let mut first = None;
         while let Some(rows) = lookup.next(execution).await? {
             first = rows.iter().map(|row| row.place).chain(first).min();
         }
         if let Some(place) = first {
-            return Err(reference.not_present(execution, &keys[place]));
+            return Err(reference.not_present(execution, values_of(&part[place])));
         }
     }
     Ok(())
@@ -278,7 +305,7 @@ pub async fn check_referencing(
 #[derive(Default)]
 struct Batch {
     events: Vec<Event>,
-    /// The old keys in the types of the child.
+    /// The old keys in the types in which they are compared.
     keys: Vec<Vec<Value>>,
 }
 
@@ -403,6 +430,7 @@ async fn change_children(
         _ if !is_update && !key.delete_set_columns.is_empty() => positions(&key.delete_set_columns),
         _ => reference.child_positions.clone(),
     };
+    tables_in_use::add(execution.state, reference.child.id);
     let event = if assigned.is_empty() { TriggerEvent::Delete } else { TriggerEvent::Update };
     begin_change(execution, pipeline, &rules, event, &assigned).await?;
     let stage = Stage::new(execution, pipeline, &rules, event, &assigned);
@@ -412,9 +440,9 @@ async fn change_children(
         }
         _ => None,
     };
+    let keys = (&batch.keys[..], reference.compared_types.clone());
     let mut lookup =
-        Lookup::start(execution, pipeline, (&rules.table, &reference.child_positions), &batch.keys, &rules.live)
-            .await?;
+        Lookup::in_types(execution, pipeline, (&rules.table, &reference.child_positions), keys, &rules.live).await?;
     while let Some(mut rows) = lookup.next(execution).await? {
         let defaults = match &defaults {
             Some(program) => {

@@ -33,6 +33,9 @@ pub fn keys_at_once(positions: &[usize]) -> usize {
 pub struct Lookup<'t> {
     table: &'t Table,
     positions: &'t [usize],
+    /// In which the columns at `positions` are compared.
+    types: Vec<DataType>,
+    context: Arc<Context>,
     columns: Vec<usize>,
     /// The place of each key among those given; of equal ones, the first.
     wanted: BTreeMap<Vec<u8>, usize>,
@@ -52,16 +55,29 @@ impl<'t> Lookup<'t> {
         keys: &[Vec<Value>],
         columns: &[usize],
     ) -> Result<Lookup<'t>> {
+        Lookup::in_types(execution, pipeline, (table, positions), (keys, types_at(table, positions)), columns).await
+    }
+
+    /// The same for keys of other types, to which the columns are cast.
+    pub async fn in_types(
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, positions): (&'t Arc<Table>, &'t [usize]),
+        (keys, types): (&[Vec<Value>], Vec<DataType>),
+        columns: &[usize],
+    ) -> Result<Lookup<'t>> {
         let mut columns = [columns, positions].concat();
         columns.sort_unstable();
         columns.dedup();
-        let plan = bind(execution, |context| Ok(rows_with_keys(table, &columns, positions, keys, context))).await?;
-        let wanted = keys.iter().enumerate().rev().map(|(place, key)| (identity(table, positions, key), place));
+        let plan =
+            bind(execution, |context| Ok(rows_with_keys(table, &columns, (positions, &types), keys, context))).await?;
+        let wanted = keys.iter().enumerate().rev().map(|(place, key)| (identity_in(&types, key), place));
         let wanted = wanted.collect();
         let (view, snapshot) = pipeline.output.latest_view(execution).await?;
         let query = execution.query_at(&plan, pipeline.context.clone(), view, None)?;
         let origin = pipeline.output.origin(view);
-        Ok(Lookup { table, positions, columns, wanted, query, view, origin, _snapshot: snapshot })
+        let context = pipeline.context.clone();
+        Ok(Lookup { table, positions, types, context, columns, wanted, query, view, origin, _snapshot: snapshot })
     }
 
     /// The next rows, as old rows whose `place` is that of their key; `None` after the last.
@@ -70,7 +86,10 @@ impl<'t> Lookup<'t> {
         let mut rows = Vec::with_capacity(batch.rows);
         for number in 0..batch.rows {
             let old = by_position(self.table, &self.columns, batch.columns.iter().map(|column| column.value(number)));
-            let found = identity(self.table, self.positions, self.positions.iter().map(|position| &old[*position]));
+            let compared = self.positions.iter().zip(&self.types).map(|(position, to)| {
+                cast_to(&old[*position], self.table.columns[*position].data_type, *to, &self.context)
+            });
+            let found = identity_in(&self.types, &compared.collect::<Result<Vec<_>>>()?);
             let Some(&place) = self.wanted.get(&found) else { continue };
             rows.push(Row {
                 key: row_key(batch.columns.last().map(|keys| keys.value(number)))?,
@@ -93,11 +112,25 @@ pub fn row_key(value: Option<Value>) -> Result<Vec<u8>> {
 
 /// Bytes that are equal exactly if the values of these columns are.
 pub fn identity<'v>(table: &Table, positions: &[usize], values: impl IntoIterator<Item = &'v Value>) -> Vec<u8> {
+    identity_in(&types_at(table, positions), values)
+}
+
+fn identity_in<'v>(types: &[DataType], values: impl IntoIterator<Item = &'v Value>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (position, value) in positions.iter().zip(values) {
-        key::encode_value(value, table.columns[*position].data_type.with_value_keys(), false, false, &mut bytes);
+    for (data_type, value) in types.iter().zip(values) {
+        key::encode_value(value, data_type.with_value_keys(), false, false, &mut bytes);
     }
     bytes
+}
+
+/// The types of the columns at some stored positions.
+pub fn types_at(table: &Table, positions: &[usize]) -> Vec<DataType> {
+    positions.iter().map(|position| table.columns[*position].data_type).collect()
+}
+
+/// A value after an implicit cast.
+pub fn cast_to(value: &Value, from: DataType, to: DataType, context: &Context) -> Result<Value> {
+    if from == to || value.is_null() { Ok(value.clone()) } else { convert(value, from, to, false, context) }
 }
 
 /// The value of another type that equals `value`, if that type has one.

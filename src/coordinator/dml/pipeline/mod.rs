@@ -7,7 +7,7 @@
 //! form the next round. Deferred events move to the transaction (`state/constraints.rs`).
 //!
 //! Invariants:
-//! - Writes are sent before a trigger is called and before the pipeline reads, so that both see them.
+//! - Writes are sent before a trigger or a routine is called and before the pipeline reads, so that these see them.
 //! - A view is followed by a new statement number, so a query never sees the writes that its own rows cause.
 //! - A row is written only if it still has the values that were read. Other transactions are caught by the tablets, and
 //!   nested statements of this one by [`rows`].
@@ -34,7 +34,12 @@ use crate::{
     base::ids::TableId,
     coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
-    sql::{BindContext, bind::write_rules::table_rules, expr::Context, plan::write::TableRules},
+    sql::{
+        BindContext,
+        bind::write_rules::table_rules,
+        expr::Context,
+        plan::{expressions::RoutineCalls, write::TableRules},
+    },
 };
 use events::EventQueue;
 use output::Output;
@@ -53,6 +58,8 @@ pub struct Pipeline {
     rules: BTreeMap<TableId, Arc<TableRules>>,
     /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
     as_replica: bool,
+    /// What the statement calls for each row of the stages that are being made, besides the rules of their table.
+    pub calls: RoutineCalls,
 }
 
 impl Pipeline {
@@ -66,6 +73,7 @@ impl Pipeline {
             statement_triggers: StatementTriggers::default(),
             transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
             rules: BTreeMap::new(),
+            calls: RoutineCalls::None,
             as_replica: role.is_some_and(|role| role == "replica"),
         }
     }

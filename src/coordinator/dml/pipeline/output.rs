@@ -11,6 +11,7 @@ use crate::{
         },
     },
     error::{Error, Result},
+    kv::Level,
     txn::{ReadView, Snapshot},
 };
 use std::rc::Rc;
@@ -61,6 +62,13 @@ impl Output {
     /// The origin of rows that are read at a view that was just taken.
     pub fn origin(&self, view: ReadView) -> Origin {
         Origin { snapshot: view.snapshot, nested_writes: self.nested_writes, follows_with_query: false }
+    }
+
+    /// The origin of rows that are read at the view of the statement, whose subqueries may have written before the pipeline began.
+    pub fn statement_origin(&mut self, view: ReadView) -> Origin {
+        let origin = self.origin(view);
+        self.nested_writes += u32::from(view.statement != self.statement);
+        origin
     }
 
     /// Whether this transaction may have changed rows since they were read, other than by the stage that has them.
@@ -136,8 +144,17 @@ impl Output {
         }
     }
 
-    /// The transaction's snapshot with all of its writes so far.
+    /// All writes of the transaction so far, over a snapshot that is no older than any at which they were made. Otherwise rows and
+    /// index entries would not agree. The statement's own snapshot keeps the versions of a later one.
     pub async fn current_view(&mut self, execution: &mut Execution<'_>) -> Result<ReadView> {
+        match execution.transaction().level() {
+            Level::ReadCommitted => Ok(self.latest_view(execution).await?.0),
+            Level::Snapshot | Level::Serializable => self.view_with_writes(execution).await,
+        }
+    }
+
+    /// The statement's snapshot with all writes of the transaction so far, for reads of rows by their keys.
+    pub async fn view_with_writes(&mut self, execution: &mut Execution<'_>) -> Result<ReadView> {
         self.flush(execution).await?;
         let view = execution.read_view();
         self.renumber(execution);

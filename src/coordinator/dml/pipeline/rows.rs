@@ -27,7 +27,7 @@ use crate::{
     sql::{
         bind::write_rules::may_run_statements,
         plan::{
-            expressions::needs_coordinator,
+            expressions::{RoutineCalls, needs_coordinator},
             write::{RowProgram, TableRules},
         },
     },
@@ -79,6 +79,8 @@ pub struct Stage {
     links: Vec<Link>,
     /// Its writes may become a bulk load.
     may_load: bool,
+    /// The routines that are called for each of its rows, other than triggers.
+    calls: RoutineCalls,
 }
 
 impl Stage {
@@ -93,7 +95,8 @@ impl Stage {
         let has_links = !pipeline.as_replica && !rules.table.foreign_keys_disabled;
         let links = has_links.then(|| foreign_keys::links(&execution.connection.catalog(), &rules.table, event));
         let triggers = RowTriggers::new(rules, event, assigned, pipeline.as_replica);
-        Stage { rules: rules.clone(), event, triggers, links: links.unwrap_or_default(), may_load: false }
+        let calls = RoutineCalls::of(rules.programs().flat_map(|program| &program.expressions)).max(pipeline.calls);
+        Stage { rules: rules.clone(), event, triggers, links: links.unwrap_or_default(), may_load: false, calls }
     }
 
     /// Lets inserts become a bulk load, unless the table's rules may run other statements meanwhile.
@@ -103,9 +106,9 @@ impl Stage {
         Stage { may_load, ..self }
     }
 
-    /// Whether each row must be written before the next one begins, so that its triggers see the earlier ones.
+    /// Whether each row must be written before the next one begins, so that its triggers and routines see the earlier ones.
     pub fn takes_single_rows(&self) -> bool {
-        self.triggers.has_before()
+        self.triggers.has_before() || self.calls == RoutineCalls::Volatile
     }
 
     /// Changes rows; returns those that were not skipped, with their final values. `origin` is `None` for inserts.
@@ -157,6 +160,12 @@ impl Stage {
         if let Some(keys) = &rules.index_values {
             add_index_values(execution, pipeline, keys, self.event, &mut rows).await?;
         }
+        // A routine in a constraint may have changed the rows as well.
+        if self.calls != RoutineCalls::None
+            && let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin))
+        {
+            rows = Box::pin(without_outdated(execution, pipeline, self, rows, origin)).await?;
+        }
         Ok(rows)
     }
 
@@ -187,6 +196,9 @@ impl Stage {
                 execution.connection.cancel.check()?;
                 execution.connection.core.shard.env().yield_if_needed().await;
             }
+        }
+        if self.calls != RoutineCalls::None && !self.may_load {
+            pipeline.output.flush(execution).await?;
         }
         self.triggers.queue_after(execution, pipeline, &self.rules, rows).await?;
         if pipeline.events.is_large() {
@@ -302,7 +314,7 @@ async fn without_outdated(
     origin: Origin,
 ) -> Result<Vec<Row>> {
     let (catalog, table) = (execution.connection.catalog(), &*stage.rules.table);
-    let view = ReadView { snapshot: origin.snapshot, ..pipeline.output.current_view(execution).await? };
+    let view = ReadView { snapshot: origin.snapshot, ..pipeline.output.view_with_writes(execution).await? };
     let keys = rows.iter().map(|row| row.key.clone()).collect();
     let (stored, _held) = super::lookup::values_of(execution, keys, view.of_table(table)).await?;
     let (layout, count) = (layout(&catalog, table)?, rows.len());

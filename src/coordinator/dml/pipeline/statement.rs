@@ -33,6 +33,7 @@ use crate::{
         expr::{Context, is_too_much, project_at_once},
         plan::{
             JoinKind, Node,
+            expressions::RoutineCalls,
             write::{Change, ChangeSource, MergeAction, PreludeStep, RowProgram, WritePlan},
         },
     },
@@ -56,10 +57,11 @@ struct Run {
 /// Gives the number of changed rows, or of those of the query, and the rows to return.
 pub async fn run_write(execution: &mut Execution<'_>, plan: &WritePlan, context: &Arc<Context>) -> Result<(u64, Kept)> {
     // All parts read at this view, so none sees what another writes.
-    let scope = StatementScope { context: context.clone(), view: execution.read_view() };
-    let pipeline = Pipeline::new(execution, context.clone());
+    let scope = StatementScope { context: context.clone(), view: execution.statement_view() };
+    let _hold = execution.transaction().hold_snapshot();
+    let mut pipeline = Pipeline::new(execution, context.clone());
     let (origin, held) =
-        (pipeline.output.origin(scope.view), execution.connection.core.shard.scratch().budget().hold(0));
+        (pipeline.output.statement_origin(scope.view), execution.connection.core.shard.scratch().budget().hold(0));
     let mut run = Run { pipeline, scope, origin, changed: BTreeSet::new(), held };
     match run_parts(execution, &mut run, plan).await {
         Err(error) => Err(Box::pin(run.pipeline.output.fail(execution, error)).await),
@@ -143,13 +145,15 @@ async fn run_change(
             Box::pin(begin_change(execution, pipeline, &change.rules, event, &assigned)).await?;
         }
     }
+    pipeline.calls = change.row_calls;
     let stages = stages(execution, pipeline, change);
     let conflict = change.conflict.as_ref().filter(|_| !change.rules.is_view);
     let mut upsert = conflict.map(|conflict| Upsert::new(execution, pipeline, conflict, &stages[0], origin));
+    pipeline.calls = RoutineCalls::None;
     let budget = execution.connection.core.shard.scratch().budget().clone();
     let mut reader = RowReader { change, seen: may_repeat_rows(plan).then(BTreeSet::new), held: budget.hold(0) };
     let (mut count, mut returned) = (0, Kept::counted(&budget));
-    while let Some(batch) = input.next(execution).await? {
+    while let Some(batch) = next_input(execution, pipeline, change, input).await? {
         for (action, rows) in reader.rows(&batch)? {
             let stage = &stages[action];
             let rows = match &mut upsert {
@@ -182,6 +186,19 @@ async fn run_change(
         }
     }
     Ok((count, returned))
+}
+
+/// The next rows of a change. A routine that computes them finds the earlier rows written.
+async fn next_input(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    change: &Change,
+    input: &mut InsertInput<'_>,
+) -> Result<Option<Batch>> {
+    if change.input_calls != RoutineCalls::None && !input.has_ended() {
+        pipeline.output.flush(execution).await?;
+    }
+    input.next_rows(execution, change.input_calls == RoutineCalls::Volatile).await
 }
 
 /// Adds the values of a program to the rows of a WITH query. Long values are computed, and spilled, for few rows at a time.
@@ -271,12 +288,15 @@ struct RowReader<'p> {
 }
 
 impl RowReader<'_> {
-    /// The rows of a batch, in runs of the same action.
+    /// The rows of a batch, in runs of the same action. A volatile routine in RETURNING gets each row before the next is written.
     fn rows(&mut self, batch: &Batch) -> Result<Vec<(usize, Vec<Row>)>> {
         let mut runs: Vec<(usize, Vec<Row>)> = Vec::new();
         for place in 0..batch.rows {
             let Some((action, row)) = self.row(batch, place)? else { continue };
-            match runs.last_mut().filter(|(other, _)| *other == action) {
+            match runs
+                .last_mut()
+                .filter(|(other, _)| *other == action && self.change.row_calls != RoutineCalls::Volatile)
+            {
                 Some((_, rows)) => rows.push(row),
                 None => runs.push((action, vec![row])),
             }

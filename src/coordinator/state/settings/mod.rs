@@ -3,6 +3,10 @@
 //! Each setting that was changed has two values: the one in force, and the one that a commit keeps; they differ after SET LOCAL.
 //! The first change of a setting in a transaction, or since a savepoint, saves both, and a rollback restores them.
 
+mod groups;
+
+pub use groups::{Consistency, Limits, MemoryLimits};
+
 use crate::{
     base::{
         datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
@@ -44,9 +48,9 @@ pub struct Settings {
     /// What RESET goes back to: the startup packet's values over the defaults.
     initial: BTreeMap<String, String>,
     /// What was set since.
-    entries: BTreeMap<String, Entry>,
+    entries: Rc<BTreeMap<String, Entry>>,
     /// Custom names that were ever set. As in PostgreSQL they stay known, and are empty, after RESET or a rollback.
-    custom: BTreeSet<String>,
+    custom: Rc<BTreeSet<String>>,
     /// What a rollback of the transaction restores.
     saved: Saved,
     /// The same for each open savepoint, with whether the transaction was read-only when it was made.
@@ -61,6 +65,13 @@ pub struct Settings {
     derived: Derived,
     /// What the session has written and read on tables without linearizable reads. No rollback undoes that.
     token: Rc<RefCell<SessionToken>>,
+}
+
+/// The values at one time, for [`Settings::restore`].
+pub struct SettingValues {
+    entries: Rc<BTreeMap<String, Entry>>,
+    custom: Rc<BTreeSet<String>>,
+    modes: Modes,
 }
 
 /// Entries as they were before their first change; `None` where there was none.
@@ -94,42 +105,6 @@ struct Derived {
     role: Option<String>,
     style: Style,
     consistency: Consistency,
-}
-
-/// The `distdb.*` settings. `None` leaves the choice to the table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Consistency {
-    pub write_quorum: Option<Quorum>,
-    pub read_quorum: Option<Quorum>,
-    pub sloppy: Option<bool>,
-    /// Leader-follower tables are read on this node's follower.
-    pub read_from_any: bool,
-    /// If set, Raft tables are read on this node's replicas, at a snapshot of at most this age.
-    pub max_staleness: Option<Duration>,
-    /// Multi-leader tables may be used in a transaction block.
-    pub mixed_transactions: bool,
-}
-
-/// How long things may take; `None` is for ever.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
-    /// `statement_timeout`: from a statement's start to its end.
-    pub statement: Option<Duration>,
-    /// `lock_timeout`: waiting for a lock of another transaction.
-    pub lock: Option<Duration>,
-    /// `idle_in_transaction_session_timeout`: waiting for the client in an open transaction.
-    pub idle_in_transaction: Option<Duration>,
-    /// `idle_session_timeout`: waiting for the client outside of one.
-    pub idle_session: Option<Duration>,
-}
-
-/// How much rows of a statement may take before they go elsewhere, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemoryLimits {
-    /// `work_mem`: memory of an operator.
-    pub work: usize,
-    /// `temp_file_limit`: temporary files of a statement on one core.
-    pub temporary: u64,
 }
 
 impl Settings {
@@ -224,10 +199,11 @@ impl Settings {
         }
         self.save(&name);
         if is_reset {
-            self.entries.remove(&name);
+            Rc::make_mut(&mut self.entries).remove(&name);
         } else {
-            let before = self.entries.remove(&name).map_or(initial, |entry| entry.lasting);
-            self.entries.insert(name, Entry { lasting: if local { before } else { value.clone() }, value });
+            let before = Rc::make_mut(&mut self.entries).remove(&name).map_or(initial, |entry| entry.lasting);
+            Rc::make_mut(&mut self.entries)
+                .insert(name, Entry { lasting: if local { before } else { value.clone() }, value });
         }
         self.changed();
         Ok(())
@@ -271,7 +247,7 @@ impl Settings {
         };
         if is_full(self) {
             // Names without a value are forgotten rather than kept in the way.
-            self.custom.retain(|known| known == name || self.entries.contains_key(known));
+            Rc::make_mut(&mut self.custom).retain(|known| known == name || self.entries.contains_key(known));
             self.version += 1;
         }
         if is_full(self) {
@@ -279,7 +255,7 @@ impl Settings {
                 .with_hint("RESET those that are not needed, and end the transaction."));
         }
         if is_new {
-            self.custom.insert(name.to_string());
+            Rc::make_mut(&mut self.custom).insert(name.to_string());
         }
         Ok(())
     }
@@ -496,9 +472,23 @@ impl Settings {
     fn reset_where(&mut self, is_reset: impl Fn(&str) -> bool) {
         for name in self.entries.keys().filter(|name| is_reset(name)).cloned().collect::<Vec<_>>() {
             self.save(&name);
-            self.entries.remove(&name);
+            Rc::make_mut(&mut self.entries).remove(&name);
         }
         self.changed();
+    }
+
+    /// The values as they are now.
+    pub fn values(&self) -> SettingValues {
+        SettingValues { entries: self.entries.clone(), custom: self.custom.clone(), modes: self.modes }
+    }
+
+    /// Returns to earlier values of the same transaction and savepoint. What is saved for a rollback stays valid.
+    pub fn restore(&mut self, values: &SettingValues) {
+        self.modes = values.modes;
+        if !Rc::ptr_eq(&self.entries, &values.entries) || !Rc::ptr_eq(&self.custom, &values.custom) {
+            (self.entries, self.custom) = (values.entries.clone(), values.custom.clone());
+            self.changed();
+        }
     }
 
     /// A savepoint was made.
@@ -538,8 +528,8 @@ impl Settings {
         for (name, entry) in saved {
             self.saved_bytes -= saved_bytes(&name, entry.as_ref());
             match entry {
-                Some(entry) => self.entries.insert(name, entry),
-                None => self.entries.remove(&name),
+                Some(entry) => Rc::make_mut(&mut self.entries).insert(name, entry),
+                None => Rc::make_mut(&mut self.entries).remove(&name),
             };
         }
         self.changed();
@@ -561,7 +551,7 @@ impl Settings {
     fn keep_lasting(&mut self) {
         self.saved_bytes = 0;
         for name in std::mem::take(&mut self.saved).into_keys() {
-            if let Some(entry) = self.entries.get_mut(&name) {
+            if let Some(entry) = Rc::make_mut(&mut self.entries).get_mut(&name) {
                 entry.value.clone_from(&entry.lasting);
             }
         }
@@ -570,7 +560,7 @@ impl Settings {
 
     /// Every setting with its value, for SHOW ALL, sorted by name.
     pub fn all(&self) -> Vec<(String, String)> {
-        let given = self.initial.keys().chain(self.entries.keys()).chain(&self.custom).map(String::as_str);
+        let given = self.initial.keys().chain(self.entries.keys()).chain(self.custom.iter()).map(String::as_str);
         let names: BTreeSet<&str> = DEFINITIONS.iter().map(|definition| definition.name).chain(given).collect();
         self.with_values(names.into_iter())
     }

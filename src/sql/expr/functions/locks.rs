@@ -137,6 +137,13 @@ pub(crate) fn row_lock(table: TableId, key: Expr, mode: RowLockMode, wait: LockW
     Ok(Expr::Call { function: find_internal(LOCK_ROW)?, arguments, data_type: DataType::of(TypeKind::Bool) })
 }
 
+/// The table whose rows a condition locks, if it is such a call.
+pub(crate) fn locked_table(expr: &Expr) -> Option<TableId> {
+    let Expr::Call { function, arguments, .. } = expr else { return None };
+    let Some(Expr::Literal { value: Value::Int8(table), .. }) = arguments.get(1) else { return None };
+    function.entry().filter(|entry| entry.signature.name == LOCK_ROW).map(|_| TableId(*table as u32))
+}
+
 fn lock_row(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     // An outer join in a subquery has no row of the table here.
     if matches!(arguments.first(), Some(Value::Null)) {

@@ -37,6 +37,7 @@ pub(crate) mod server;
 pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
+pub(crate) mod subquery;
 pub(crate) mod text_search;
 pub(crate) mod type_facts;
 pub(crate) mod unicode;

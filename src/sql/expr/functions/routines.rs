@@ -29,6 +29,12 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(RUN_BLOCK, block).volatile().on_coordinator(),
 ];
 
+/// Whether a function is one of the kernels for routines.
+pub fn calls_routine(function: Function) -> bool {
+    let is_kernel = |name| matches!(name, CALL_IMMUTABLE | CALL_STABLE | CALL_VOLATILE | CALL_SET);
+    function.entry().is_some_and(|entry| is_kernel(entry.signature.name))
+}
+
 /// The kernel for a routine.
 pub fn kernel_of(routine: &Routine) -> Result<Function> {
     find_internal(match routine.volatility {

@@ -1,0 +1,50 @@
+//! The state of a session before a statement, to which it returns if the statement runs again. The transaction itself takes back
+//! the statement's reads and writes (`kv/transaction/refresh.rs`).
+
+use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, settings::SettingValues};
+use crate::{error::Result, kv::Mark};
+use std::rc::Rc;
+
+/// Cheap to make: its parts are shared with the session until a statement changes them.
+pub struct Checkpoint {
+    /// Where the transaction stood.
+    pub mark: Mark,
+    settings: SettingValues,
+    drawn: Rc<DrawnValues>,
+    locks: SessionLocks,
+    /// The lengths of the transaction's lists of the same names.
+    actions: usize,
+    deferred: usize,
+    audited: usize,
+}
+
+impl Checkpoint {
+    /// The state as it is now.
+    pub fn of(connection: &Connection) -> Checkpoint {
+        let open = connection.transaction.as_ref();
+        Checkpoint {
+            mark: connection.mark(),
+            settings: connection.settings.values(),
+            drawn: connection.sequences.values(),
+            locks: connection.advisory.session_locks(),
+            actions: open.map_or(0, |open| open.actions.len()),
+            deferred: open.map_or(0, |open| open.deferred.len()),
+            audited: open.map_or(0, |open| open.audited.len()),
+        }
+    }
+
+    /// Returns to it. That waits for the advisory locks that the attempt has released, if another session holds them now.
+    pub async fn restore(&self, connection: &mut Connection) -> Result<()> {
+        // Without a transaction, its rollback has restored the settings.
+        if let Some(open) = &mut connection.transaction {
+            open.actions.truncate(self.actions);
+            open.deferred.truncate(self.deferred);
+            open.audited.truncate(self.audited);
+            open.constraints.discard_from(self.mark.next_statement());
+            connection.settings.restore(&self.settings);
+        }
+        connection.temporary.undo_since(self.mark.next_statement());
+        connection.sequences.restore(self.drawn.clone());
+        connection.restore_session_locks(&self.locks).await
+    }
+}

@@ -1,0 +1,134 @@
+//! Chooses the uncorrelated subqueries that run only when their value is needed.
+//!
+//! Running a subquery before its statement lets fragments and indexes use its value. That makes no difference unless it calls a
+//! function of the coordinator, which may write, lock or recurse. Such a subquery becomes a call of the coordinator itself.
+
+use super::{
+    Binder,
+    scope::{Clause, Scope},
+};
+use crate::{
+    error::Result,
+    sql::{
+        expr::{
+            Expr,
+            functions::subquery::{needed_by, when_needed},
+        },
+        plan::{
+            SubplanRuns,
+            expressions::{RoutineCalls, change, effects, walk},
+            logical::Logical,
+        },
+    },
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The subplan whose value an expression is.
+fn subplan_of(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Subplan { number, .. } | Expr::Correlated { number, .. } => Some(*number),
+        _ => needed_by(expr),
+    }
+}
+
+fn expressions_of(plan: &Logical) -> impl Iterator<Item = &Expr> {
+    plan.operators().flat_map(|(operator, _)| operator.expressions())
+}
+
+impl Binder<'_> {
+    /// Some expressions, and those of all subqueries that they depend on.
+    fn with_subqueries<'e>(&'e self, expressions: impl IntoIterator<Item = &'e Expr>) -> Vec<&'e Expr> {
+        let (mut all, mut seen, mut next) = (Vec::from_iter(expressions), BTreeSet::new(), 0);
+        while let Some(&expr) = all.get(next).filter(|_| !self.subplans.is_empty()) {
+            walk(expr, &mut |part| {
+                let subplan =
+                    subplan_of(part).filter(|number| seen.insert(*number)).and_then(|it| self.subplans.get(it));
+                all.extend(subplan.into_iter().flat_map(|subplan| expressions_of(&subplan.plan)));
+            });
+            next += 1;
+        }
+        all
+    }
+
+    /// The routines that some expressions or their subqueries call.
+    pub(super) fn calls_in<'e>(&'e self, expressions: impl IntoIterator<Item = &'e Expr>) -> RoutineCalls {
+        RoutineCalls::of(self.with_subqueries(expressions))
+    }
+
+    /// The same for a plan.
+    pub(super) fn calls_in_plan(&self, plan: &Logical) -> RoutineCalls {
+        self.calls_in(expressions_of(plan))
+    }
+
+    /// For a subquery that would run before its statement: `None` if that cannot be noticed, else whether it has effects.
+    fn early_run_has_effects(&self, number: usize) -> Option<bool> {
+        let subplan = self.subplans.get(number).filter(|subplan| subplan.runs == SubplanRuns::Once)?;
+        let all = self.with_subqueries(expressions_of(&subplan.plan));
+        let has_effects = all.iter().any(|expr| effects(expr) > 0);
+        (subplan.is_volatile || has_effects || RoutineCalls::of(all) != RoutineCalls::None).then_some(has_effects)
+    }
+
+    /// Defers subqueries of an expression that was just bound. Its subplans begin at number `first`.
+    pub(super) fn defer_subqueries(&mut self, expr: &mut Expr, first: usize, scope: Scope<'_>) -> Result<()> {
+        let is_scan_condition = match scope.clause {
+            Clause::Where => !scope.namespace.tables.is_empty(),
+            Clause::Select | Clause::Having | Clause::OrderBy | Clause::Values | Clause::Update | Clause::Returning => {
+                false
+            }
+            _ => return Ok(()),
+        };
+        // The parts of a scan's AND are conditions of their own, which an index may serve.
+        let is_guarded = expr.controls_evaluation()
+            && !matches!(expr, Expr::Let { .. })
+            && !(is_scan_condition && matches!(expr, Expr::And(_)));
+        if is_scan_condition && !is_guarded {
+            return Ok(());
+        }
+        let mut found = BTreeMap::new();
+        walk(expr, &mut |part| {
+            if let Expr::Subplan { number, data_type } = part
+                && *number >= first
+            {
+                found.insert(*number, *data_type);
+            }
+        });
+        // In the body of a routine, the subquery may be a recursive call.
+        let is_in_body = !self.source.variables.list.is_empty();
+        let mut calls = BTreeMap::new();
+        for (number, data_type) in found {
+            let Some(has_effects) = self.early_run_has_effects(number) else { continue };
+            if has_effects || is_in_body || is_guarded && !is_scan_condition {
+                calls.insert(number, when_needed(number, data_type, has_effects)?);
+                self.run_when_needed(number, first);
+            }
+        }
+        change(expr, &mut |part| {
+            if let Expr::Subplan { number, .. } = part
+                && let Some(call) = calls.get(&*number)
+            {
+                *part = call.clone();
+            }
+        });
+        Ok(())
+    }
+
+    /// Defers a subplan, together with those in its conditions.
+    fn run_when_needed(&mut self, number: usize, first: usize) {
+        self.subplans[number].runs = SubplanRuns::WhenNeeded;
+        let mut pending = vec![number];
+        while let Some(outer) = pending.pop() {
+            let mut inner = BTreeSet::new();
+            self.subplans[outer].plan.walk(&mut |part| {
+                if let Expr::Subplan { number, .. } = part {
+                    inner.insert(*number);
+                }
+            });
+            for within in inner.into_iter().filter(|within| *within >= first) {
+                if self.early_run_has_effects(within).is_some() {
+                    self.subplans[within].runs = SubplanRuns::Before(number);
+                    pending.push(within);
+                }
+            }
+        }
+    }
+}
