@@ -144,6 +144,10 @@ pub const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 pub const TRANSACTION_BUFFER_BYTES_MAX: usize = 1 << 20;
 /// Memory of the explicit row locks of one transaction on one tablet. Their keys must fit its prepare record.
 pub const LOCKED_BYTES_MAX: usize = 8 << 20;
+/// Rows that a statement locks one after the other when it has met a conflict. It asks for the rest at once.
+pub const ORDERED_LOCKS_MAX: usize = 1024;
+/// Rows that a transaction keeps locked ahead of changing them. Far more would exceed [`LOCKED_BYTES_MAX`].
+pub const LOCKS_BEFORE_CHANGE_MAX: usize = 1 << 14;
 /// Key-value transactions that are open on one node.
 pub const RECORD_TRANSACTIONS_MAX: usize = 4096;
 /// Keys that one of them reads or writes.

@@ -8,6 +8,7 @@ use super::owner::TabletContext;
 use crate::{
     base::{
         batch::{Batch, Column},
+        features::Feature,
         fiber,
         ids::TabletId,
         join::join_all,
@@ -204,6 +205,7 @@ impl Modifier {
             return Err(Error::internal("a change of rows without columns"));
         };
         let mut writes = Vec::with_capacity(batch.rows);
+        let locks_key_changes = || self.tablet.fragments.router().is_enabled(Feature::IntegrityChecks);
         for row in 0..batch.rows {
             fiber::charge(ROW_UNITS);
             let Value::Bytea(key) = keys.value(row) else {
@@ -223,6 +225,7 @@ impl Modifier {
                     for (position, column) in &assigned {
                         new[*position] = column.value(row);
                     }
+                    writes.extend(layout.key_change_lock(&key, &old, &new).filter(|_| locks_key_changes()));
                     writes.extend(layout.update(&key, &old, &new)?);
                     new
                 }

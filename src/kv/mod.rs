@@ -27,6 +27,7 @@ pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
     CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
+    is_conflict,
 };
 
 use self::{

@@ -92,6 +92,13 @@ impl<'a> Layout<'a> {
         Ok(merge_same_key(writes))
     }
 
+    /// The lock that goes before the writes of an update that changes a unique key. A new primary key needs none: it is a delete.
+    pub(crate) fn key_change_lock(&self, key: &[u8], old: &[Value], new: &[Value]) -> Option<Write> {
+        let changes = |position: usize| !same(&old[position], &new[position]);
+        let is_needed = unique_positions(self.table).any(changes) && !self.table.key_positions().any(changes);
+        is_needed.then(|| Write { key: key.to_vec(), kind: WriteKind::Lock })
+    }
+
     /// The user key of a row.
     pub fn row_key(&self, values: &[Value], row_id: i64) -> Result<Vec<u8>> {
         let mut columns = Vec::with_capacity(32);
@@ -240,6 +247,12 @@ impl<'a> Layout<'a> {
         let shown = self.table.live_columns().map(|(position, column)| show_value(&values[position], column.data_type));
         shown.collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The stored positions in unique indexes on plain columns of all rows. A KEY SHARE lock keeps their values, like the primary key.
+pub(crate) fn unique_positions(table: &Table) -> impl Iterator<Item = usize> + '_ {
+    let is_key = |index: &&Index| index.unique && index.is_plain() && index.expression.is_none();
+    table.indexes.iter().filter(is_key).flat_map(|index| &index.columns).map(|part| usize::from(part.column.0))
 }
 
 /// The user key of the row whose encoded key columns are given.

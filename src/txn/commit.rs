@@ -225,7 +225,7 @@ impl Transactions {
             self.check_doom(open)?;
             self.check_places(open)?;
             self.check_versions(Some(transaction), &open.tables)?;
-            open.snapshot == Timestamp::MAX
+            open.is_blind()
         };
         let mut state = self.0.state.borrow_mut();
         if let Some(gate) = self.busy_open(&state, transaction, blind) {

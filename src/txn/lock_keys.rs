@@ -24,7 +24,8 @@ pub struct LockRequest {
     pub waits: bool,
     /// A key that has changed since the snapshot is skipped, instead of making the statement stale.
     pub skips_changed: bool,
-    /// The transaction has locked the whole table, so the keys are checked but their locks are not kept.
+    /// The keys are checked but their locks are not kept, as when the transaction has locked the whole table. KEY SHARE then waits
+    /// only for transactions that have deleted the key.
     pub is_covered: bool,
 }
 
@@ -70,7 +71,7 @@ impl Transactions {
         };
         let mut granted_at = None;
         let found = loop {
-            let tried = match self.try_acquire(writer, key, request.mode, &mut granted_at)? {
+            let tried = match self.try_acquire(writer, key, request, &mut granted_at)? {
                 Some(obstacle) => Tried::Wait(obstacle),
                 None if is_name(key) => Tried::Done(KeyState::Locked),
                 None => self.check_locked_row(writer, key, self.newest(key).await?, request)?,
@@ -96,7 +97,7 @@ impl Transactions {
         &self,
         writer: &Writer,
         key: &[u8],
-        mode: LockMode,
+        LockRequest { mode, is_covered, .. }: LockRequest,
         granted_at: &mut Option<Timestamp>,
     ) -> Result<Option<Obstacle>, Failure> {
         let mut state = self.0.state.borrow_mut();
@@ -107,7 +108,9 @@ impl Transactions {
         if mode != LockMode::AccessShare {
             return take_lock(&mut state, writer, key, mode);
         }
-        if let Some(obstacle) = acquire(&mut state, writer, key, mode)? {
+        let deletes = |holder| state.open.get(&holder).is_some_and(|open| open.buffer.newest(key) == Own::Deleted);
+        let needs_lock = !is_covered || state.locks.holders_against(key_hash(key), mode).any(deletes);
+        if needs_lock && let Some(obstacle) = acquire(&mut state, writer, key, mode)? {
             return Ok(Some(obstacle));
         }
         // Commits that begin under a KEY SHARE lock are no deletes, and on a hot row there is always one.

@@ -13,7 +13,13 @@
 //!
 //! A prepared KEY SHARE lock must not delay updates, so its key is replaced by a marker that only deletes look for.
 
-use super::{Failure, Transactions, applying::Changes, pending::key_hash, state::State, write::mode_of};
+use super::{
+    Failure, Transactions,
+    applying::Changes,
+    pending::key_hash,
+    state::State,
+    write::{Writer, mode_of, take_lock},
+};
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
@@ -130,6 +136,28 @@ pub(super) fn excludes_blind_commit(state: &State, write: &Write) -> bool {
 }
 
 impl Transactions {
+    /// Locks a row in the mode of a delete, for the update that follows: one that changes a unique key.
+    ///
+    /// A statement may change any number of rows, so only the first locks are recorded. The others hold until a rollback to a
+    /// savepoint or a handover leaves them the mode of an update.
+    pub(super) async fn lock_for_key_change(&self, writer: &Writer, key: Vec<u8>) -> Result<(), Failure> {
+        loop {
+            let obstacle = {
+                let mut state = self.0.state.borrow_mut();
+                writer.open(&mut state)?;
+                take_lock(&mut state, writer, &key, LockMode::of_write(true))?
+            };
+            let Some(obstacle) = obstacle else { break };
+            self.wait_for(writer, obstacle).await?;
+        }
+        let mut state = self.0.state.borrow_mut();
+        let locked = &mut writer.open(&mut state)?.locked;
+        if locked.bytes < LOCKED_BYTES_MAX / 8 {
+            locked.add(key, LockMode::of_write(true), writer.statement)?;
+        }
+        Ok(())
+    }
+
     /// See [`Options::ignore_row_locks`](super::Options::ignore_row_locks).
     #[inline]
     pub(super) fn is_ignored(&self, write: &Write) -> bool {

@@ -208,7 +208,7 @@ impl State {
         for (key, live) in keys {
             for holder in self.locks.holders_against(key_hash(key), LockMode::of_write(!live)) {
                 // Blind writers come after whatever there is.
-                if let Some(open) = self.open.get_mut(&holder).filter(|open| open.snapshot != Timestamp::MAX) {
+                if let Some(open) = self.open.get_mut(&holder).filter(|open| !open.is_blind()) {
                     open.doomed.get_or_insert_with(|| (key.to_vec(), live));
                 }
             }
@@ -218,7 +218,7 @@ impl State {
     /// The same for those who have written or locked keys of a range that was deleted.
     pub fn doom_writers(&mut self, range: &DeletedRange) {
         let keys = (Bound::Included(&*range.start), Bound::Excluded(&*range.end));
-        for open in self.open.values_mut().filter(|open| open.snapshot != Timestamp::MAX) {
+        for open in self.open.values_mut().filter(|open| !open.is_blind()) {
             let written = open.buffer.next_in(keys, u32::MAX, false).map(|(key, _)| key);
             if let Some(key) = written.or_else(|| open.locked.first_in(&range.start, &range.end)) {
                 open.doomed.get_or_insert_with(|| (key.to_vec(), false));
@@ -269,6 +269,11 @@ impl Open {
             is_confirmed: false,
             ended: None,
         }
+    }
+
+    /// Whether it is a blind commit. A session's COPY may have no snapshot either, but earlier statements had one.
+    pub fn is_blind(&self) -> bool {
+        self.snapshot == Timestamp::MAX && !self.has_session
     }
 
     /// The keys in its buffer, and those that it has locked.

@@ -148,9 +148,11 @@ impl Transactions {
         }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
-        let mut writes = writes.into_iter().enumerate();
+        let mut writes = writes.into_iter().enumerate().peekable();
         while let Some((number, write)) = writes.next() {
-            if let Err(failure) = self.write_next(writer, number, write).await {
+            if matches!(write.kind, WriteKind::Lock) && writes.peek().is_some_and(|(_, next)| next.key == write.key) {
+                Box::pin(self.lock_for_key_change(writer, write.key)).await.map_err(Failure::interrupted)?;
+            } else if let Err(failure) = self.write_next(writer, number, write).await {
                 if matches!(&failure, Failure::Error(error) if error.is_stale_snapshot()) {
                     self.lock_ahead(writer, writes.map(|(_, write)| write));
                 }

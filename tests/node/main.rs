@@ -70,6 +70,7 @@ mod query_operators;
 mod records_api;
 mod repair;
 mod routines;
+mod row_locks;
 mod scaling;
 mod scripts;
 mod seeds;

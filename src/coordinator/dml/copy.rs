@@ -5,6 +5,7 @@
 //! of others come first. TO: a query whose batches are written in the format asked for.
 
 use super::{
+    copy_lock::ignores_snapshot,
     copy_rows::{ParsedRows, RowWriter},
     multi::Inserter,
     pipeline::bind,
@@ -199,11 +200,13 @@ async fn start_copy_in(
     let style = context.style();
     let is_whole = defaults.is_empty() && !table.is_multi() && !needs_writer;
     let direct = is_whole.then(|| Direct::new(table, keyspace, columns, options, style.clone())).flatten();
+    let mut loader = loader_for(execution.connection, table);
+    loader.ignores_snapshot = ignores_snapshot(execution.connection);
     Ok(CopyStream::In(Box::new(CopyIn {
         direct,
         parsed: needs_writer.then(ParsedRows::default),
         writer,
-        loader: loader_for(execution.connection, table),
+        loader,
         inserter: table.is_multi().then(|| Inserter::new(execution, table, &context)),
         catalog: catalog.clone(),
         columns: columns.to_vec(),

@@ -3,6 +3,7 @@
 //! The task that reads the stream only collects them. The statement's own task then handles a few hundred at a time.
 
 use super::{
+    copy_lock::ignores_snapshot,
     multi::Inserter,
     pipeline::{
         Pipeline, finish,
@@ -71,6 +72,7 @@ impl RowWriter {
             return Ok(RowWriter { context, defaults, filter, pipeline: None });
         }
         let mut pipeline = Pipeline::new(execution, context.clone());
+        pipeline.output.ignores_snapshot = ignores_snapshot(execution.connection);
         begin_change(execution, &mut pipeline, &rules, TriggerEvent::Insert, &[]).await?;
         let may_load = !filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions).any(may_run_statements);
         pipeline.calls = RoutineCalls::of(filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions));

@@ -4,8 +4,10 @@
 //! that involve no stored SQL and no other table, and `multi` writes multi-leader tables.
 
 pub mod copy;
+pub mod copy_lock;
 mod copy_rows;
 mod insert;
+mod lock_order;
 mod modify;
 mod multi;
 mod pipeline;

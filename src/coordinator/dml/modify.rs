@@ -5,8 +5,9 @@
 //! buffer there. Writes for other shards (entries of global indexes, rows whose primary key changes) come back and are
 //! routed here. A row that is named by its whole primary key is changed by a request of its own (`fragment/row.rs`).
 
+use super::lock_order::{lock_first_rows, spread_scan};
 use crate::{
-    base::{batch::Batch, ids::TabletId, join::try_join_all},
+    base::{batch::Batch, ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
     catalog::Table,
     coordinator::execution::{
         Execution,
@@ -18,7 +19,7 @@ use crate::{
     },
     error::Result,
     fragment::FragmentStream,
-    kv::vouched,
+    kv::{is_conflict, vouched},
     rpc::{FragmentRequest, Modify, ModifyKind, Reread, Summary},
     sql::{
         expr::{Context, Expr},
@@ -26,7 +27,7 @@ use crate::{
         routing::Target,
     },
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// Runs an UPDATE; gives the number of rows, and the new rows for RETURNING.
 pub async fn run_update(execution: &mut Execution<'_>, update: &Update, context: &Arc<Context>) -> Result<(u64, Kept)> {
@@ -48,6 +49,30 @@ async fn change_rows(
     returning: Option<&[Expr]>,
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
+    if let Some(scan) = spread_scan(input) {
+        let without_waits = run_fragments(execution, table, input, (&kind, returning), Some(Duration::ZERO), context);
+        match Box::pin(without_waits).await {
+            Err(error) if is_conflict(&error) => {}
+            changed => return changed,
+        }
+        if let Some(watch) = &mut execution.state.watch {
+            watch.measured = Default::default();
+        }
+        let mode = if matches!(kind(), ModifyKind::Delete) { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
+        Box::pin(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
+    }
+    let patience = execution.connection.lock_timeout();
+    run_fragments(execution, table, input, (&kind, returning), patience, context).await
+}
+
+async fn run_fragments(
+    execution: &mut Execution<'_>,
+    table: &Arc<Table>,
+    input: &Gather,
+    (kind, returning): (impl Fn() -> ModifyKind, Option<&[Expr]>),
+    patience: Option<Duration>,
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
     let catalog = execution.connection.catalog();
     // Before the statement is numbered: it does not read what it writes.
     let view = execution.read_view();
@@ -58,8 +83,7 @@ async fn change_rows(
         // A fragment routes those writes by its own catalog, which may be newer, so any tablet of the pool may be reached.
         execution.transaction().add_contacted(core.shard.kv().tablets_for_change(Some(table.id), &catalog));
     }
-    let (patience, time_left, watched) =
-        (execution.connection.lock_timeout(), execution.connection.time_left(), execution.state.watch.is_some());
+    let (time_left, watched) = (execution.connection.time_left(), execution.state.watch.is_some());
     let transaction = execution.transaction();
     let (id, statement, may_move) = (transaction.id(), transaction.statement(), transaction.has_read_nothing());
     let used = transaction.table_use(table);

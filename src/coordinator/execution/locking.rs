@@ -2,13 +2,26 @@
 
 use super::{Execution, catch_up::before_nested_reads};
 use crate::{
-    base::{limits::IDENTIFIER_BYTES_MAX, lock_mode::LockMode, sqlstate::SqlState, value::Value},
+    base::{
+        batch::Column,
+        limits::IDENTIFIER_BYTES_MAX,
+        lock_mode::{LockMode, RowLockMode},
+        row,
+        sqlstate::SqlState,
+        value::Value,
+    },
+    catalog::Table,
     coordinator::state::{connection::Connection, notifications::Action},
     error::{Error, Result},
     kv::{AdvisoryKey, KeyState},
     rpc::calls::Notification,
-    sql::expr::functions::locks::{Advisory, TransactionCall},
+    sql::{
+        expr::functions::locks::{Advisory, TransactionCall},
+        modify::unique_positions,
+    },
+    txn::ReadView,
 };
+use std::collections::BTreeSet;
 
 /// As in PostgreSQL, a payload is shorter than this.
 const PAYLOAD_BYTES: usize = 8000;
@@ -30,7 +43,11 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             execution.transaction();
             let table = execution.connection.catalog().table(table).cloned();
             let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
-            Value::Bool(execution.connection.lock_rows(&table, vec![key], mode, wait).await? != [KeyState::Skipped])
+            let states = execution.connection.lock_rows(&table, vec![key.clone()], mode, wait).await?;
+            if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
+                check_unique_keys(execution, &table, key).await?;
+            }
+            Value::Bool(states != [KeyState::Skipped])
         }
         TransactionCall::Lock { lock, is_for_session, waits } => {
             Value::Bool(execution.connection.lock_advisory(named(lock), is_for_session, waits).await?)
@@ -54,6 +71,40 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             Value::Record(execution.connection.listening.channels().map(Value::text).collect())
         }
     })
+}
+
+/// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants
+/// KEY SHARE after any update.
+async fn check_unique_keys(execution: &mut Execution<'_>, table: &Table, key: Vec<u8>) -> Result<()> {
+    let positions = Vec::from_iter(BTreeSet::from_iter(unique_positions(table)));
+    if positions.is_empty() {
+        return Ok(());
+    }
+    let columns = positions.iter().map(|position| &table.columns[*position]);
+    let wanted = columns.map(|column| Ok((column.data_type, column.missing_value()?))).collect::<Result<Vec<_>>>()?;
+    let (read, (latest, _snapshot)) = (execution.transaction().view(), execution.connection.latest_view().await?);
+    let mut encoded = [Vec::new(), Vec::new()];
+    for (view, encoded) in [read, latest].into_iter().zip(&mut encoded) {
+        if let Some(stored) = unrecorded_values(execution, std::slice::from_ref(&key), view).await?.pop().flatten() {
+            let mut columns: Vec<Column> = wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect();
+            row::decode_columns(&stored, &positions, &wanted, &mut columns)?;
+            row::encode_batch_row(0, &columns, 0, encoded);
+        }
+    }
+    if encoded[0] == encoded[1] { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
+}
+
+/// The values of user keys, for deciding about locks. They do not count as reads of the transaction.
+pub async fn unrecorded_values(
+    execution: &mut Execution<'_>,
+    keys: &[Vec<u8>],
+    view: ReadView,
+) -> Result<Vec<Option<Vec<u8>>>> {
+    let (catalog, shard) = (execution.connection.catalog(), &execution.connection.core.shard);
+    let routed = keys.iter().map(|key| Some((catalog.tablet_of_key(key)?, key.clone()))).collect::<Option<Vec<_>>>();
+    let routed = routed.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
+    let mut held = shard.scratch().budget().hold(0);
+    execution.connection.cancel.race(shard.kv().get_many(view, &routed, |bytes| held.grow(bytes))).await
 }
 
 /// Sends a notification when the transaction commits.

@@ -43,6 +43,9 @@ use std::{
 /// Statements within statements.
 const DEPTH_MAX: u32 = 200;
 
+/// What a caller wants that reads a statement to its end.
+pub const ALL_ROWS: u64 = u64::MAX;
+
 /// What a nested statement did.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -173,6 +176,16 @@ pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
 
 /// Begins a statement. Any but a query runs to its end here.
 pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>) -> Result<Cursor> {
+    open_for(execution, plan, values, ALL_ROWS).await
+}
+
+/// The same for a caller that reads at most `wanted` rows. A query locks no further ones.
+pub async fn open_for(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: Vec<Value>,
+    wanted: u64,
+) -> Result<Cursor> {
     let mut state = enter(execution).await?;
     let is_call = matches!(plan.parsed().tree(), Tree::Routine(_));
     state.has_ended_transaction = execution.state.has_ended_transaction.clone().filter(|_| is_call);
@@ -187,7 +200,7 @@ pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<
             }
             // Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
             Body::Query(_) if locks_rows(&statement) => {
-                let (rows, ready) = run_query(&mut inner, &statement, values).await?;
+                let (rows, ready) = run_query(&mut inner, &statement, values, wanted).await?;
                 inner.apply_effects().await?;
                 (rows, ready, None)
             }
@@ -265,11 +278,12 @@ pub fn may_write(statement: &Statement) -> bool {
     statement.needs.iter().any(|need| matches!(need, Need::Routine { may_write: true, .. }))
 }
 
-/// Runs a query to its end as the running statement, and gives the number of its rows with the rows.
+/// Runs a query as the running statement until it ends or has `wanted` rows, and gives the number of its rows with the rows.
 pub async fn run_query(
     execution: &mut Execution<'_>,
     statement: &Statement,
     values: Vec<Value>,
+    wanted: u64,
 ) -> Result<(u64, Kept)> {
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
@@ -278,7 +292,9 @@ pub async fn run_query(
         if is_of_client {
             execution.connection.cursor_rows.restart_recording();
         }
-        while let Some(batch) = execution.next_batch(&mut query).await? {
+        while rows < wanted
+            && let Some(batch) = execution.next_batch(&mut query).await?
+        {
             if is_of_client {
                 execution.connection.cursor_rows.note_rows(batch.rows)?;
             }
@@ -291,7 +307,7 @@ pub async fn run_query(
 
 /// Runs CALL or DO as the running statement. The only value of its plan is a record of its outputs, which become its row.
 pub async fn run_call(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Kept> {
-    let row = run_query(execution, statement, values).await?.1.pop().map(|batch| row_of(&batch, 0));
+    let row = run_query(execution, statement, values, ALL_ROWS).await?.1.pop().map(|batch| row_of(&batch, 0));
     let Some([Value::Record(outputs)]) = row.as_deref() else { return Ok(Kept::default()) };
     let mut batch =
         Batch { rows: 0, columns: statement.fields.iter().map(|field| Column::new(field.data_type)).collect() };

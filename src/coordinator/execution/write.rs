@@ -43,7 +43,15 @@ pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatc
         execution.connection.end_committed_transaction();
         return Ok(());
     }
-    send_writes(execution, batch, None).await
+    send_in_row_order(execution, batch).await
+}
+
+/// Sends all writes, and waits for their locks in their order. No fragment of the transaction may be writing meanwhile.
+pub async fn send_in_row_order(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Result<()> {
+    let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+    // Boxed: every statement would have to have room for it.
+    let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
+    sent.map_err(|error| execution.connection.named(error))
 }
 
 /// Sends the writes for one tablet, or for all.

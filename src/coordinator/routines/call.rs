@@ -192,8 +192,10 @@ async fn run_statements(
     for (number, parsed) in statements.iter().enumerate() {
         let running = async {
             let plan = code.plan(execution, (number, &[][..]), &types, || Ok(parsed.clone())).await?;
-            let mut reader = RowReader::open(execution, code, &plan, values.clone()).await?;
-            if number + 1 < statements.len() || result.kind == TypeKind::Void {
+            let is_dropped = number + 1 < statements.len() || result.kind == TypeKind::Void;
+            let wanted = if is_dropped || routine.returns_set { nested::ALL_ROWS } else { 1 };
+            let mut reader = RowReader::open(execution, code, &plan, values.clone(), wanted).await?;
+            if is_dropped {
                 return reader.finish(execution).await.map(|_| None);
             }
             let context = execution.context(Vec::new());

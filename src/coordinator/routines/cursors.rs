@@ -44,7 +44,7 @@ impl Cursors {
 
 /// Begins a statement that must return rows.
 pub async fn open_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<RowReader> {
-    let reader = frame.open(rows).await?;
+    let reader = frame.open(rows, crate::coordinator::execution::nested::ALL_ROWS).await?;
     if !reader.returns_rows {
         let message = "cannot open a statement that returns no rows as cursor";
         return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, message).with_hint("Add RETURNING."));

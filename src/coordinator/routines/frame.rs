@@ -14,7 +14,7 @@ use crate::{
         types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    coordinator::execution::{Execution, plan::CachedPlan, visibility},
+    coordinator::execution::{Execution, nested::ALL_ROWS, plan::CachedPlan, visibility},
     error::{Error, Result},
     sql::{
         execute::memory::Held,
@@ -285,7 +285,7 @@ impl<'a> Frame<'a> {
     }
 
     async fn only_value(&mut self, plan: &CachedPlan, values: Vec<Value>) -> Result<Value> {
-        let mut reader = RowReader::open(&mut self.execution, self.code, plan, values).await?;
+        let mut reader = RowReader::open(&mut self.execution, self.code, plan, values, ALL_ROWS).await?;
         let Some(Typed { value: Value::Record(row), .. }) = reader.next(&mut self.execution).await? else {
             return Ok(Value::Null);
         };
@@ -314,13 +314,16 @@ impl<'a> Frame<'a> {
     /// Begins a statement that is written out.
     pub async fn open_static(&mut self, sql: &Sql) -> Result<RowReader> {
         let (plan, values) = self.prepare(sql).await?;
-        RowReader::open(&mut self.execution, self.code, &plan, values).await
+        RowReader::open(&mut self.execution, self.code, &plan, values, ALL_ROWS).await
     }
 
-    /// Begins a statement. Of several that are computed, all but the last run to their end.
-    pub async fn open(&mut self, rows: &Rows) -> Result<RowReader> {
+    /// Begins a statement of which at most `wanted` rows will be read. Of several that are computed, all but the last run to their end.
+    pub async fn open(&mut self, rows: &Rows, wanted: u64) -> Result<RowReader> {
         let (text, using) = match rows {
-            Rows::Static(sql) => return self.open_static(sql).await,
+            Rows::Static(sql) => {
+                let (plan, values) = self.prepare(sql).await?;
+                return RowReader::open(&mut self.execution, self.code, &plan, values, wanted).await;
+            }
             Rows::Dynamic { text, using } => (self.text_of(text).await?, using),
         };
         let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
@@ -337,13 +340,14 @@ impl<'a> Frame<'a> {
         memory.grow(preemptible.run(|| Ok(crate::sql::parse::memory_bytes(&text, usize::MAX))).await?)?;
         let (mut script, mut last) =
             (preemptible.run(|| Script::with_variables(&text, variables)).await?, None::<RowReader>);
+        let wanted = if script.statements() > 1 { ALL_ROWS } else { wanted };
         while let Some(parsed) = preemptible.run(|| script.next()).await? {
             if let Some(earlier) = last.take() {
                 earlier.finish(&mut self.execution).await?;
             }
             let plan = Box::pin(CachedPlan::with_types(self.execution.connection, parsed, &types)).await?;
             check_parameters(&plan, types.len())?;
-            last = Some(RowReader::open(&mut self.execution, self.code, &plan, values.clone()).await?);
+            last = Some(RowReader::open(&mut self.execution, self.code, &plan, values.clone(), wanted).await?);
         }
         last.ok_or_else(|| Error::internal("a script has no statement"))
     }

@@ -30,12 +30,13 @@ pub struct RowReader {
 }
 
 impl RowReader {
-    /// Begins a statement of a routine.
+    /// Begins a statement of a routine, of which at most `wanted` rows will be read.
     pub async fn open(
         execution: &mut Execution<'_>,
         code: &Code,
         plan: &CachedPlan,
         values: Vec<Value>,
+        wanted: u64,
     ) -> Result<RowReader> {
         let (is_query, is_change) = match &plan.last().body {
             Body::Query(_) | Body::PointRead(_) => (!matches!(plan.parsed().tree(), Tree::Routine(_)), false),
@@ -48,7 +49,7 @@ impl RowReader {
                 Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Declare the function VOLATILE.")
             );
         }
-        let cursor = Box::pin(nested::open(execution, plan, values)).await?;
+        let cursor = Box::pin(nested::open_for(execution, plan, values, wanted)).await?;
         let (row_type, returns_rows) = (row_type(&cursor.fields), is_query || !cursor.fields.is_empty());
         Ok(RowReader {
             cursor,

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::{sqlstate::SqlState, value::Value},
-    coordinator::execution::nested::with_stack,
+    coordinator::execution::nested::{ALL_ROWS, with_stack},
     error::{Error, Result},
     sql::{
         access::Need,
@@ -163,7 +163,9 @@ async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
 
 /// A SQL statement or EXECUTE.
 async fn run_statement(frame: &mut Frame<'_>, rows: &Rows, into: &[Target], is_strict: bool) -> Result<()> {
-    let (mut reader, is_static) = (frame.open(rows).await?, matches!(rows, Rows::Static(_)));
+    // STRICT must find out whether there is a second row.
+    let wanted = if into.is_empty() { ALL_ROWS } else { 1 + u64::from(is_strict) };
+    let (mut reader, is_static) = (frame.open(rows, wanted).await?, matches!(rows, Rows::Static(_)));
     let sets_found = is_static && reader.has_count;
     if into.is_empty() && reader.returns_rows && is_static {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "query has no destination for result data")

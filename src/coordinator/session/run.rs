@@ -20,6 +20,7 @@ use crate::{
         ddl::run_define_with,
         dml::{
             copy::{CopyIn, CopyOut, CopyStream, abort_copy, feed_copy, finish_copy, next_of_copy, start_copy},
+            copy_lock::{hold_table, table_to_hold},
             run_change,
         },
         execution::{
@@ -28,7 +29,7 @@ use crate::{
             gather::Query,
             kept::Kept,
             keyed,
-            nested::{locks_rows, may_write, run_call, run_query},
+            nested::{ALL_ROWS, locks_rows, may_write, run_call, run_query},
             page,
             point::point_read,
             read_ahead::plain_read,
@@ -97,10 +98,15 @@ impl Session {
         {
             self.state.ahead.clear();
         }
+        if table_to_hold(&statement, &self.connection).is_some() {
+            statement = Box::pin(hold_table(&mut self.execution(), prepared.plan(), &values)).await?;
+        }
         let mut retry = match &statement.body {
             // Boxed: every statement would have to have room for what these need, also on the stack.
             Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
-            Body::Explain(explain) => return Box::pin(self.start_explain(explain, values, &prepared)).await,
+            Body::Explain(explain) if !explain.shape.analyze => {
+                return Box::pin(self.start_explain(explain, values, &prepared)).await;
+            }
             Body::PointRead(_) | Body::Query(_)
                 if prepared.is_query() && !may_write(&statement) && !locks_rows(&statement) =>
             {
@@ -161,6 +167,9 @@ impl Session {
     /// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
     async fn attempt_change(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
         let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
+        if let Body::Explain(explain) = &statement.body {
+            return Box::pin(self.start_explain(explain, values, prepared)).await;
+        }
         let (tag, batches) = if let Body::Define(_) = &statement.body {
             (Box::pin(run_define_with(&mut self.execution(), prepared.plan(), &values)).await?, None)
         } else if !statement.body.is_change() {
@@ -195,7 +204,7 @@ impl Session {
             let outputs = run_call(&mut self.execution(), statement, values).await?;
             return Ok((tree.tag().to_owned(), prepared.returns_rows().then_some(outputs)));
         }
-        let (rows, batches) = run_query(&mut self.execution(), statement, values).await?;
+        let (rows, batches) = run_query(&mut self.execution(), statement, values, ALL_ROWS).await?;
         Ok((format!("SELECT {rows}"), Some(batches)))
     }
 

@@ -363,7 +363,12 @@ impl Connection {
 
     /// A duplicate key by its constraint as this transaction knows it; the shards' catalogs do not know one that it has made.
     pub fn named(&self, error: Error) -> Error {
+        let relies_on_reads = |kv: &kv::Transaction| kv.level() == kv::Level::Serializable && !kv.has_read_nothing();
         match error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION) {
+            // The transaction may have read that the key is absent. If its reads still hold, the next attempt reports the duplicate.
+            Some(_) if error.is_stale_snapshot() && self.kv().is_some_and(relies_on_reads) => {
+                crate::txn::stale_snapshot()
+            }
             Some(key) => {
                 let named = sql::modify::duplicate_key(&self.catalog(), key);
                 let named = if error.is_stale_snapshot() { named.with_stale_snapshot() } else { named };

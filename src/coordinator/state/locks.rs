@@ -5,13 +5,14 @@ use crate::{
     base::{
         features::Feature,
         ids::TableId,
+        limits::LOCKS_BEFORE_CHANGE_MAX,
         lock_mode::{LockMode, LockWait, RowLockMode},
         sqlstate::SqlState,
     },
     catalog::Table,
     error::{Error, Result},
     kv::{Fencing, KeyState, Level, LockTarget},
-    txn::{LockRequest, ReadView, Snapshot},
+    txn::{LockRequest, ReadView, Snapshot, TableUse},
 };
 use std::rc::Rc;
 
@@ -51,6 +52,36 @@ impl Connection {
             return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
         }
         Ok(states)
+    }
+
+    /// Locks rows that the statement may go on to change, in the order given. Past a bound it only waits for them and checks their
+    /// versions, so that a large change does not come to lock its table. The writes lock the rows that they change.
+    pub async fn lock_before_change(&mut self, table: &Table, keys: &[Vec<u8>], mode: RowLockMode) -> Result<()> {
+        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let Some(used) = self.use_for_locks(table) else { return Ok(()) };
+        let open = self.open_transaction();
+        let is_covered = open.locks_before_change >= LOCKS_BEFORE_CHANGE_MAX;
+        let request = LockRequest { mode: mode.into(), waits: true, skips_changed: false, is_covered };
+        match cancel.race(open.kv.lock_rows_in_order(vec![used], keys, request, timeout)).await {
+            Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && !is_covered => {
+                open.locks_before_change = LOCKS_BEFORE_CHANGE_MAX;
+                Box::pin(self.lock_before_change(table, keys, mode)).await
+            }
+            locked => locked.map(|()| open.locks_before_change += keys.len()),
+        }
+    }
+
+    /// See [`kv::Transaction::outlast_deletes`](crate::kv::Transaction::outlast_deletes).
+    pub async fn outlast_deletes(&mut self, table: &Table, keys: &[Vec<u8>]) -> Result<bool> {
+        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let Some(used) = self.use_for_locks(table) else { return Ok(true) };
+        cancel.race(self.open_transaction().kv.outlast_deletes(vec![used], keys, timeout)).await
+    }
+
+    /// `None` if no other transaction can write to the table, or if some nodes do not know row locks yet.
+    fn use_for_locks(&mut self, table: &Table) -> Option<TableUse> {
+        let has_locks = self.core.shard.router().is_enabled(Feature::ApplicationSql);
+        self.open_transaction().kv.table_use(table).filter(|_| has_locks)
     }
 
     /// For a statement that keeps meeting changed rows: gives up its row locks, and keeps other writers out of its tables instead.

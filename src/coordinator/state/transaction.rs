@@ -28,6 +28,8 @@ pub struct SessionTransaction {
     pub(super) earlier_statements: u32,
     /// A statement before the running one has taken a snapshot.
     pub has_queried: bool,
+    /// How many rows it has locked ahead of changing them.
+    pub(super) locks_before_change: usize,
     /// See `advisory.rs`.
     pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
@@ -63,6 +65,7 @@ impl SessionTransaction {
             actions: PendingActions::default(),
             earlier_statements: 0,
             has_queried: false,
+            locks_before_change: 0,
             link: None,
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),

@@ -9,6 +9,7 @@ use crate::{
         ids::TabletId,
         limits::{LOAD_PACK_BYTES, LOAD_PACKS_MAX},
         pack::Pack,
+        time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::Catalog,
@@ -37,6 +38,8 @@ pub struct Loader {
     /// Tablets whose pack is to be sent.
     full: Vec<TabletId>,
     flight: Rc<InFlight>,
+    /// See [`WriteBatch::ignores_snapshot`](super::WriteBatch::ignores_snapshot).
+    pub ignores_snapshot: bool,
 }
 
 /// Packs that are not answered yet.
@@ -51,7 +54,14 @@ pub struct InFlight {
 impl Loader {
     /// An empty load that routes keys by `catalog`. For `tables` see [`Transaction::table_use`].
     pub fn new(catalog: Arc<Catalog>, tables: Vec<TableUse>) -> Loader {
-        Loader { catalog, tables, packs: BTreeMap::new(), full: Vec::new(), flight: Rc::default() }
+        Loader {
+            catalog,
+            tables,
+            packs: BTreeMap::new(),
+            full: Vec::new(),
+            flight: Rc::default(),
+            ignores_snapshot: false,
+        }
     }
 
     /// Takes a write, of a row of the statement's input (0 if nobody asks).
@@ -128,6 +138,7 @@ impl Loader {
         lock_timeout: Option<Duration>,
     ) {
         let (snapshot, statement) = (transaction.view().snapshot, transaction.statement);
+        let snapshot = if self.ignores_snapshot { Timestamp::MAX } else { snapshot };
         transaction.participants.insert(tablet);
         let (tables, bytes) = (self.tables.clone(), writes.bytes());
         let call = calls::Load {

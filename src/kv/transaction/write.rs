@@ -4,18 +4,21 @@
 //! transaction ends. A transaction whose only writes are one small batch can instead commit in the same hop.
 
 use super::{
-    Loader, Transaction, all,
+    Loader, Transaction,
     commit::{dismiss_bystanders, outcome_unknown},
-    one_round, route,
+    one_round,
+    ordered::conflict_first,
+    route,
 };
 use crate::{
     base::{
         ids::TabletId,
+        join::join_all,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::Catalog,
+    catalog::{Catalog, Table},
     error::{Effect, Result},
     rpc::calls,
     txn::{Expected, TableUse},
@@ -26,14 +29,22 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const BATCH_BYTES: usize = 256 << 10;
 /// The most writes that are sent optimistically, with a copy for a second attempt.
 const OPTIMISTIC_WRITES_MAX: usize = 256;
+/// The most bytes that are copied so that they can be sent again in the order of their rows.
+const ORDERED_BYTES_MAX: usize = 4 << 20;
 
 /// The unsent writes of one statement, by tablet.
 pub struct WriteBatch {
     catalog: Arc<Catalog>,
     tables: Vec<TableUse>,
     pending: BTreeMap<TabletId, Pending>,
+    /// The tablet of each write, from the first one for a second tablet on, until any is sent.
+    order: Vec<TabletId>,
     /// Whether any was sent already.
     sent: bool,
+    /// It only inserts rows that depend on nothing read, so versions after the snapshot are no conflict.
+    pub ignores_snapshot: bool,
+    /// The client has chosen the order of the rows that it changes. Otherwise a scan has, and they are locked by primary key.
+    pub has_chosen_order: bool,
 }
 
 #[derive(Clone, Default)]
@@ -45,7 +56,15 @@ struct Pending {
 impl WriteBatch {
     /// An empty batch that routes keys by `catalog`. For `tables` see [`Transaction::table_use`].
     pub fn new(catalog: Arc<Catalog>, tables: Vec<TableUse>) -> WriteBatch {
-        WriteBatch { catalog, tables, pending: BTreeMap::new(), sent: false }
+        WriteBatch {
+            catalog,
+            tables,
+            pending: BTreeMap::new(),
+            order: Vec::new(),
+            sent: false,
+            ignores_snapshot: false,
+            has_chosen_order: false,
+        }
     }
 
     /// The catalog that it routes by.
@@ -59,12 +78,34 @@ impl WriteBatch {
         let pending = self.pending.entry(tablet).or_default();
         pending.bytes += write.key.len() + write.value().map_or(0, <[u8]>::len);
         pending.writes.push(write);
-        Ok((pending.bytes >= BATCH_BYTES).then_some(tablet))
+        let is_full = pending.bytes >= BATCH_BYTES;
+        if self.pending.len() > 1 && !self.sent {
+            self.order.push(tablet);
+        }
+        Ok(is_full.then_some(tablet))
+    }
+
+    /// Its writes with their tablets in the order in which they were added, if they go to several tablets and none was sent.
+    pub(super) fn copy_if_spread(&self) -> Option<Vec<(TabletId, Write)>> {
+        let bytes = || self.pending.values().map(|pending| pending.bytes).sum::<usize>();
+        if self.sent || self.pending.len() < 2 || bytes() > ORDERED_BYTES_MAX {
+            return None;
+        }
+        let (mut left, mut writes) = (self.pending.clone(), Vec::with_capacity(self.order.len() + 1));
+        for tablet in self.order.iter().rev() {
+            writes.push((*tablet, left.get_mut(tablet)?.writes.pop()?));
+        }
+        for (tablet, first) in left {
+            writes.extend(first.writes.into_iter().rev().map(|write| (tablet, write)));
+        }
+        writes.reverse();
+        Some(writes)
     }
 
     /// Moves its writes into a new bulk load.
     pub fn take_loader(&mut self) -> Result<Loader> {
         let mut loader = Loader::new(self.catalog.clone(), self.tables.clone());
+        loader.ignores_snapshot = self.ignores_snapshot;
         for pending in std::mem::take(&mut self.pending).into_values() {
             pending.writes.iter().try_for_each(|write| loader.push_write(write, 0))?;
         }
@@ -116,6 +157,7 @@ impl Transaction {
         lock_timeout: Option<Duration>,
     ) -> Result<()> {
         let (transaction, snapshot, statement) = (self.id, self.view().snapshot, self.statement);
+        let snapshot = if batch.ignores_snapshot { Timestamp::MAX } else { snapshot };
         let mut sending = Vec::with_capacity(only.map_or(batch.pending.len(), |_| 1));
         let mut next = || match only {
             Some(tablet) => batch.pending.remove_entry(&tablet),
@@ -136,7 +178,7 @@ impl Transaction {
             sending.push(self.kv.router().call(tablet, call));
         }
         batch.sent = true;
-        all(sending).await.map(drop)
+        conflict_first(join_all(sending.into_iter().map(Box::pin).collect()).await)
     }
 
     /// Tries to commit with `batch` as the only writes, in one hop. After true the transaction has ended. After false nothing has
@@ -235,6 +277,22 @@ impl Transaction {
             self.send(batch, Some(tablet), lock_timeout).await?;
         }
         Ok(())
+    }
+
+    /// Becomes a writer of a table without writing, as one statement. Schema changes wait for the writers on every tablet, so one is
+    /// enough to keep them out.
+    pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<()> {
+        let first =
+            self.catalog().keyspace(table.keyspace).and_then(|keyspace| keyspace.tablets().next().map(|it| it.0));
+        let (Some(tablet), Some(used)) = (first, self.table_use(table)) else { return Ok(()) };
+        let mut batch = WriteBatch::new(self.catalog(), vec![used]);
+        batch.pending.insert(tablet, Pending::default());
+        self.begin_statement();
+        self.contacted.insert(tablet);
+        let participants = self.participants.clone();
+        let sent = self.send(&mut batch, None, lock_timeout).await;
+        self.participants = participants;
+        sent
     }
 
     /// Writes rows that the catalog does not route, such as a tablet's ownership row, as part of the running statement. Fails at once

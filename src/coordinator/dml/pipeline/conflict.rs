@@ -3,16 +3,20 @@
 //! The keys are looked for at the statement's snapshot, and the result is written like any other change. If another
 //! transaction was faster, with the same key or with the updated row, the statement runs again at a later snapshot, or fails
 //! with 40001 (`session/retry.rs`). The snapshot does not show what the statement itself has done; [`Done`] remembers that.
+//!
+//! A row that is skipped leaves no write that could meet the other transaction. So DO NOTHING waits for those that are deleting the
+//! keys, and DO UPDATE with a condition locks the rows first.
 
 use super::{
     Pipeline,
     lookup::values_of,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true},
+    row_locks::{self, is_row, row_key},
     rows::{Row, Stage, decode},
 };
 use crate::{
-    base::{ids::IndexId, key, sqlstate::SqlState, value::Value},
+    base::{sqlstate::SqlState, value::Value},
     catalog::{Table, trigger::TriggerEvent},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
@@ -116,6 +120,8 @@ impl<'p> Upsert<'p> {
         let behind = entries.iter().filter(|(key, _)| self.update.is_some() && !is_row(key));
         let behind = behind.map(|(key, value)| row_key(table, &layout, key, value)).collect::<Result<_>>()?;
         let (stored, _stored_held) = values_of(execution, behind, view).await?;
+        let met = keys.iter().flatten().filter_map(|key| entries.get_key_value(key)).collect();
+        self.settle(execution, pipeline, (table, &layout), met).await?;
         for (row, keys) in proposed.into_iter().zip(keys) {
             let (key, value) = match (self.found(&keys, &entries), &self.update) {
                 (Found::Nothing, _) => {
@@ -139,14 +145,48 @@ impl<'p> Upsert<'p> {
                 Error::corrupt(format!("a unique index of table \"{}\" has an entry without a row", table.name))
             })?;
             execution.count_op(&catalog, table, &key);
-            let existing = Row { key, old: decode(&insert.rules, value)?, ..row };
-            for row in self.update(execution, pipeline, (existing, origin), scope).await? {
+            let existing = Row { key: key.clone(), old: decode(&insert.rules, value)?, ..row };
+            let updated = self.update(execution, pipeline, (existing, origin), scope).await;
+            if updated.as_ref().is_err_and(may_come_from_old_values) {
+                Box::pin(self.lock(execution, pipeline, &[key])).await?;
+            }
+            for row in updated? {
                 self.note(self.keys(table, &layout, &row.old)?, Done::Freed)?;
                 self.note(self.keys(table, &layout, &row.new)?, Done::Written)?;
                 changed.push(row);
             }
         }
         Ok(())
+    }
+
+    /// Makes sure that no other transaction is changing what the existing keys, given with their values, are about to decide.
+    async fn settle(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, layout): (&Table, &Layout<'_>),
+        met: Vec<(&Vec<u8>, &Vec<u8>)>,
+    ) -> Result<()> {
+        match &self.update {
+            None => {
+                let keys: Vec<Vec<u8>> = met.into_iter().map(|(key, _)| key.clone()).collect();
+                let remain = Box::pin(row_locks::outlast_deletes(execution, pipeline, table, &keys)).await?;
+                if remain { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
+            }
+            Some((programs, _)) if programs.condition.is_some() => {
+                let keys = met.into_iter().map(|(key, value)| row_key(table, layout, key, value));
+                Box::pin(self.lock(execution, pipeline, &keys.collect::<Result<Vec<_>>>()?)).await
+            }
+            // The writes lock the rows, or the BEFORE triggers do.
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Locks existing rows for DO UPDATE.
+    async fn lock(&self, execution: &mut Execution<'_>, pipeline: &mut Pipeline, keys: &[Vec<u8>]) -> Result<()> {
+        let Some((programs, stage)) = &self.update else { return Ok(()) };
+        let mode = row_locks::mode_of(&stage.rules.table, TriggerEvent::Update, &programs.positions);
+        row_locks::lock(execution, pipeline, &stage.rules.table, keys, mode).await
     }
 
     /// Updates the existing row unless the condition or a trigger skips it. `row.new` is the proposed row.
@@ -209,22 +249,15 @@ impl<'p> Upsert<'p> {
     }
 }
 
+/// Whether an update might succeed with the values that another transaction is giving the row.
+fn may_come_from_old_values(error: &Error) -> bool {
+    let is_about_values = matches!(error.state().as_str().get(..2), Some("22" | "23" | "P0"));
+    is_about_values && error.state() != SqlState::UNIQUE_VIOLATION
+}
+
 fn affected_twice() -> Error {
     Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
         .with_hint(
             "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
         )
-}
-
-/// Whether a key is that of a row, and not of an index entry.
-fn is_row(user_key: &[u8]) -> bool {
-    key::split(user_key).is_some_and(|(_, index, _, _)| index == IndexId::PRIMARY)
-}
-
-/// The key of the row that has the key of an arbiter.
-fn row_key(table: &Table, layout: &Layout<'_>, user_key: &[u8], value: &[u8]) -> Result<Vec<u8>> {
-    match key::split(user_key).and_then(|(_, index, _, _)| table.index(index)) {
-        Some(index) => layout.primary_key_from(table.entry_row_key(index, value)),
-        None => Ok(user_key.to_vec()),
-    }
 }

@@ -7,6 +7,7 @@
 use super::{
     Pipeline,
     lookup::{Lookup, cast_to, exactly_as, identity, keys_at_once, types_at},
+    row_locks::lock_referenced,
     rows::{Row, Stage, at_positions, by_position, may_show_values},
     triggers::begin_change,
 };
@@ -235,9 +236,7 @@ impl Reference {
         pipeline.output.flush(execution).await?;
         execution.transaction();
         for part in distinct.chunks(LOCKS_AT_ONCE) {
-            let locking =
-                execution.connection.lock_rows(&self.parent, part.to_vec(), RowLockMode::KeyShare, LockWait::Wait);
-            states.extend(locking.await?);
+            states.extend(lock_referenced(execution, pipeline, &self.parent, part).await?);
         }
         pipeline.output.renumber(execution);
         let is_locked =

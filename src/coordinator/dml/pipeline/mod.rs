@@ -21,6 +21,7 @@ mod foreign_keys;
 mod lookup;
 mod output;
 pub mod program;
+mod row_locks;
 pub mod rows;
 pub mod statement;
 mod transitions;

@@ -7,7 +7,7 @@ use crate::{
         dml::insert::Outlet,
         execution::{
             Execution,
-            write::{batch_for, deliver_writes, end_load, fail_load, route_writes, send_packs, send_writes},
+            write::{batch_for, deliver_writes, end_load, fail_load, route_writes, send_in_row_order, send_packs},
         },
     },
     error::{Error, Result},
@@ -25,6 +25,8 @@ pub struct Output {
     nested_writes: u32,
     /// For ON CONFLICT: a key that was inserted since the snapshot only means that the snapshot is too old.
     pub retries_duplicates: bool,
+    /// For COPY: see `copy_lock.rs`.
+    pub ignores_snapshot: bool,
 }
 
 /// When some rows were read.
@@ -38,7 +40,13 @@ pub struct Origin {
 
 impl Output {
     pub(super) fn new(execution: &mut Execution<'_>) -> Output {
-        let mut output = Output { pending: None, statement: 0, nested_writes: 0, retries_duplicates: false };
+        let mut output = Output {
+            pending: None,
+            statement: 0,
+            nested_writes: 0,
+            retries_duplicates: false,
+            ignores_snapshot: false,
+        };
         output.renumber(execution);
         output
     }
@@ -89,8 +97,11 @@ impl Output {
             self.flush(execution).await?;
         }
         self.claim(execution);
-        let (_, outlet) =
-            self.pending.get_or_insert_with(|| (table.id, Outlet::Few(batch_for(execution.connection, table))));
+        let (_, outlet) = self.pending.get_or_insert_with(|| {
+            let mut batch = batch_for(execution.connection, table);
+            (batch.ignores_snapshot, batch.has_chosen_order) = (self.ignores_snapshot, self.retries_duplicates);
+            (table.id, Outlet::Few(batch))
+        });
         let sent = match outlet {
             Outlet::Few(batch) if !may_load => route_writes(execution, batch, writes).await,
             _ => {
@@ -114,7 +125,8 @@ impl Output {
         match &mut self.pending {
             None => return Ok(()),
             Some((_, Outlet::Few(batch))) => {
-                let sent = send_writes(execution, batch, None).await;
+                let sent = send_in_row_order(execution, batch).await;
+                self.statement = execution.connection.open_transaction().kv.statement();
                 sent.map_err(|error| self.explained(error))?;
             }
             Some((_, Outlet::Many(loader))) => {

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        features::Feature,
         row,
         sqlstate::SqlState,
         value::Value,
@@ -75,7 +76,7 @@ impl Row {
 pub struct Stage {
     pub rules: Arc<TableRules>,
     pub event: TriggerEvent,
-    triggers: RowTriggers,
+    pub(super) triggers: RowTriggers,
     links: Vec<Link>,
     /// Its writes may become a bulk load.
     may_load: bool,
@@ -185,7 +186,13 @@ impl Stage {
                 TriggerEvent::Update => layout.update(&row.key, &row.old, &row.new),
                 TriggerEvent::Delete | TriggerEvent::Truncate => layout.delete(&row.key, &row.old),
             };
-            let writes = writes.map_err(|error| row.located(error))?;
+            let mut writes = writes.map_err(|error| row.located(error))?;
+            if self.event == TriggerEvent::Update
+                && let Some(lock) = layout.key_change_lock(&row.key, &row.old, &row.new)
+                && execution.connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
+            {
+                writes.insert(0, lock);
+            }
             if self.event == TriggerEvent::Insert && row.line == 0 {
                 count_row(execution, &catalog, table, &writes);
             }

@@ -7,6 +7,7 @@ use super::{
     lookup::row_key,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
+    row_locks::lock_first_rows,
     rows::{Row, Stage, at_positions, by_position, with_failing_row},
     triggers::begin_change,
 };
@@ -38,7 +39,10 @@ use crate::{
         },
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 /// What it takes to remember a row, besides its key.
 const REMEMBERED_BYTES: usize = 64;
@@ -153,7 +157,8 @@ async fn run_change(
     let budget = execution.connection.core.shard.scratch().budget().clone();
     let mut reader = RowReader { change, seen: may_repeat_rows(plan).then(BTreeSet::new), held: budget.hold(0) };
     let (mut count, mut returned) = (0, Kept::counted(&budget));
-    while let Some(batch) = next_input(execution, pipeline, change, input).await? {
+    let mut ahead = lock_first_rows(execution, pipeline, &stages, (plan, input)).await?;
+    while let Some(batch) = next_input(execution, pipeline, change, (&mut ahead, input)).await? {
         for (action, rows) in reader.rows(&batch)? {
             let stage = &stages[action];
             let rows = match &mut upsert {
@@ -193,8 +198,11 @@ async fn next_input(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     change: &Change,
-    input: &mut InsertInput<'_>,
+    (ahead, input): (&mut VecDeque<Batch>, &mut InsertInput<'_>),
 ) -> Result<Option<Batch>> {
+    if !ahead.is_empty() {
+        return Ok(ahead.pop_front());
+    }
     if change.input_calls != RoutineCalls::None && !input.has_ended() {
         pipeline.output.flush(execution).await?;
     }

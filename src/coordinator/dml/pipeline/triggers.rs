@@ -3,11 +3,12 @@
 use super::{
     Pipeline,
     program::{evaluate, input_of, is_true},
+    row_locks,
     rows::{Row, at_positions, by_position},
     transitions::Side,
 };
 use crate::{
-    base::{ids::TableId, value::Value},
+    base::{ids::TableId, lock_mode::RowLockMode, value::Value},
     catalog::trigger::{Trigger, TriggerEvent, TriggerTiming},
     coordinator::{
         execution::{
@@ -27,6 +28,8 @@ pub struct RowTriggers {
     /// BEFORE, or INSTEAD OF for a view.
     before: Vec<usize>,
     after: Vec<usize>,
+    /// The mode in which an old row is locked before its BEFORE triggers see it.
+    lock: Option<RowLockMode>,
     /// The transition tables that a row or statement trigger reads.
     sides: Vec<Side>,
 }
@@ -68,7 +71,9 @@ impl RowTriggers {
             all.any(|(_, it)| if *side == Side::Old { it.old_table.is_some() } else { it.new_table.is_some() })
         };
         let sides = [Side::Old, Side::New].into_iter().filter(is_read).collect();
-        let mut triggers = RowTriggers { event, before: Vec::new(), after: Vec::new(), sides };
+        let has_old_rows = event != TriggerEvent::Insert && !rules.is_view;
+        let lock = has_old_rows.then(|| row_locks::mode_of(&rules.table, event, assigned));
+        let mut triggers = RowTriggers { event, before: Vec::new(), after: Vec::new(), lock, sides };
         for (place, trigger) in matching(rules, event, assigned, as_replica).filter(|(_, it)| it.for_each_row) {
             match trigger.timing {
                 TriggerTiming::Before | TriggerTiming::InsteadOf => triggers.before.push(place),
@@ -76,6 +81,11 @@ impl RowTriggers {
             }
         }
         triggers
+    }
+
+    /// The mode in which rows are locked before their triggers fire, if they are.
+    pub fn lock_mode(&self) -> Option<RowLockMode> {
+        self.lock.filter(|_| self.has_before())
     }
 
     pub fn has_before(&self) -> bool {
@@ -92,6 +102,9 @@ impl RowTriggers {
     ) -> Result<Vec<Row>> {
         let mut remaining = Vec::with_capacity(rows.len());
         'rows: for mut row in rows {
+            if let Some(mode) = self.lock {
+                row_locks::lock(execution, pipeline, &rules.table, std::slice::from_ref(&row.key), mode).await?;
+            }
             for &place in &self.before {
                 if !conditions(execution, pipeline, rules, place, std::slice::from_ref(&row)).await?[0] {
                     continue;

@@ -1,14 +1,17 @@
 //! Deferrable unique constraints. Their index takes duplicates; the check locks the value and then counts its rows.
 //!
 //! Of two transactions that write the same value, the second to check waits for the first one's lock, and then sees its row.
+//! Before a check fails, it waits for the transactions that are taking the value away from the other rows.
 
 use super::{
     Pipeline,
     lookup::{Lookup, keys_at_once},
+    row_locks::outlast_deletes,
     rows::{Row, at_positions},
 };
 use crate::{
-    catalog::{Index, Table, duplicate_key},
+    base::key,
+    catalog::{Catalog, Index, Table, duplicate_key},
     coordinator::{
         execution::Execution,
         state::constraints::{Event, EventKind},
@@ -16,6 +19,7 @@ use crate::{
     error::Result,
     sql::modify::Layout,
 };
+use std::sync::Arc;
 
 fn positions(index: &Index) -> Vec<usize> {
     index.columns.iter().map(|part| usize::from(part.column.0)).collect()
@@ -36,10 +40,31 @@ pub fn queue(pipeline: &mut Pipeline, table: &Table, layout: &Layout<'_>, row: &
 
 /// Checks the events of one index.
 pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events: Vec<Event>) -> Result<()> {
-    match duplicated(execution, pipeline, events).await?.first().map(|event| &event.kind) {
-        Some(EventKind::Unique { key, .. }) => Err(duplicate_key(&execution.connection.catalog(), key)),
-        _ => Ok(()),
+    let catalog = execution.connection.catalog();
+    for event in duplicated(execution, pipeline, events).await? {
+        let (EventKind::Unique { key, values }, Some((table, index))) = (&event.kind, index_of(&catalog, &event))
+        else {
+            continue;
+        };
+        let positions = positions(index);
+        let mut lookup =
+            Lookup::start(execution, pipeline, (table, &positions), std::slice::from_ref(values), &[]).await?;
+        while let Some(rows) = lookup.next(execution).await? {
+            // An entry's key is the value followed by the row's primary key.
+            let entry = |row: &Row| [&key[..], row.key.get(key::PREFIX_BYTES..).unwrap_or_default()].concat();
+            outlast_deletes(execution, pipeline, table, &Vec::from_iter(rows.iter().map(entry))).await?;
+        }
+        if !duplicated(execution, pipeline, vec![event.clone()]).await?.is_empty() {
+            return Err(duplicate_key(&catalog, key));
+        }
     }
+    Ok(())
+}
+
+/// `None` if the table or the index was dropped.
+fn index_of<'c>(catalog: &'c Catalog, event: &Event) -> Option<(&'c Arc<Table>, &'c Index)> {
+    let table = catalog.table(event.table)?;
+    Some((table, table.indexes.iter().find(|index| index.oid == event.oid)?))
 }
 
 /// Locks the values of one index's events, and gives an event for each value that several rows have.
@@ -49,10 +74,7 @@ pub async fn duplicated(
     events: Vec<Event>,
 ) -> Result<Vec<Event>> {
     let catalog = execution.connection.catalog();
-    let Some((table, index)) = events.first().and_then(|event| {
-        let table = catalog.table(event.table)?;
-        Some((table, table.indexes.iter().find(|index| index.oid == event.oid)?))
-    }) else {
+    let Some((table, index)) = events.first().and_then(|event| index_of(&catalog, event)) else {
         return Ok(Vec::new());
     };
     let (positions, mut duplicated) = (positions(index), Vec::new());

@@ -1,0 +1,187 @@
+//! The row locks that the pipeline takes before it decides something about a row, so that the decision is about its last version.
+
+use super::{Pipeline, lookup, rows::Stage};
+use crate::{
+    base::{
+        batch::Batch,
+        ids::IndexId,
+        key,
+        limits::ORDERED_LOCKS_MAX,
+        lock_mode::{LockWait, RowLockMode},
+    },
+    catalog::{Table, trigger::TriggerEvent},
+    coordinator::{
+        dml::insert::InsertInput,
+        execution::{Execution, locking::unrecorded_values, write::layout},
+    },
+    error::Result,
+    kv::{KeyState, ReadSet, is_conflict},
+    sql::{
+        modify::{Layout, unique_positions},
+        plan::{Node, expressions::needs_coordinator},
+    },
+    txn::ReadView,
+};
+use std::collections::{BTreeSet, VecDeque};
+
+/// Memory of the rows that are read ahead in order to lock them.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
+
+/// BEFORE triggers lock rows one at a time, in whatever order the tablets send them, so two equal statements could deadlock. For
+/// such a change this reads the first rows of the input, locks them by primary key, and returns them.
+pub async fn lock_first_rows(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    stages: &[Stage],
+    (plan, input): (&Node, &mut InsertInput<'_>),
+) -> Result<VecDeque<Batch>> {
+    let (mut ahead, mut keys, mut bytes) = (VecDeque::new(), Vec::new(), 0);
+    let [stage] = stages else { return Ok(ahead) };
+    let Some(mode) = stage.triggers.lock_mode().filter(|_| is_plain_scan(plan)) else { return Ok(ahead) };
+    while keys.len() < ORDERED_LOCKS_MAX
+        && bytes < AHEAD_BYTES_MAX
+        && let Some(batch) = input.next_rows(execution, false).await?
+    {
+        let column = batch.columns.get(stage.rules.live.len());
+        for row in 0..batch.rows {
+            keys.push(lookup::row_key(column.map(|column| column.value(row)))?);
+        }
+        bytes += batch.bytes();
+        ahead.push_back(batch);
+    }
+    keys.sort_by(|left, right| left.get(key::PREFIX_BYTES..).cmp(&right.get(key::PREFIX_BYTES..)));
+    keys.truncate(ORDERED_LOCKS_MAX);
+    if keys.len() > 1 {
+        Box::pin(lock(execution, pipeline, &stage.rules.table, &keys, mode)).await?;
+    }
+    Ok(ahead)
+}
+
+/// Whether a plan only scans its table and calls no routine, so that reading ahead changes nothing.
+fn is_plain_scan(mut plan: &Node) -> bool {
+    loop {
+        plan = match plan {
+            Node::Scan(_) => return true,
+            Node::Gather(gather) => &gather.input,
+            Node::Filter { input, predicate } if !needs_coordinator(predicate) => input,
+            Node::Project { input, expressions } if !expressions.iter().any(needs_coordinator) => input,
+            _ => return false,
+        };
+    }
+}
+
+/// The mode in which a change locks a row whose new values are not known yet. `assigned` are the stored positions that it sets.
+pub fn mode_of(table: &Table, event: TriggerEvent, assigned: &[usize]) -> RowLockMode {
+    let mut keys = table.key_positions().chain(unique_positions(table));
+    let keeps_keys = event == TriggerEvent::Update && !keys.any(|position| assigned.contains(&position));
+    if keeps_keys { RowLockMode::NoKeyUpdate } else { RowLockMode::Update }
+}
+
+/// Locks rows in the order given, after those that were changed so far. One that has changed since the snapshot makes the
+/// statement stale.
+pub async fn lock(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    table: &Table,
+    keys: &[Vec<u8>],
+    mode: RowLockMode,
+) -> Result<()> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    pipeline.output.flush(execution).await?;
+    execution.transaction();
+    execution.connection.lock_before_change(table, keys, mode).await?;
+    pipeline.output.renumber(execution);
+    Ok(())
+}
+
+/// Waits for the transactions that are deleting these rows or index entries, and tells whether all of them remain.
+pub async fn outlast_deletes(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    table: &Table,
+    keys: &[Vec<u8>],
+) -> Result<bool> {
+    if keys.is_empty() {
+        return Ok(true);
+    }
+    pipeline.output.claim(execution);
+    execution.transaction();
+    let remain = execution.connection.outlast_deletes(table, keys).await?;
+    pipeline.output.renumber(execution);
+    Ok(remain)
+}
+
+/// Takes KEY SHARE locks on the keys that a foreign key refers to, which are those of rows or of one unique index's entries.
+pub async fn lock_referenced(
+    execution: &mut Execution<'_>,
+    pipeline: &Pipeline,
+    table: &Table,
+    keys: &[Vec<u8>],
+) -> Result<Vec<KeyState>> {
+    // Each conflict is one of the keys being deleted. COPY cannot run again, so it looks at a later snapshot here.
+    for _ in keys.iter().filter(|_| pipeline.output.ignores_snapshot) {
+        match lock_rows_and_entries(execution, table, keys).await {
+            Err(error) if is_conflict(&error) => {}
+            states => return states,
+        }
+        let (_, latest) = execution.connection.latest_view().await?;
+        execution.transaction().replace_snapshot((Some(latest), ReadSet::default()));
+    }
+    lock_rows_and_entries(execution, table, keys).await
+}
+
+/// The lock of an entry is what keeps the reference valid. The row behind it is locked too, since locking clauses lock only rows.
+/// The row comes first, because the holder of its lock may go on to delete the entry.
+async fn lock_rows_and_entries(
+    execution: &mut Execution<'_>,
+    table: &Table,
+    keys: &[Vec<u8>],
+) -> Result<Vec<KeyState>> {
+    let view = execution.transaction().view();
+    let entries = keys.iter().filter(|key| !is_row(key)).cloned().collect();
+    let unseen = lock_rows_of_entries(execution, table, entries, view).await?;
+    let states = execution.connection.lock_rows(table, keys.to_vec(), RowLockMode::KeyShare, LockWait::Wait).await?;
+    let newer = keys.iter().zip(&states).filter(|(key, state)| **state == KeyState::Locked && unseen.contains(*key));
+    let newer: Vec<Vec<u8>> = newer.map(|(key, _)| key.clone()).collect();
+    if !newer.is_empty() {
+        let (view, _snapshot) = execution.connection.latest_view().await?;
+        lock_rows_of_entries(execution, table, newer, view).await?;
+    }
+    Ok(states)
+}
+
+/// Returns the entries that the view does not show.
+async fn lock_rows_of_entries(
+    execution: &mut Execution<'_>,
+    table: &Table,
+    entries: Vec<Vec<u8>>,
+    view: ReadView,
+) -> Result<BTreeSet<Vec<u8>>> {
+    let (catalog, mut rows, mut unseen) = (execution.connection.catalog(), Vec::new(), BTreeSet::new());
+    let (layout, values) = (layout(&catalog, table)?, unrecorded_values(execution, &entries, view).await?);
+    for (entry, value) in entries.into_iter().zip(values) {
+        match value {
+            Some(value) => rows.push(row_key(table, &layout, &entry, &value)?),
+            None => drop(unseen.insert(entry)),
+        }
+    }
+    if !rows.is_empty() {
+        execution.connection.lock_rows(table, rows, RowLockMode::KeyShare, LockWait::Wait).await?;
+    }
+    Ok(unseen)
+}
+
+/// Whether a key is that of a row, and not of an index entry.
+pub fn is_row(user_key: &[u8]) -> bool {
+    key::split(user_key).is_some_and(|(_, index, _, _)| index == IndexId::PRIMARY)
+}
+
+/// The key of the row that has a primary or unique key, given the value that is stored there.
+pub fn row_key(table: &Table, layout: &Layout<'_>, user_key: &[u8], value: &[u8]) -> Result<Vec<u8>> {
+    match key::split(user_key).and_then(|(_, index, _, _)| table.index(index)) {
+        Some(index) => layout.primary_key_from(table.entry_row_key(index, value)),
+        None => Ok(user_key.to_vec()),
+    }
+}
