@@ -141,6 +141,13 @@ const TRIGGERS: &[Meeting] = &[
     },
 ];
 
+const ROUTINES: &[Meeting] = &[Meeting {
+    held: "UPDATE t SET v = 10 WHERE k = 1",
+    waiting: "DO $$ BEGIN CREATE TABLE other (k int); INSERT INTO other VALUES (1); UPDATE t SET v = v + 1; END $$",
+    result: ("SELECT sum(v) + (SELECT count(*) FROM other) FROM t", "23"),
+    ..MEETING
+}];
+
 /// The second transaction waits for the first row, and must not hold later ones meanwhile.
 const fn in_order(setup: &'static str, waiting: &'static str) -> Meeting {
     let (held, then) = ("UPDATE t SET v = v + 1 WHERE k = 1", "UPDATE t SET v = v + 1 WHERE k > 1");
@@ -227,10 +234,26 @@ fn a_routine_locks_only_the_row_that_it_takes(nodes: &[Node]) {
     }
 }
 
+fn a_procedure_goes_on_after_a_commit(nodes: &[Node]) {
+    let batches =
+        "DO $$ BEGIN FOR n IN 0..2 LOOP UPDATE t SET v = v + 1 WHERE (k - 1) / 4 = n; COMMIT; END LOOP; END $$";
+    let [mut first, mut second] = sessions(nodes, "");
+    run(&mut first, "BEGIN; UPDATE t SET v = 10 WHERE k = 7");
+    let running = spawn(move || second.batch_execute(batches));
+    await_waiter(nodes, || running.is_finished(), batches);
+    run(&mut first, "COMMIT");
+    running.join().unwrap().unwrap();
+    assert_eq!(rows(&mut first, "SELECT sum(v) FROM t"), [["22"]]);
+}
+
 fn copy_goes_on_after_a_wait(nodes: &[Node]) {
     let (index, delete) = ("CREATE INDEX ON t (v)", "DELETE FROM t WHERE k = 1");
     let trigger = "CREATE TRIGGER guard BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION guard()";
+    let counting = "CREATE OR REPLACE FUNCTION count_row() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN UPDATE t SET v = v + 1 WHERE k IN (1, 2); RETURN NEW; END';
+        CREATE TRIGGER count_row BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION count_row()";
     for (setup, held, table, row, expected) in [
+        (counting, "UPDATE t SET v = 10 WHERE k = 1", "t", "20,20,0", ""),
         (index, delete, "t", "1,1,0", ""),
         (trigger, delete, "t", "1,1,0", ""),
         ("", trigger, "t", "20,20,0", ""),
@@ -277,11 +300,12 @@ fn a_key_whose_absence_was_read_is_a_serialization_failure(nodes: &[Node]) {
 
 fn check_all(nodes: &[Node], tries: usize) {
     let check = |part: &dyn Fn()| assert!((0..tries).any(|_| catch_unwind(AssertUnwindSafe(part)).is_ok()));
-    for meeting in [UPSERTS, KEYS, TRIGGERS, ORDERS].into_iter().flatten() {
+    for meeting in [UPSERTS, KEYS, TRIGGERS, ROUTINES, ORDERS].into_iter().flatten() {
         check(&|| meet(nodes, meeting));
     }
     check(&|| other_statements_do_not_wait(nodes));
     check(&|| a_routine_locks_only_the_row_that_it_takes(nodes));
+    check(&|| a_procedure_goes_on_after_a_commit(nodes));
     check(&|| copy_goes_on_after_a_wait(nodes));
     check(&|| equal_updates_do_not_deadlock(nodes));
     check(&|| a_key_whose_absence_was_read_is_a_serialization_failure(nodes));

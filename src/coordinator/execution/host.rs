@@ -57,6 +57,12 @@ pub trait Runtime {
 
     /// The cursors that functions have left open, by name.
     fn take_cursors(&self) -> BTreeMap<String, Cursor>;
+
+    /// A mark for [`Runtime::close_cursors_since`].
+    fn cursor_mark(&self) -> u64;
+
+    /// Closes the cursors that a statement has opened before it was undone.
+    fn close_cursors_since(&self, mark: u64);
 }
 
 /// The runtime of the statement's session. Background jobs have none.

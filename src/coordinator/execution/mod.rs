@@ -20,6 +20,7 @@ pub(crate) mod locking;
 pub mod multi;
 mod multi_views;
 pub mod nested;
+mod nested_retry;
 pub(crate) mod page;
 pub(crate) mod page_plan;
 pub(crate) mod pipelined;

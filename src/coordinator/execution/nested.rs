@@ -1,7 +1,7 @@
 //! Statements that run inside another: those of functions, triggers and DDL.
 //!
 //! A nested statement has its own [`StatementState`], and shares the transaction and the cancel flag of the outermost
-//! one. `visibility.rs` decides what it sees. It never commits and is never retried by itself: its error reaches the
+//! one. `visibility.rs` decides what it sees. It never commits. Unless `nested_retry.rs` runs it again, its error reaches the
 //! session, which runs the outermost statement again if that may help.
 
 use super::{
@@ -10,6 +10,7 @@ use super::{
     gather::Query,
     host::runtime,
     kept::Kept,
+    nested_retry::NestedRetry,
     plan::CachedPlan,
     point::point_read,
     subplans::statement_context,
@@ -186,6 +187,20 @@ pub async fn open_for(
     values: Vec<Value>,
     wanted: u64,
 ) -> Result<Cursor> {
+    // The reads of the statement before must not count for a retry.
+    visibility::next_statement(execution);
+    let Some(mut retry) = NestedRetry::of(execution) else { return attempt(execution, plan, values, wanted).await };
+    let cursor = loop {
+        match Box::pin(attempt(execution, plan, values.clone(), wanted)).await {
+            Ok(cursor) => break cursor,
+            Err(error) => Box::pin(retry.recover(execution, error)).await?,
+        }
+    };
+    retry.finish(execution).await;
+    Ok(cursor)
+}
+
+async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>, wanted: u64) -> Result<Cursor> {
     let mut state = enter(execution).await?;
     let is_call = matches!(plan.parsed().tree(), Tree::Routine(_));
     state.has_ended_transaction = execution.state.has_ended_transaction.clone().filter(|_| is_call);

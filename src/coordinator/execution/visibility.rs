@@ -96,6 +96,12 @@ pub fn enter_routine(
     replace_snapshot(body.connection, None)
 }
 
+/// Whether each statement that starts from here has a snapshot of its own.
+pub(super) fn has_own_snapshots(execution: &Execution<'_>) -> bool {
+    execution.state.visibility.scope == Scope::Volatile
+        && execution.connection.kv().is_some_and(|kv| kv.level() == Level::ReadCommitted)
+}
+
 /// Precedes each nested statement, and each expression of PL/pgSQL. In a volatile routine it ends the snapshot of the one before.
 pub fn next_statement(execution: &mut Execution<'_>) {
     if execution.state.visibility.scope == Scope::Volatile

@@ -96,4 +96,12 @@ impl Runtime for Routines {
     fn take_cursors(&self) -> BTreeMap<String, Cursor> {
         self.cursors.take_all()
     }
+
+    fn cursor_mark(&self) -> u64 {
+        self.cursors.mark()
+    }
+
+    fn close_cursors_since(&self, mark: u64) {
+        self.cursors.close_since(mark);
+    }
 }

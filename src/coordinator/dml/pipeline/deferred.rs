@@ -6,6 +6,7 @@ use crate::{
     catalog::{Catalog, Table, constraint::Deferral},
     coordinator::{execution::Execution, state::checkpoint::Checkpoint},
     error::{Error, Result},
+    kv::Level,
     sql::plan::MultiUse,
 };
 
@@ -23,7 +24,9 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
     if execution.connection.transaction.as_ref().is_none_or(|open| open.constraints.is_empty()) {
         return Ok(());
     }
-    if execution.state.depth > 0 {
+    // At the COMMIT of a procedure no statement around the checks can run again.
+    let runs_again = is_commit && execution.connection.settings.level() == Level::ReadCommitted;
+    if execution.state.depth > 0 && !runs_again {
         return attempt(execution, is_commit).await;
     }
     for _ in 1..TRIES_MAX {
