@@ -177,6 +177,10 @@ pub const SUPERSEDED_SCHEMAS_MAX: usize = 1024;
 pub const READS_REMEMBERED_MAX: usize = 256;
 /// Rows on one core that are compared to see whether a snapshot may move; if there are more, it may not.
 pub const REREAD_ROWS_MAX: usize = 4096;
+/// For how long a session of a cluster relies on its advisory locks without a confirmation.
+pub const ADVISORY_LEASE: std::time::Duration = std::time::Duration::from_secs(3);
+/// For how long after its beginning `txid_status` knows a transaction.
+pub const OUTCOMES_KEPT: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 /// Bytes of a bulk load that are sent to a shard at once, about.
 pub const LOAD_PACK_BYTES: usize = 256 << 10;
 /// Packs of one bulk load that may be under way to their shards; it waits before it sends more.

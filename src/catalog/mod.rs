@@ -22,6 +22,7 @@ mod multi;
 mod objects;
 mod partitioner;
 mod records;
+mod redefinition;
 pub mod repartition;
 mod restore;
 pub mod ring;

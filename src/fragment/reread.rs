@@ -6,10 +6,21 @@
 
 use super::{owner::TabletContext, source::Source};
 use crate::{
-    base::{batch::Batch, ids::KeyspaceId, limits::REREAD_ROWS_MAX, position::Intervals, row, time::Timestamp},
+    base::{
+        batch::Batch,
+        ids::{IndexId, KeyspaceId},
+        limits::REREAD_ROWS_MAX,
+        position::Intervals,
+        row,
+        time::Timestamp,
+    },
+    catalog::{Catalog, Index},
     error::Result,
     rpc::Reread,
-    sql::execute::{self, Executor},
+    sql::{
+        execute::{self, Executor},
+        plan::Scan,
+    },
     txn::ReadView,
 };
 
@@ -42,7 +53,7 @@ impl TabletContext {
                         if scan.table.storage.is_temporary() {
                             continue;
                         }
-                        if catalog.table_of_storage(scan.table.storage).is_none() {
+                        if is_outdated(&catalog, scan) {
                             return Ok(false);
                         }
                         let Some(positions) = self.owned_throughout(scan.table.keyspace, [before, after]).await? else {
@@ -105,6 +116,18 @@ impl TabletContext {
             self.fragments.env().yield_if_needed().await;
         }
     }
+}
+
+/// Whether a scan no longer shows what has become of its rows: writers have stopped maintaining its index or its storage, or the
+/// table was redefined. A storage or index that the committed catalog does not have yet is the transaction's own.
+pub(super) fn is_outdated(catalog: &Catalog, scan: &Scan) -> bool {
+    let Some(table) = catalog.table_of_storage(scan.table.storage) else {
+        return scan.table.storage < catalog.storages_end();
+    };
+    let is_maintained = scan.index == IndexId::PRIMARY
+        || scan.index >= table.next_index
+        || table.index(scan.index).is_some_and(Index::is_maintained);
+    !is_maintained || table.version > scan.table.version && !table.keeps_meaning_of(&scan.table)
 }
 
 /// The rows of a batch as bytes; the same for the same values only.

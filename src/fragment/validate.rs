@@ -2,7 +2,7 @@
 //!
 //! Unlike `reread.rs` it has no bound on the rows, and does not wait for the transaction's own pending writes.
 
-use super::{owner::TabletContext, source::Source};
+use super::{owner::TabletContext, reread::is_outdated, source::Source};
 use crate::{
     base::{
         ids::{IndexId, PartitionId, StorageId},
@@ -70,7 +70,7 @@ async fn is_same_value(tablet: &TabletContext, key: &[u8], [before, after]: View
 async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context>, views: Views) -> Result<bool> {
     let catalog = tablet.fragments.catalog();
     if catalog.table_of_storage(scan.table.storage).is_none() {
-        return Ok(scan.table.storage >= catalog.storages_end());
+        return Ok(!is_outdated(&catalog, scan));
     }
     let owned = tablet.owned_throughout(scan.table.keyspace, views).await?;
     let Some(positions) = owned else { return Ok(false) };
@@ -92,7 +92,8 @@ async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context
         }
         *digest = hasher.digest128();
     }
-    Ok(digests[0] == digests[1])
+    // Only now: the scans may have waited for the commit of a schema change.
+    Ok(digests[0] == digests[1] && !is_outdated(&tablet.fragments.catalog(), scan))
 }
 
 /// Whether both views have the same versions of all rows of a table.

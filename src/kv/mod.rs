@@ -14,6 +14,7 @@ mod locks;
 mod notifications;
 mod ops;
 mod orphans;
+pub(crate) mod outcomes;
 pub mod quorum;
 pub mod reads;
 pub mod records;
@@ -26,7 +27,7 @@ pub use locks::{Link, SessionId};
 pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
-    CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
+    AfterLock,    CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
     is_conflict,
 };
 

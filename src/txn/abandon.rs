@@ -29,7 +29,8 @@ impl Transactions {
     /// stay until it is known what became of the change.
     pub fn abandon(&self, is_gone: impl Fn(TransactionId, Duration) -> bool) -> Vec<TransactionId> {
         let mut state = self.0.state.borrow_mut();
-        let open = state.open.iter().filter(|(transaction, open)| is_gone(**transaction, open.used));
+        let open =
+            state.open.iter().filter(|(transaction, open)| is_gone(**transaction, open.used) && !self.is_leased(open));
         let mut open: Vec<TransactionId> = open.map(|(transaction, _)| *transaction).collect();
         open.sort_unstable();
         for (transaction, prepared) in &mut state.prepared {

@@ -27,4 +27,6 @@ pub enum Broken {
     IgnoresExpected,
     /// Both of these.
     TrustsMemory,
+    /// A leader grants an advisory lock while the lease of its previous holder may still run.
+    IgnoredLeases,
 }

@@ -269,7 +269,11 @@ impl Follower {
     /// Begins to take transactions; `journal` is where their records go from now on.
     pub fn lead(self, common: &Common, journal: Journal) -> Transactions {
         let led_from = if journal.is_replicated() { common.sequencer.last().next() } else { Timestamp::default() };
-        self.lead_from(common, journal, led_from, None)
+        let transactions = self.lead_from(common, journal, led_from, None);
+        if transactions.0.journal.is_replicated() {
+            transactions.respect_earlier_leases(super::leases::LEASE_WITH_MARGIN);
+        }
+        transactions
     }
 
     /// The same for the first leader of a tablet. No write can have been lost to an earlier one, so it also takes transactions

@@ -37,6 +37,7 @@ use bytes::Bytes;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
+    time::Duration,
 };
 
 /// The part of a tablet's leader that concerns its handover.
@@ -53,6 +54,8 @@ pub(super) struct Handover {
     /// What the step-down has cleared and the successor must know: the owners of table locks, and `LeaderState::awaited`.
     table_lockers: RefCell<Vec<TransactionId>>,
     awaited: RefCell<Vec<TransactionId>>,
+    /// Until then sessions may rely on advisory locks that this leader has not inherited (`leases.rs`).
+    pub earlier_leases_end: Cell<Duration>,
 }
 
 /// Counts the fragments that read through one leader of a tablet. Every clone counts as one.
@@ -172,11 +175,13 @@ impl Transactions {
             open,
             awaited: handover.awaited.borrow().iter().map(|transaction| transaction.0).collect(),
             aborted,
+            earlier_leases_millis: self.earlier_leases_left().as_millis() as u64,
         })
     }
 
     /// Enters the predecessor's transactions, before the first call is served.
     pub(super) fn adopt(&self, inherited: LeaderState) {
+        self.respect_earlier_leases(Duration::from_millis(inherited.earlier_leases_millis));
         let (mut state, now) = (self.0.state.borrow_mut(), self.0.env.now());
         for aborted in inherited.aborted {
             state.aborted.import(aborted);

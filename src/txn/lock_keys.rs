@@ -58,6 +58,7 @@ impl Transactions {
     }
 
     async fn lock_key(&self, writer: &Writer, key: &[u8], request: LockRequest) -> Result<KeyState, Failure> {
+        self.wait_for_earlier_leases(writer, key).await?;
         let held = {
             let mut state = self.0.state.borrow_mut();
             let open = writer.open(&mut state)?;

@@ -12,6 +12,11 @@ use crate::{
     catalog::SYSTEM_STORAGE,
 };
 use serde::{Deserialize, Serialize};
+use std::sync::LazyLock;
+
+/// The range of the names of advisory locks, without its end.
+pub(super) static ADVISORY_NAMES: LazyLock<[[u8; key::PREFIX_BYTES]; 2]> =
+    LazyLock::new(|| [1, u16::MAX].map(|kind| key::prefix(SYSTEM_STORAGE, NAME_INDEX, PartitionId(kind))));
 
 /// The key of an advisory lock, in the columns of `pg_locks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,6 +62,10 @@ impl LockTarget {
 
 pub(super) fn is_name(name: &[u8]) -> bool {
     key::split(name).is_some_and(|(storage, index, ..)| (storage, index) == (SYSTEM_STORAGE, NAME_INDEX))
+}
+
+pub(super) fn is_advisory(name: &[u8]) -> bool {
+    matches!(LockTarget::named(name), Some(LockTarget::Advisory(_)))
 }
 
 /// A lock that is held or waited for.

@@ -59,6 +59,7 @@ mod image;
 mod ingest;
 mod journal;
 pub(crate) mod latest;
+mod leases;
 mod load;
 mod lock_keys;
 mod lock_names;

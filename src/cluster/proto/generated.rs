@@ -378,6 +378,9 @@ pub struct LeaderState {
     /// Oldest first.
     #[prost(message, repeated, tag = "5")]
     pub aborted: ::prost::alloc::vec::Vec<AbortedStatements>,
+    /// For how long sessions may still rely on advisory locks of an earlier leader.
+    #[prost(uint64, tag = "10")]
+    pub earlier_leases_millis: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenTransaction {

@@ -177,7 +177,7 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Par
     if !effects.checks.is_empty() {
         // The tables are locked, so a new snapshot has all their rows. The transaction's own may lack some.
         let open = execution.connection.open_transaction();
-        let (own, made) = (open.kv.replace_snapshot(Default::default()), open.made);
+        let (own, made) = (open.kv.replace_snapshot(Default::default()), open.made.clone());
         let checked = Box::pin(run_checks(execution, effects.checks)).await;
         let open = execution.connection.open_transaction();
         open.kv.replace_snapshot(own);

@@ -29,7 +29,7 @@ pub(super) async fn run(
     (types, values): Parameters<'_>,
 ) -> Result<Option<u64>> {
     let (schema, name, definition, query, view) = match fill {
-        Fill::Refresh(table) => return refresh(execution, table).await.map(|_| None),
+        Fill::Refresh { table, concurrently } => return refresh(execution, table, concurrently).await.map(|_| None),
         Fill::Create { schema, name, definition, query, view } => (schema, name, definition, query, view),
     };
     // Before the table exists, which might hide one that the query reads.
@@ -54,7 +54,7 @@ pub(super) async fn run(
             let catalog = execution.connection.catalog_mut()?;
             catalog.put_table(Table { kind: TableKind::MaterializedView, ..Table::clone(&table) });
             catalog.put_view(View { oid: id.0, ..*view });
-            refresh(execution, id).await
+            refresh(execution, id, false).await
         }
         (None, Some(rows)) => load(execution, &table, rows).await.map(Some),
         (None, None) => Ok(None),
@@ -67,19 +67,42 @@ async fn open(execution: &mut Execution<'_>, query: &str) -> Result<Cursor> {
 }
 
 /// The functions of the query and of the indexes run as the view's owner, not as an administrator who refreshes it.
-async fn refresh(execution: &mut Execution<'_>, id: TableId) -> Result<Option<u64>> {
+async fn refresh(execution: &mut Execution<'_>, id: TableId, concurrently: bool) -> Result<Option<u64>> {
     let owner = execution.connection.catalog().owner(Object::Table(id));
     let definer = execution.connection.set_definer(Some(owner));
-    let rows = replace_rows(execution, id).await;
+    let rows = match concurrently && has_current_rows(execution, id) {
+        true => Box::pin(replace_rows_in_place(execution, id)).await.map(|()| None),
+        false => replace_rows(execution, id).await,
+    };
     execution.connection.set_definer(definer);
     rows
+}
+
+/// Whether the transaction's snapshot shows the rows of the last refresh. Each refresh gives the table a new version.
+fn has_current_rows(execution: &Execution<'_>, id: TableId) -> bool {
+    let open = execution.connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some());
+    open.is_none_or(|open| open.made.version_of(id) == execution.connection.made_by_now().version_of(id))
+}
+
+/// Replaces the rows by ordinary writes, so that older snapshots still show the old ones.
+async fn replace_rows_in_place(execution: &mut Execution<'_>, id: TableId) -> Result<()> {
+    let (catalog, table) = (execution.connection.catalog(), current_table(execution, id)?);
+    let view = catalog.materialized_view(id).ok_or_else(|| Error::internal("a materialized view has no query"))?;
+    let schema = catalog.name_of(Object::Schema(view.schema)).map(quote).unwrap_or_default();
+    let name = format!("{schema}.{}", quote(&table.name));
+    // Only this transaction sees the kind that lets statements change it. An error rolls the catalog back.
+    execution.connection.catalog_mut()?.put_table(Table { kind: TableKind::Ordinary, ..Table::clone(&table) });
+    nested::run_sql(execution, &format!("DELETE FROM {name}"), &[], Vec::new()).await?;
+    open_definition(execution, view, &format!("INSERT INTO {name} ")).await?.finish(execution).await?;
+    execution.connection.catalog_mut()?.put_table(Table::clone(&table));
+    Ok(())
 }
 
 /// Writes the rows into a new storage. Readers go on with the old one until the transaction commits.
 async fn replace_rows(execution: &mut Execution<'_>, id: TableId) -> Result<Option<u64>> {
     let (catalog, table) = (execution.connection.catalog(), current_table(execution, id)?);
     let rows = match catalog.materialized_view(id).filter(|view| view.is_populated) {
-        Some(view) => Some(open_definition(execution, view).await?),
+        Some(view) => Some(open_definition(execution, view, "").await?),
         None => None,
     };
     let storage = new_storage(execution, id).await?;
@@ -94,8 +117,8 @@ async fn replace_rows(execution: &mut Execution<'_>, id: TableId) -> Result<Opti
 }
 
 /// Begins the query of a materialized view. It is planned as that of an ordinary view of the same owner, which exists only
-/// meanwhile, and only for this transaction.
-async fn open_definition(execution: &mut Execution<'_>, view: &View) -> Result<Cursor> {
+/// meanwhile, and only for this transaction. `before` is the text that precedes the query in the statement.
+async fn open_definition(execution: &mut Execution<'_>, view: &View, before: &str) -> Result<Cursor> {
     let catalog = execution.connection.catalog_mut()?;
     let oid = catalog.next_oid();
     let name = format!("pg_refresh_{oid}");
@@ -103,7 +126,7 @@ async fn open_definition(execution: &mut Execution<'_>, view: &View) -> Result<C
     if catalog.relation(view.schema, &name).is_some() {
         return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
     }
-    let query = format!("SELECT * FROM {schema}.{name}");
+    let query = format!("{before}SELECT * FROM {schema}.{name}");
     catalog.put_view(View { oid, name, is_materialized: false, ..view.clone() });
     catalog.set_owner(Object::View(oid), catalog.owner(Object::Table(TableId(view.oid))));
     let rows = open(execution, &query).await;

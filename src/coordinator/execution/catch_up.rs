@@ -17,9 +17,9 @@ use super::{
 };
 use crate::{
     base::{fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
-    catalog::{Catalog, ReplicationMode, Table},
+    catalog::{Catalog, ReplicationMode},
     control::OVERDUE,
-    coordinator::state::{connection::Connection, visibility::Newer},
+    coordinator::state::connection::Connection,
     error::{Error, Result},
     kv::{Level, reads},
     sql::{
@@ -300,11 +300,12 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         if statement.dependencies.is_empty() && may_show_settings(&statement.body) {
             execution.connection.settings.publish_token();
         }
-        let Some(table) = too_new(execution.connection, &statement) else { return Ok(statement) };
+        let Some(name) = too_new(execution.connection, &statement) else { return Ok(statement) };
         let mark = execution.connection.mark();
         // Boxed: every statement would have to have room for it.
         if !Box::pin(execution.connection.refresh_snapshot(mark)).await? {
-            let message = format!("table \"{}\" was made or emptied after the transaction's snapshot", table.name);
+            let message =
+                format!("relation \"{name}\" was created, emptied or altered after the transaction's snapshot");
             let error = Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.");
             // The statement around it may hold the snapshot, and can run again at a later one.
             return Err(if execution.state.depth > 0 { error.with_stale_snapshot() } else { error });
@@ -316,14 +317,13 @@ fn may_show_settings(body: &Body) -> bool {
     matches!(body, Body::Query(_) | Body::Utility(Utility::Show(_)))
 }
 
-/// A table of the statement of which the transaction's snapshot shows nothing.
-fn too_new(connection: &Connection, statement: &Statement) -> Option<Arc<Table>> {
-    let newer = connection.newer();
+/// The name of a relation of the statement that cannot be read at the transaction's snapshot.
+fn too_new(connection: &Connection, statement: &Statement) -> Option<String> {
+    let open = connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some())?;
+    let now = connection.made_by_now();
     // Who changes a table looks at what there is now.
-    if newer == Newer::default() || matches!(statement.body, Body::Define(_)) {
+    if open.made == now || matches!(statement.body, Body::Define(_)) {
         return None;
     }
-    let catalog = connection.catalog();
-    let mut tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
-    tables.find(|table| !table.is_multi() && newer.has_rows_of(table)).cloned()
+    open.made.outdated_relation(&now, &connection.catalog(), statement)
 }

@@ -5,7 +5,7 @@ use crate::{
     base::{
         batch::Column,
         limits::IDENTIFIER_BYTES_MAX,
-        lock_mode::{LockMode, RowLockMode},
+        lock_mode::{LockMode, LockWait, RowLockMode},
         row,
         sqlstate::SqlState,
         value::Value,
@@ -47,7 +47,11 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
                 check_unique_keys(execution, &table, key).await?;
             }
-            Value::Bool(states != [KeyState::Skipped])
+            let is_granted = states != [KeyState::Skipped];
+            if is_granted {
+                execution.connection.note_lock(wait == LockWait::SkipLocked);
+            }
+            Value::Bool(is_granted)
         }
         TransactionCall::Lock { lock, is_for_session, waits } => {
             Value::Bool(execution.connection.lock_advisory(named(lock), is_for_session, waits).await?)

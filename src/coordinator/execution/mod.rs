@@ -21,6 +21,7 @@ pub mod multi;
 mod multi_views;
 pub mod nested;
 mod nested_retry;
+pub(crate) mod outcomes;
 pub(crate) mod page;
 pub(crate) mod page_plan;
 pub(crate) mod pipelined;
@@ -257,7 +258,7 @@ impl Execution<'_> {
     pub fn transaction(&mut self) -> &mut kv::Transaction {
         let open = self.connection.open_transaction();
         if open.kv.snapshot().is_none() {
-            open.made = self.state.made;
+            open.made = self.state.made.clone();
             // No later statement may inherit an old snapshot.
             if let Some(closed) = self.state.closed.as_ref().filter(|_| self.state.last_in_batch) {
                 open.kv.replace_snapshot((Some(closed.snapshot().clone()), kv::ReadSet::default()));

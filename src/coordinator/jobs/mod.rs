@@ -11,6 +11,7 @@ pub mod hot_spots;
 pub mod load;
 mod migration;
 mod multi_migration;
+mod outcomes;
 pub mod placement;
 mod sizes;
 mod tablet;
@@ -54,6 +55,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();

@@ -402,7 +402,7 @@ impl RecordTransaction {
     }
 
     fn newer(&self) -> Newer {
-        Newer::between(self.made, Made::by(&self.kv().router().catalog()))
+        Newer::between(&self.made, &Made::by(&self.kv().router().catalog()))
     }
 
     fn locks_at_once(&self) -> bool {

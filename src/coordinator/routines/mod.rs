@@ -58,6 +58,7 @@ impl Runtime for Routines {
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
             HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
+            HostCall::Outcome(call) => Box::pin(super::execution::outcomes::serve(execution, call)),
             HostCall::Cursor(wanted) => Box::pin(super::execution::current_of::serve(execution, wanted)),
             HostCall::RandomBytes(count) => {
                 let mut bytes = vec![0; count];

@@ -5,6 +5,7 @@
 
 pub(crate) mod activity;
 pub mod admit;
+mod after_lock;
 mod aside;
 mod cursor;
 pub(crate) mod ending;

@@ -135,6 +135,11 @@ impl Portals {
         self.named.iter().map(|(name, portal)| (name.as_str(), &**portal))
     }
 
+    /// Whether the open transaction has a cursor, or a named portal that has begun and has rows left.
+    pub fn has_open_cursor(&self) -> bool {
+        self.named().any(|(_, it)| (it.current.is_some() || it.suspended.is_some()) && !it.is_lasting())
+    }
+
     /// The cursors WITH HOLD that the open transaction has declared.
     pub fn newly_held(&self) -> impl Iterator<Item = &str> {
         self.named().filter(|(_, portal)| portal.hold.is_some() && !portal.is_lasting()).map(|(name, _)| name)

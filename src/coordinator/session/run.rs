@@ -4,7 +4,7 @@
 //! statements without rows; of those with rows it sets up a [`Run`] that `fetch` drives.
 
 use super::{
-    Session,
+    Session, after_lock,
     aside::put_unnamed_aside,
     cursor::{Fetching, next_of_cursor},
     lookahead,
@@ -74,6 +74,7 @@ impl Session {
         self.state.has_ended_transaction = None;
         // Those of deferred triggers.
         self.state.take_cursors();
+        after_lock::before_statement(self, &prepared).await?;
         self.connection.start_statement();
         if !self.state.ahead.queries.is_empty()
             && let Some(started) = Box::pin(lookahead::answer(self, &prepared, &values)).await?
@@ -181,6 +182,7 @@ impl Session {
             let tag = statement.body.tag(rows);
             (tag, (!statement.fields.is_empty()).then_some(batches))
         };
+        after_lock::after_statement(self, !matches!(statement.body, Body::Define(_))).await?;
         self.finish_command().await?;
         if let Some(open) = &mut self.connection.transaction {
             open.kv.release_unused_locks().await;
@@ -395,6 +397,7 @@ impl Session {
     /// A statement is done: if it is the last of an implicit transaction, the transaction commits before the client is
     /// told of success.
     pub(super) async fn finish_command(&mut self) -> Result<()> {
+        after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
         let cursors = self.state.take_cursors();
         if !cursors.is_empty() {

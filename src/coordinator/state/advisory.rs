@@ -4,25 +4,23 @@
 //! of their own that never commits, the *owner*. Each is one statement of it, and is released by rolling that statement back. So they
 //! end with the session or its node, and survive a planned handover, like any other lock.
 //!
-//! They are lost if the system tablet's leader fails. A transaction then cannot commit its writes, and a session that holds
-//! session-level locks is terminated.
+//! They are lost if the system tablet's leader fails or cannot reach this node. So in a cluster the session holds them under a lease
+//! (`lease.rs`), which ends before another session can get them.
 
 use super::{
-    cancel::{Cancel, Reason},
+    cancel::locks_lost,
     connection::Connection,
+    lease::{Holder, Lease},
     transaction::SessionTransaction,
 };
 use crate::{
-    base::{features::Feature, ids::TransactionId, lock_mode::LockMode, sqlstate::SqlState},
+    base::{features::Feature, lock_mode::LockMode, sqlstate::SqlState},
     env::{Task, TaskClass},
     error::{Error, Result},
     kv::{self, AdvisoryKey, Kv, LockTarget},
 };
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc};
 
-/// How often the locks are checked in a cluster. On a single node that only keeps the owner from counting as idle.
-const RENEW_IN_CLUSTER: Duration = Duration::from_secs(1);
-const RENEW_ALONE: Duration = Duration::from_secs(600);
 /// The most locks of one session. Releasing one takes time in proportion to their number.
 const LOCKS_MAX: usize = 10_000;
 
@@ -41,7 +39,7 @@ struct Owner {
     kv: kv::Transaction,
     /// The statement of a request that has not succeeded. It may still wait, or have been granted.
     unfinished: Option<u32>,
-    has_session_locks: Rc<Cell<bool>>,
+    lease: Rc<Lease>,
     _renewing: Task<()>,
 }
 
@@ -99,22 +97,28 @@ impl AdvisoryLocks {
     }
 
     /// Fails if the locks were lost.
-    pub(super) async fn check(&self, kv: &Kv) -> Result<()> {
+    pub(super) async fn check(&self) -> Result<()> {
         match &self.owner {
-            Some(owner) if !self.held.is_empty() && !kv.renew_names(owner.kv.id()).await? => {
-                Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the session's advisory locks were lost")
-                    .with_detail("The leader of the system partition has failed, or could not reach this node.")
-                    .with_hint("Take the locks again, and run the transaction again."))
-            }
+            Some(owner) if !self.held.is_empty() && !owner.lease.renew().await? => Err(locks_lost()),
             _ => Ok(()),
         }
+    }
+
+    /// Tells the lease what relies on it.
+    fn note_holder(&self) {
+        let Some(owner) = &self.owner else { return };
+        owner.lease.holder.set(match self.held.values().any(|held| held.by_session > 0) {
+            true => Holder::Session,
+            false if self.held.is_empty() => Holder::None,
+            false => Holder::Transaction,
+        });
     }
 
     async fn release_unused(&mut self) {
         let Some(owner) = &mut self.owner else { return };
         let unused = self.held.extract_if(.., |_, held| held.by_session == 0 && held.by_transaction.is_none());
         let statements: Vec<u32> = unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()).collect();
-        owner.has_session_locks.set(self.held.values().any(|held| held.by_session > 0));
+        self.note_holder();
         if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
             let Owner { kv, .. } = *owner;
             return Box::pin(kv.rollback()).await;
@@ -139,18 +143,30 @@ impl Connection {
                 return acquired.map(|_| false);
             };
             self.advisory.held.insert(lock, Held { statement, by_session: 0, by_transaction: None });
+            self.note_lock(false);
         }
         let statement = self.open_transaction().kv.statement();
-        let AdvisoryLocks { owner, held } = &mut self.advisory;
-        match held.get_mut(&lock) {
+        match self.advisory.held.get_mut(&lock) {
             Some(held) if is_for_session => {
                 held.by_session = held.by_session.saturating_add(1);
-                owner.iter().for_each(|owner| owner.has_session_locks.set(true));
             }
             Some(held) => _ = held.by_transaction.get_or_insert(statement),
             None => {}
         }
-        self.see_previous_holder().await.map(|()| true)
+        self.advisory.note_holder();
+        Ok(true)
+    }
+
+    /// Precedes a statement: after a pause of the process it may come before the lease's own timer. A statement that
+    /// `gives_locks_back` needs no transaction-level locks.
+    pub fn check_lease(&self, gives_locks_back: bool) -> Result<()> {
+        match self.advisory.owner.as_ref().map(|owner| &owner.lease).filter(|lease| lease.has_ended()) {
+            Some(lease) if lease.holder.get() == Holder::Session || !gives_locks_back => {
+                lease.stop_holder();
+                self.cancel.check()
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Before a statement runs again: releases the session-level locks that it took, and takes again those that it released.
@@ -178,10 +194,10 @@ impl Connection {
         if self.advisory.owner.is_none() {
             let owner = cancel.race(kv::Transaction::begin_current(&kv)).await?;
             owner.set_session(self.process_id);
-            let has_session_locks = Rc::<Cell<bool>>::default();
-            let renewing = renew(kv.clone(), owner.id(), has_session_locks.clone(), cancel.clone());
-            let _renewing = kv.router().env().spawn(TaskClass::Background, renewing);
-            self.advisory.owner = Some(Box::new(Owner { kv: owner, unfinished: None, has_session_locks, _renewing }));
+            let lease = Rc::new(Lease::new(kv.clone(), owner.id(), cancel.clone()));
+            // In the class of heartbeats, so that queries do not delay it.
+            let _renewing = kv.router().env().spawn(TaskClass::Replication, lease.clone().keep());
+            self.advisory.owner = Some(Box::new(Owner { kv: owner, unfinished: None, lease, _renewing }));
         }
         let (Some(open), Some(owner)) = (&mut self.transaction, &mut self.advisory.owner) else {
             return Err(Error::internal("an advisory lock is taken outside of a transaction"));
@@ -191,35 +207,14 @@ impl Connection {
         open.link = Some(kv.link(open.kv.id(), owner.kv.id()));
         open.kv.forbid_one_hop_commit();
         owner.unfinished = Some(owner.kv.statement() + 1);
-        let locked = cancel.race(owner.kv.lock_name(LockTarget::Advisory(key), (mode, waits), timeout)).await;
+        let locking = async {
+            let is_locked = owner.kv.lock_name(LockTarget::Advisory(key), (mode, waits), timeout).await?;
+            if is_locked && !owner.lease.confirm().await? { Err(locks_lost()) } else { Ok(is_locked) }
+        };
+        let locked = cancel.race(locking).await;
         let statement = owner.unfinished.take_if(|_| locked.is_ok());
         open.link = None;
         self.advisory.attach(&kv, open);
         Ok(if locked? { statement } else { None })
-    }
-
-    /// Moves a snapshot at which nothing was read yet, so that the transaction sees what the lock's last holder has committed.
-    async fn see_previous_holder(&mut self) -> Result<()> {
-        let (core, cancel) = (self.core.clone(), self.cancel.clone());
-        let kv = &mut self.open_transaction().kv;
-        if kv.snapshot().is_none() || !kv.has_read_nothing() {
-            return Ok(());
-        }
-        if core.shard.control().clock_may_lag() {
-            cancel.race(core.shard.control().catch_up()).await?;
-        }
-        kv.move_snapshot_to_now().await.map(drop)
-    }
-}
-
-/// Runs as long as the owner exists.
-async fn renew(kv: Kv, owner: TransactionId, has_session_locks: Rc<Cell<bool>>, cancel: Rc<Cancel>) {
-    loop {
-        let pause = if kv.router().leaders_can_change() { RENEW_IN_CLUSTER } else { RENEW_ALONE };
-        kv.router().env().sleep(pause).await;
-        if has_session_locks.get() && matches!(kv.renew_names(owner).await, Ok(false)) {
-            tracing::warn!(transaction = %owner, "terminating a session that has lost its advisory locks");
-            return cancel.request(Reason::Terminated);
-        }
     }
 }

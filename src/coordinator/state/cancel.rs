@@ -35,6 +35,8 @@ pub enum Reason {
     Shutdown,
     /// Somebody has ended the session.
     Terminated,
+    /// The lease on the transaction's advisory locks has ended.
+    LocksLost,
 }
 
 impl Reason {
@@ -120,11 +122,19 @@ fn stopped(reason: Reason) -> Error {
     match reason {
         Reason::User => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
         Reason::Timeout => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout"),
+        Reason::LocksLost => locks_lost(),
         Reason::ClientGone => Error::new(SqlState::CONNECTION_FAILURE, "connection to client lost"),
         Reason::Shutdown | Reason::Terminated => {
             Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         }
     }
+}
+
+/// The error of a transaction that cannot rely on its advisory locks any more.
+pub(super) fn locks_lost() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "the session's advisory locks were lost")
+        .with_detail("The leader of the system partition has failed, or could not reach this node.")
+        .with_hint("Take the locks again, and run the transaction again.")
 }
 
 /// The timer of a session's statements: one task at most, however many statements there are. A statement only says when it

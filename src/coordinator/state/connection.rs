@@ -5,6 +5,7 @@ use super::{
     advisory::AdvisoryLocks,
     audit::{AuditEvent, AuditKind},
     cancel::Cancel,
+    granted::Granted,
     identity::{Login, Principal},
     notifications::Listening,
     replicas::ReplicaAccess,
@@ -78,6 +79,7 @@ pub struct Connection {
     pub cancel: Rc<Cancel>,
     pub activity: Rc<SessionActivity>,
     pub advisory: AdvisoryLocks,
+    pub granted: Granted,
     pub listening: Listening,
     pub sequences: super::drawn::SessionSequences,
     pub cursor_rows: super::cursor_rows::CursorRows,
@@ -135,6 +137,7 @@ impl Connection {
             cancel,
             activity,
             advisory: AdvisoryLocks::default(),
+            granted: Granted::default(),
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
             sequences: Default::default(),
             temporary: Default::default(),
@@ -254,6 +257,7 @@ impl Connection {
         let is_refreshed = self.cancel.race(open.kv.refresh(mark, without_epoch)).await?;
         if is_refreshed {
             open.made = made;
+            self.granted.clear();
         }
         Ok(is_refreshed)
     }
@@ -331,7 +335,7 @@ impl Connection {
     pub fn made_by_now(&self) -> Made {
         match self.catalog_change() {
             Some(change) => Made::by(&change.base),
-            None => self.core.shard.transactions().with_catalog(Made::by),
+            None => Made::by(&self.core.shard.catalog()),
         }
     }
 
@@ -340,8 +344,8 @@ impl Connection {
         let Some(open) = self.transaction.as_ref().filter(|open| open.kv.snapshot().is_some()) else {
             return Newer::default();
         };
-        let (then, now) = (open.made, self.made_by_now());
-        Newer::between(then, now)
+        let own = self.catalog_change().map(|change| self.granted.outdated_indexes(change)).unwrap_or_default();
+        Newer::between(&open.made, &self.made_by_now()).with_own_indexes(own)
     }
 
     /// Whether the tables of a plan still have the versions that it was made for.

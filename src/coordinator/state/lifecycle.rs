@@ -30,6 +30,7 @@ impl Connection {
     pub fn start_statement(&mut self) {
         self.statement_storages.clear();
         self.contended = None;
+        self.granted.start_statement(self.transaction.as_ref().map(|open| open.kv.mark()));
         let Some(open) = &mut self.transaction else { return };
         open.kv.set_level(self.settings.level());
         open.earlier_statements = open.kv.statement();
@@ -83,6 +84,7 @@ impl Connection {
     }
 
     fn note_end(&mut self, has_committed: bool) {
+        self.granted.clear();
         self.settings.end_transaction(has_committed);
         self.activity.end_transaction(has_committed);
         self.temporary.end_transaction(has_committed, self.core.shard.temporary_storages());
@@ -107,6 +109,7 @@ impl Connection {
             !open.deferred.is_empty()
                 || !open.audited.is_empty()
                 || !open.actions.is_empty()
+                || open.outcome.is_some()
                 || self.advisory.is_in_use()
         };
         if self.transaction.as_ref().is_some_and(has_more) {
@@ -125,8 +128,13 @@ impl Connection {
         let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
         let mut checked = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv()));
         let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
+        if let Some(SessionTransaction { kv, outcome: Some(row), .. }) = &mut self.transaction
+            && checked.is_ok()
+        {
+            checked = row.mark_committed(kv).await;
+        }
         if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
-            checked = self.advisory.check(core.shard.kv()).await;
+            checked = self.advisory.check().await;
         }
         if let Err(error) = checked {
             self.roll_back().await;

@@ -124,13 +124,17 @@ impl Connection {
         if has_names && !is_own && !cancel.race(kv.lock_name(LockTarget::Table(table), (mode, waits), timeout)).await? {
             return Err(not_available());
         }
-        if !mode.conflicts_with(LockMode::RowExclusive) {
-            return Ok(());
+        let is_news = !kv.has_locked_table(table);
+        if mode.conflicts_with(LockMode::RowExclusive) {
+            let fencing = Fencing { is_shared: mode == LockMode::Share, no_wait: !waits };
+            match kv.fence_table(table, fencing, timeout, cancel.requested()).await {
+                Err(error) if !waits && error.state() == SqlState::LOCK_NOT_AVAILABLE => return Err(not_available()),
+                fenced => fenced?,
+            }
         }
-        let fencing = Fencing { is_shared: mode == LockMode::Share, no_wait: !waits };
-        match kv.fence_table(table, fencing, timeout, cancel.requested()).await {
-            Err(error) if !waits && error.state() == SqlState::LOCK_NOT_AVAILABLE => Err(not_available()),
-            fenced => fenced,
+        if is_news {
+            self.note_table_lock(table);
         }
+        Ok(())
     }
 }

@@ -4,13 +4,13 @@ use super::audit::AuditEvent;
 use super::{constraints::DeferredChecks, notifications::PendingActions, replicas::DeferredWrites, visibility::Made};
 use crate::{
     error::Result,
-    kv::{self, Kv},
+    kv::{self, Kv, outcomes::OutcomeRow},
 };
 
 /// A session's open transaction.
 pub struct SessionTransaction {
     pub kv: kv::Transaction,
-    /// The storages and indexes that its snapshot shows.
+    /// The catalog that its snapshot shows.
     pub made: Made,
     /// Begun by BEGIN, so that it lasts until COMMIT or ROLLBACK.
     pub explicit: bool,
@@ -30,6 +30,8 @@ pub struct SessionTransaction {
     pub has_queried: bool,
     /// How many rows it has locked ahead of changing them.
     pub(super) locks_before_change: usize,
+    /// Present once the client has asked for its id.
+    pub outcome: Option<OutcomeRow>,
     /// See `advisory.rs`.
     pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
@@ -66,6 +68,7 @@ impl SessionTransaction {
             earlier_statements: 0,
             has_queried: false,
             locks_before_change: 0,
+            outcome: None,
             link: None,
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),

@@ -1,53 +1,146 @@
 //! What is too new for a transaction's snapshot.
 //!
 //! The catalog has no snapshots: a transaction sees the tables that there are now, and their rows as of its snapshot. That goes
-//! together as long as the table's storage is older than the snapshot. TRUNCATE and a change of the primary key put a new storage
-//! in place of the old one, and so does a table of the same name in place of one that was dropped; an older snapshot would show
-//! nothing there. So such a table is read at a later snapshot only: the transaction's moves on, if all that it has read is the same
-//! there (`kv/transaction/refresh.rs`), or the statement fails (40001).
+//! together as long as the definitions still describe those rows. They do not if another transaction has since
 //!
-//! An index that was made since has no entries for the snapshot either. Statements find their rows without it.
+//! - given the table a new storage, as TRUNCATE does, or created it;
+//! - renamed it, or given a column's or a view's name to something else (`catalog/redefinition.rs`);
+//! - added a column that the statement reads, which it may have filled too.
+//!
+//! Such a statement runs at a later snapshot only: the transaction's moves on, if all that it has read is the same there
+//! (`kv/transaction/refresh.rs`), or the statement fails (40001).
+//!
+//! An index that was made since has no entries for the snapshot either. Statements find their rows without it. The same holds for
+//! the transaction's own index on a table that has changed since the snapshot (`granted.rs`).
 //!
 //! Storages and indexes are numbered in the order in which they are made, so two numbers say what there was at some time.
 
 use crate::{
-    base::ids::StorageId,
-    catalog::{Catalog, Index, Table, TableKind},
+    base::{
+        fiber,
+        ids::{StorageId, TableId},
+    },
+    catalog::{Catalog, Index, Object, Table, TableKind},
+    sql::{
+        access::Need,
+        plan::{Body, Node, Statement},
+        utility::{CopySource, Utility},
+    },
 };
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
-/// What had been made at some time: all with lower numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Made {
-    storages: StorageId,
-    oids: u32,
-}
+/// The committed catalog at some time. By default nothing had been made.
+#[derive(Clone, Default)]
+pub struct Made(Option<Arc<Catalog>>);
 
 impl Made {
-    pub fn by(catalog: &Catalog) -> Made {
-        Made { storages: catalog.storages_end(), oids: catalog.oids_end() }
+    pub fn by(catalog: &Arc<Catalog>) -> Made {
+        Made(Some(catalog.clone()))
+    }
+
+    /// The version that a table had.
+    pub fn version_of(&self, table: TableId) -> Option<u32> {
+        self.0.as_ref()?.table(table).map(|table| table.version)
+    }
+
+    /// The first storage and the first oid that were not given out yet.
+    fn ends(&self) -> (StorageId, u32) {
+        self.0.as_ref().map_or_else(Default::default, |catalog| (catalog.storages_end(), catalog.oids_end()))
+    }
+
+    /// The name of a relation of the statement whose rows at that time do not fit its definition `now`. `own` is the catalog that
+    /// the statement was planned with.
+    pub fn outdated_relation(&self, now: &Made, own: &Catalog, statement: &Statement) -> Option<String> {
+        let newer = Newer::between(self, now);
+        let catalogs = self.0.as_deref().zip(now.0.as_deref());
+        let is_outdated = |table: &Table| {
+            newer.has_rows_of(table) || catalogs.is_some_and(|(then, now)| is_redefined(then, now, table, statement))
+        };
+        let mut tables = statement.dependencies.iter().filter_map(|(table, _)| own.table(*table));
+        if let Some(table) = tables.find(|table| !table.is_multi() && is_outdated(table)) {
+            return Some(table.name.clone());
+        }
+        let (then, now) = catalogs?;
+        statement.needs.iter().find_map(|need| match *need {
+            Need::Named(Object::View(oid), _) | Need::ThroughView(_, Object::View(oid), _) => {
+                now.view(oid).filter(|_| now.has_redefined_view(then, oid)).map(|view| view.name.clone())
+            }
+            _ => None,
+        })
     }
 }
 
-/// What others have made since a transaction's snapshot; nothing if there is none.
+impl PartialEq for Made {
+    fn eq(&self, other: &Made) -> bool {
+        self.0.as_deref().map(Catalog::version) == other.0.as_deref().map(Catalog::version)
+    }
+}
+
+fn is_redefined(then: &Catalog, now: &Catalog, table: &Table, statement: &Statement) -> bool {
+    // Rows that the transaction has put into a storage of its own do not depend on its snapshot.
+    let committed = now.table(table.id).filter(|committed| committed.storage == table.storage);
+    let Some((before, committed)) = then.table(table.id).zip(committed) else { return false };
+    let added = before.columns.len()..committed.columns.len();
+    now.has_redefined_table(then, table.id) || !added.is_empty() && reads_columns(statement, table.id, &added)
+}
+
+/// Whether a statement reads a table's columns at these positions. Rows that it changes or locks do not count: it fails on those
+/// that were written after the snapshot.
+fn reads_columns(statement: &Statement, table: TableId, positions: &Range<usize>) -> bool {
+    let reads = |read: &Table, columns: &[usize]| read.id == table && columns.iter().any(|at| positions.contains(at));
+    let mut pending: Vec<&Node> = statement.subplans.iter().map(|subplan| &subplan.plan).collect();
+    let within = |inner: &Statement| fiber::recurse(|| reads_columns(inner, table, positions));
+    match &statement.body {
+        Body::Query(node) => pending.push(node),
+        Body::Insert(insert) => pending.push(&insert.input),
+        Body::ChangeFound(change) => pending.push(&change.input),
+        Body::Write(write) => pending.extend(write.prelude.iter().map(|step| &step.subplan.plan).chain([&write.input])),
+        Body::PointRead(read) if reads(&read.table, &read.positions) => return true,
+        Body::Explain(explain) if within(&explain.statement) => return true,
+        Body::Utility(Utility::Copy(copy)) if !copy.from => {
+            return match &copy.source {
+                CopySource::Table { table, columns } => reads(table, columns),
+                CopySource::Query(query) => within(query),
+            };
+        }
+        _ => {}
+    }
+    while let Some(node) = pending.pop() {
+        if matches!(node, Node::Scan(scan) if !scan.with_key && reads(&scan.table, &scan.columns)) {
+            return true;
+        }
+        pending.extend(node.inputs());
+    }
+    false
+}
+
+/// What has been made since a transaction's snapshot; nothing if there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Newer {
     storages: Range<StorageId>,
     oids: Range<u32>,
+    /// The oids of the transaction's own indexes that have entries of later rows.
+    own_indexes: Vec<u32>,
 }
 
 impl Newer {
-    /// What was made after `then`, up to `now`.
-    pub fn between(then: Made, now: Made) -> Newer {
+    /// What others have made after `then`, up to `now`.
+    pub fn between(then: &Made, now: &Made) -> Newer {
+        let (then, now) = (then.ends(), now.ends());
         if then == now {
             return Newer::default();
         }
-        Newer { storages: then.storages..now.storages, oids: then.oids..now.oids }
+        Newer { storages: then.0..now.0, oids: then.1..now.1, own_indexes: Vec::new() }
+    }
+
+    /// Adds indexes of the transaction itself.
+    pub(super) fn with_own_indexes(self, own_indexes: Vec<u32>) -> Newer {
+        Newer { own_indexes, ..self }
     }
 
     /// Whether an index has no entries for the snapshot.
     pub fn has_index(&self, index: &Index) -> bool {
-        self.oids.contains(&index.completed.unwrap_or(index.oid))
+        self.oids.contains(&index.completed.unwrap_or(index.oid)) || self.own_indexes.contains(&index.oid)
     }
 
     /// Whether a table's storage has no rows for the snapshot.

@@ -28,7 +28,7 @@ pub use catalog_change::CatalogChange;
 pub(super) use commit::{Forgettable, outcome_unknown};
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
-pub use refresh::{Mark, ReadSet};
+pub use refresh::{AfterLock, Mark, ReadSet};
 pub use scan::Scan;
 pub use serializable::Recorder;
 pub use table_lock::Fencing;

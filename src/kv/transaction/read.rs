@@ -1,9 +1,9 @@
 //! The reads of a transaction, and the snapshot that they see.
 
-use super::{Mark, ReadSet, Recorder, Transaction, refresh, route, scan};
+use super::{AfterLock, Level, Mark, ReadSet, Recorder, Transaction, refresh, route, scan, serializable};
 use crate::{
     base::{
-        ids::{IndexId, TabletId},
+        ids::{IndexId, TableId, TabletId},
         time::Timestamp,
     },
     catalog::Table,
@@ -22,6 +22,9 @@ impl Transaction {
     /// What a read sees: the snapshot, which is taken now if there is none, and the writes of the statements so far.
     pub fn view(&mut self) -> ReadView {
         let own = self.kv.router().tablets().own();
+        if self.snapshot.is_none() && self.level != Level::ReadCommitted {
+            self.reads.catalog = Some(self.kv.router().catalog());
+        }
         let snapshot = self.snapshot.get_or_insert_with(|| Rc::new(own.begin_snapshot())).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
         ReadView { snapshot, transaction, statement: self.statement + 1, schema: None, expected: Expected::Nothing }
@@ -171,6 +174,23 @@ impl Transaction {
     /// Between two statements: moves the snapshot to this core's time, unless something that was read has changed.
     pub async fn move_snapshot_to_now(&mut self) -> Result<bool> {
         refresh::move_to_now(self).await
+    }
+
+    /// After a statement that was granted a lock: moves the snapshot past what the previous holder has committed, unless something
+    /// that was read has changed. `again_from` is the mark before that statement, if it could run again. For `without_epoch` see
+    /// [`Transaction::refresh`].
+    pub async fn follow_lock(&mut self, again_from: Option<Mark>, without_epoch: bool) -> Result<AfterLock> {
+        refresh::follow_lock(self, again_from, without_epoch).await
+    }
+
+    /// Whether a statement after `mark` has changed the catalog, which [`Transaction::refresh`] cannot undo.
+    pub fn has_defined_since(&self, mark: Mark) -> bool {
+        refresh::has_defined_since(self, mark)
+    }
+
+    /// Whether a table that it has locked has the same committed rows now as at the snapshot. This reads all of them twice.
+    pub async fn is_table_unchanged(&self, table: TableId) -> Result<bool> {
+        serializable::is_table_unchanged(self, table).await
     }
 
     /// For a caller that keeps its own read set: moves the snapshot past everything acknowledged so far, unless one of these user

@@ -15,6 +15,8 @@
 //!   come since, for the same reason. So none of them was written by anybody between S and the commit, and so not between T
 //!   and the commit: the first committer wins as ever.
 //! - Every snapshot is one of `Sequencer::last`; what is visible at T is decided when T is drawn, on every core.
+//! - A table that was read has the same name and columns at T (`catalog/redefinition.rs`), so the same query reads the same rows.
+//! - A schema change reads only tables that it has locked, and at snapshots of its own. Those reads need no record.
 //! - The old snapshot is let go only after the new one is registered, so that what either sees is kept meanwhile.
 //!
 //! The locks of the statement that failed are kept while it runs again, and given back after that where it has not written. So
@@ -22,13 +24,14 @@
 //! many who change one row, each would be overtaken by the others.
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
-use super::{Level, Recorder, Transaction, all};
+use super::{Recorder, Transaction, all};
 use crate::{
     base::{
-        ids::TabletId,
+        ids::{StorageId, TabletId},
         limits::{READS_REMEMBERED_MAX, REREAD_ROWS_MAX},
         time::Timestamp,
     },
+    catalog::Catalog,
     control::OVERDUE,
     error::Result,
     rpc::{Reread, Router, calls},
@@ -38,6 +41,7 @@ use futures_lite::future;
 use std::{
     collections::BTreeMap,
     rc::{Rc, Weak},
+    sync::Arc,
 };
 
 /// What a transaction has read that others may change meanwhile.
@@ -50,6 +54,19 @@ pub struct ReadSet {
     pub(super) hold: Weak<()>,
     /// The same reads without that bound, for the commit of a serializable transaction.
     pub(super) recorder: Recorder,
+    /// The committed catalog when the snapshot was taken or last moved.
+    pub(super) catalog: Option<Arc<Catalog>>,
+    /// The snapshot could not follow a lock, so later locks do not try again.
+    has_stayed: bool,
+}
+
+/// What became of the snapshot in [`Transaction::follow_lock`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AfterLock {
+    Moved,
+    /// It can move if the last statement runs again.
+    RunAgain,
+    Stays,
 }
 
 impl ReadSet {
@@ -97,6 +114,13 @@ impl ReadSet {
         !self.unknown
     }
 
+    /// Whether the table that had a storage when it was read has been redefined by `now`.
+    pub(super) fn is_redefined(&self, now: &Catalog, storages: impl FnOnce() -> Vec<StorageId>) -> bool {
+        let Some(then) = self.catalog.as_ref().filter(|then| then.version() < now.version()) else { return false };
+        let mut tables = storages().into_iter().filter_map(|storage| then.table_of_storage(storage));
+        tables.any(|table| now.has_redefined_table(then, table.id))
+    }
+
     /// Whether nothing was read, or is about to be.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty() && self.is_complete()
@@ -132,8 +156,7 @@ pub(super) fn mark(transaction: &Transaction) -> Mark {
 /// See [`Transaction::refresh`].
 pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_epoch: bool) -> Result<bool> {
     // Undoing a statement does not undo its change of the catalog.
-    let has_defined = transaction.catalog_change.is_some() && transaction.catalog_statement > mark.statement;
-    if has_defined || is_held_by_definition(transaction) || !transaction.reads.go_back(mark) {
+    if has_defined_since(transaction, mark) || !transaction.reads.go_back(mark) {
         return Ok(false);
     }
     // Under READ COMMITTED a statement may have written, and then dropped its snapshot.
@@ -147,9 +170,36 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
     move_to_now(transaction).await
 }
 
-/// Whether the snapshot stays because of a schema change, whose reads are not all recorded.
-fn is_held_by_definition(transaction: &Transaction) -> bool {
-    transaction.catalog_change.is_some() && transaction.level != Level::ReadCommitted
+/// See [`Transaction::has_defined_since`].
+pub(super) fn has_defined_since(transaction: &Transaction, mark: Mark) -> bool {
+    transaction.catalog_change.is_some() && transaction.catalog_statement > mark.statement
+}
+
+/// See [`Transaction::follow_lock`].
+pub(super) async fn follow_lock(
+    transaction: &mut Transaction,
+    again_from: Option<Mark>,
+    without_epoch: bool,
+) -> Result<AfterLock> {
+    let Some(from) = transaction.snapshot.as_ref().map(|old| old.timestamp()) else { return Ok(AfterLock::Moved) };
+    if transaction.reads.unknown || transaction.reads.has_stayed {
+        return Ok(AfterLock::Stays);
+    }
+    catch_up_with_writes(transaction, without_epoch).await?;
+    let now = transaction.kv.router().tablets().own().begin_snapshot();
+    if now.timestamp() == from || move_to_now(transaction).await? {
+        return Ok(AfterLock::Moved);
+    }
+    let reads = &transaction.reads.list;
+    if let Some(earlier) = again_from.and_then(|mark| reads.get(..mark.reads))
+        && compare(transaction, earlier, from, now.timestamp()).await?.is_some()
+        // A tablet also reports a change if it has too many rows to compare. The statement's reads may then be unchanged.
+        && compare(transaction, reads, from, from).await?.is_some()
+    {
+        return Ok(AfterLock::RunAgain);
+    }
+    transaction.reads.has_stayed = true;
+    Ok(AfterLock::Stays)
 }
 
 /// See [`Transaction::restart_statement`].
@@ -181,20 +231,42 @@ async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) ->
 /// See [`Transaction::move_snapshot_to_now`].
 pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     let Some(old) = &transaction.snapshot else { return Ok(true) };
-    if !transaction.reads.is_complete() || is_held_by_definition(transaction) {
+    if !transaction.reads.is_complete() {
         return Ok(false);
     }
     let router = transaction.kv.router();
-    let new = router.tablets().own().begin_snapshot();
-    let (from, to) = (old.timestamp(), new.timestamp());
-    let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
+    let (catalog, new) = (router.catalog(), router.tablets().own().begin_snapshot());
+    let Some(moved) = compare(transaction, &transaction.reads.list, old.timestamp(), new.timestamp()).await? else {
+        return Ok(false);
+    };
+    transaction.snapshot = Some(Rc::new(new));
+    (transaction.reads.catalog, transaction.reads.has_stayed) = (Some(catalog), false);
+    moved.into_iter().for_each(|(number, owner)| transaction.reads.list[number].0 = owner);
+    Ok(true)
+}
+
+/// Repeats reads at two times. If all give the same, returns the numbers of those whose keys have moved, with their new tablets.
+async fn compare(
+    transaction: &Transaction,
+    reads: &[(TabletId, Reread)],
+    from: Timestamp,
+    to: Timestamp,
+) -> Result<Option<Vec<(usize, TabletId)>>> {
+    let router = transaction.kv.router();
     let (catalog, mut moved) = (router.catalog(), Vec::new());
-    for (number, (tablet, read)) in transaction.reads.list.iter().enumerate() {
+    if transaction.reads.is_redefined(&catalog, || reads.iter().flat_map(|(_, read)| read.storages()).collect()) {
+        return Ok(None);
+    }
+    let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
+    for (number, (tablet, read)) in reads.iter().enumerate() {
+        if transaction.catalog_change.as_ref().is_some_and(|change| is_of_own_objects(read, &change.base)) {
+            continue;
+        }
         if let Reread::Key(key) = read
             && let Some(owner) = catalog.tablet_of_key(key).filter(|owner| owner != tablet)
         {
             if !has_moved_unchanged(router, key, (*tablet, from), (owner, to)).await? {
-                return Ok(false);
+                return Ok(None);
             }
             moved.push((number, owner));
         } else {
@@ -203,11 +275,15 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     }
     let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
     let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
-    if is_same {
-        transaction.snapshot = Some(Rc::new(new));
-        moved.into_iter().for_each(|(number, owner)| transaction.reads.list[number].0 = owner);
+    Ok(is_same.then_some(moved))
+}
+
+/// Whether a read concerns only tables and indexes that the transaction has added to the committed catalog.
+fn is_of_own_objects(read: &Reread, committed: &Catalog) -> bool {
+    match read {
+        Reread::Key(key) => committed.is_older_than_key(key),
+        Reread::Scans { .. } => read.storages().iter().all(|storage| *storage >= committed.storages_end()),
     }
-    Ok(is_same)
 }
 
 /// Whether a key has the same value on its new tablet as it had on the old one. Each tablet checks that it owned the key then.

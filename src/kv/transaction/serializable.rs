@@ -14,7 +14,7 @@ use super::{Transaction, all};
 use crate::{
     base::{
         features::Feature,
-        ids::{KeyspaceId, StorageId, TabletId},
+        ids::{KeyspaceId, StorageId, TableId, TabletId},
         sqlstate::SqlState,
     },
     catalog::{Catalog, Table},
@@ -107,7 +107,12 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     };
     router.require_feature(Feature::ApplicationSql)?;
     let catalog = router.catalog();
-    let (from, by_tablet) = (snapshot.timestamp(), by_tablet(recorded.take(), &catalog)?);
+    let recorded = recorded.take();
+    let read = || recorded.reads.iter().flat_map(|(_, read)| read.storages()).chain(recorded.whole.clone()).collect();
+    if transaction.reads.is_redefined(&catalog, read) {
+        return Err(not_serializable());
+    }
+    let (from, by_tablet) = (snapshot.timestamp(), by_tablet(recorded, &catalog)?);
     let reserve = |tablet: &TabletId, least| router.call(*tablet, calls::ReserveCommit { transaction: id, least });
     let reserved = all(transaction.participants.iter().map(|tablet| reserve(tablet, from)).collect()).await?;
     let to = reserved.iter().copied().max().unwrap_or(from);
@@ -126,6 +131,24 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     raised?;
     let is_broken = router.tablets().own().options().skip_read_validation;
     if checked?.into_iter().all(|is_same| is_same) || is_broken { Ok(()) } else { Err(not_serializable()) }
+}
+
+/// See [`Transaction::is_table_unchanged`].
+pub(super) async fn is_table_unchanged(transaction: &Transaction, table: TableId) -> Result<bool> {
+    let Some(snapshot) = &transaction.snapshot else { return Ok(true) };
+    let (router, from) = (transaction.kv.router(), snapshot.timestamp());
+    let catalog = router.catalog();
+    let Some(table) = catalog.table(table).filter(|_| router.is_enabled(Feature::ApplicationSql)) else {
+        return Ok(false);
+    };
+    transaction.kv.catch_up().await?;
+    let now = router.tablets().own().begin_snapshot();
+    let whole = Recorded { whole: [table.storage].into(), ..Recorded::default() };
+    let check = |(tablet, (reads, storages))| {
+        let call = calls::ValidateCommit { transaction: transaction.id, reads, storages, from, to: now.timestamp() };
+        router.call(tablet, call)
+    };
+    Ok(all(by_tablet(whole, &catalog)?.into_iter().map(check).collect()).await?.into_iter().all(|is_same| is_same))
 }
 
 type Checks = BTreeMap<TabletId, (Vec<Reread>, Vec<StorageId>)>;

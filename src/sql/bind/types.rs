@@ -23,7 +23,7 @@ const MODIFIER_OFFSET: i32 = 4;
 /// Types that PostgreSQL has and distdb lacks.
 const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
     tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange,\
-    anyrange,anymultirange,regdictionary,xid8,pg_snapshot,txid_snapshot";
+    anyrange,anymultirange,regdictionary,pg_snapshot,txid_snapshot";
 
 impl Binder<'_> {
     /// The type that a type name means, built in or user-defined.
@@ -246,6 +246,7 @@ fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
     let found = match name.as_str() {
         "char" => Some(DataType::of(TypeKind::Char)),
         "bit" => Some(DataType::of(TypeKind::Bit)),
+        "xid8" => Some(DataType::of(TypeKind::Int8)),
         "int2vector" => Some(DataType::vector_of(TypeKind::Int2)),
         "oidvector" => Some(DataType::vector_of(TypeKind::Oid)),
         name => DataType::from_name(name),

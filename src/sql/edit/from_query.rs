@@ -30,7 +30,7 @@ pub enum Fill {
         view: Option<Box<View>>,
     },
     /// Replaces the rows of a materialized view, or only removes them if its descriptor says that it is not populated.
-    Refresh(TableId),
+    Refresh { table: TableId, concurrently: bool },
 }
 
 impl Fill {
@@ -141,7 +141,7 @@ impl CatalogEdit for Refresh {
         }
         edit.catalog.put_view(View { is_populated: self.with_data, ..(*view).clone() });
         edit.lock(id);
-        edit.effects.fill = Some(Fill::Refresh(id));
+        edit.effects.fill = Some(Fill::Refresh { table: id, concurrently: self.concurrently });
         Ok(())
     }
 }

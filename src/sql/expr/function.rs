@@ -222,6 +222,7 @@ pub enum Function {
     SetConfig,
     Sleep,
     BackendPid,
+    /// `txid_current` in the plans of earlier releases.
     CurrentTransactionId,
     FormatType,
     /// obj_description, col_description, shobj_description: there are no comments.

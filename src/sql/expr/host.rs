@@ -18,6 +18,7 @@ pub enum HostCall {
     Sequence(SequenceCall),
     Routine(RoutineCall),
     Transaction(super::functions::locks::TransactionCall),
+    Outcome(super::functions::transactions::OutcomeCall),
     Backend(super::functions::backend::BackendCall),
     Cursor(super::functions::current_of::CursorColumn),
     /// The value of an uncorrelated subquery, by its number in the statement of this context.

@@ -55,6 +55,7 @@ const MODULES: &[&[Entry]] = &[
     functions::statistics::ENTRIES,
     functions::subquery::ENTRIES,
     functions::text_search::ENTRIES,
+    functions::transactions::ENTRIES,
     functions::type_facts::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,

@@ -90,3 +90,43 @@ fn an_upgrade_does_not_hide_that_a_table_lock_was_lost() {
     upgrade_table_lock(false, None);
     upgrade_table_lock(true, Some(SqlState::SERIALIZATION_FAILURE));
 }
+
+/// Cuts off a node with holders of a session-level and a transaction-level lock. Tells whether both had been stopped when a rival
+/// got either lock.
+fn are_holders_stopped_first(adjust: Adjust, is_on_leader: bool) -> bool {
+    let stopped = Rc::new(Cell::new(false));
+    let result = stopped.clone();
+    with_table_of(Plan { adjust, ..plan(1) }, async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (leader, other) = system_leader(&machines);
+        let (away, staying) = if is_on_leader { (leader, other) } else { (other, leader) };
+        let (mut of_session, mut of_transaction, mut rival) = (session(away), session(away), session(staying));
+        ask(&mut of_session, "SELECT pg_advisory_lock(1)").await.unwrap();
+        ask(&mut of_transaction, "BEGIN; SELECT pg_advisory_xact_lock(2)").await.unwrap();
+        // Renewals keep the locks for much longer than one lease.
+        env.sleep(Duration::from_secs(20)).await;
+        ask(&mut of_session, "SELECT 1").await.unwrap();
+        ask(&mut of_transaction, "SELECT 1").await.unwrap();
+        for other in machines.all.iter().filter(|machine| machine.id != away.id) {
+            machines.simulation.cut(away.address, other.address);
+            machines.simulation.cut(other.address, away.address);
+        }
+        let tries = "SELECT 1 WHERE pg_try_advisory_lock(1) OR pg_try_advisory_lock(2)";
+        while !ask(&mut rival, tries).await.is_ok_and(|answer| answer.ends_with("SELECT 1")) {
+            env.sleep(Duration::from_millis(20)).await;
+        }
+        // The idle session is closed without sending anything.
+        let is_closed = futures_lite::future::poll_once(of_session.watcher().terminated()).await.is_some();
+        stopped.set(is_closed && state(&mut of_transaction, "SELECT 1").await == Some(SqlState::SERIALIZATION_FAILURE));
+    });
+    result.get()
+}
+
+#[test]
+fn a_holder_that_is_cut_off_is_stopped_before_its_lock_is_granted_again() {
+    let control: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::IgnoredLeases);
+    for is_on_leader in [false, true] {
+        assert!(are_holders_stopped_first(|_| {}, is_on_leader), "on the leader: {is_on_leader}");
+        assert!(!are_holders_stopped_first(control, is_on_leader), "on the leader: {is_on_leader}");
+    }
+}

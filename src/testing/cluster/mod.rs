@@ -50,6 +50,8 @@ mod outage;
 #[cfg(test)]
 mod outage_tests;
 #[cfg(test)]
+mod outcome_tests;
+#[cfg(test)]
 mod page_tests;
 #[cfg(test)]
 mod read_committed_tests;
@@ -67,6 +69,8 @@ mod scale_tests;
 mod scan_tests;
 #[cfg(test)]
 mod serializable_tests;
+#[cfg(test)]
+mod snapshot_tests;
 #[cfg(test)]
 mod stale_catalog_tests;
 #[cfg(test)]

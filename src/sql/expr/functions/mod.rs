@@ -39,6 +39,7 @@ pub(crate) mod statistics;
 pub mod strings;
 pub(crate) mod subquery;
 pub(crate) mod text_search;
+pub(crate) mod transactions;
 pub(crate) mod type_facts;
 pub(crate) mod unicode;
 pub(crate) mod user_types;

@@ -10,7 +10,7 @@ use crate::{
     sql::expr::{
         Expr, constant,
         function::Function,
-        kinds::{ANY, BOOL, INT4, INT8, INTERVAL, REGCLASS, TEXT, TIMESTAMPTZ},
+        kinds::{ANY, BOOL, INT4, INTERVAL, REGCLASS, TEXT, TIMESTAMPTZ},
         registry::{Entry, scalar, table},
         resolve::Slot,
     },
@@ -29,7 +29,6 @@ const fn absent(name: &'static str, arguments: &'static [Slot], result: Slot) ->
 pub(crate) const ENTRIES: &[Entry] = &[
     scalar("pg_sleep_for", &[INTERVAL], VOID, sleep_for).volatile(),
     scalar("pg_sleep_until", &[TIMESTAMPTZ], VOID, sleep_until).volatile(),
-    scalar("pg_current_xact_id", &[], INT8, |call, _| Ok(Value::Int8(call.context.transaction_id as i64))).stable(),
     // The statistics views are read anew by each statement, and count it at once.
     scalar("pg_stat_clear_snapshot", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),

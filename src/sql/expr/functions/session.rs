@@ -33,7 +33,6 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("set_config", F::SetConfig, &[TEXT, TEXT, BOOL], TEXT).nullable().volatile(),
     signature("pg_sleep", F::Sleep, &[FLOAT8], TEXT).volatile(),
     signature("pg_backend_pid", F::BackendPid, &[], INT4).stable(),
-    signature("txid_current", F::CurrentTransactionId, &[], INT8).stable(),
     signature("pg_statistics_obj_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_conversion_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_ts_config_is_visible", F::IsVisible, &[OID], BOOL).stable(),
