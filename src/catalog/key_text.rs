@@ -4,8 +4,7 @@ use super::{Catalog, RECORDS_COLUMNS, SYSTEM_STORAGE, Table};
 use crate::base::{
     ids::IndexId,
     key::{self, decode_value},
-    text::to_text,
-    types::{DataType, TypeKind},
+    types::{DataType, TypeKind, Types},
     value::Value,
 };
 
@@ -42,8 +41,8 @@ pub fn stored_key(catalog: &Catalog, stored: &[u8]) -> String {
         None if storage == SYSTEM_STORAGE => return format!("(catalog) {}", hexadecimal(stored)),
         None => return format!("(storage {storage}) {}", hexadecimal(columns)),
     };
-    let texts = key_texts(table, index, columns);
-    let mut values = texts.map_or_else(|| hexadecimal(columns), |texts| catalog.types().resolve(&texts.join(", ")));
+    let texts = key_texts(table, index, columns, &catalog.types());
+    let mut values = texts.map_or_else(|| hexadecimal(columns), |texts| texts.join(", "));
     if let Some((end, _)) = values.char_indices().nth(CHARACTERS_MAX) {
         values = format!("{}…", &values[..end]);
     }
@@ -55,20 +54,20 @@ pub fn stored_key(catalog: &Catalog, stored: &[u8]) -> String {
 }
 
 /// An encoded primary key as its values between vertical bars. A bar or backslash in a value is escaped by a backslash.
-pub fn primary_key(table: &Table, columns: &[u8]) -> String {
-    let Some(texts) = key_texts(table, IndexId::PRIMARY, columns) else { return hexadecimal(columns) };
+pub fn primary_key(table: &Table, columns: &[u8], types: &Types) -> String {
+    let Some(texts) = key_texts(table, IndexId::PRIMARY, columns, types) else { return hexadecimal(columns) };
     texts.iter().map(|text| text.replace('\\', "\\\\").replace('|', "\\|")).collect::<Vec<_>>().join("|")
 }
 
 /// Bytes that are printable UTF-8 are shown as text, and an absent clustering key is left out.
-fn key_texts(table: &Table, index: IndexId, columns: &[u8]) -> Option<Vec<String>> {
+fn key_texts(table: &Table, index: IndexId, columns: &[u8], types: &Types) -> Option<Vec<String>> {
     let text = |(value, data_type): &(Value, DataType)| match value {
         Value::Null => "NULL".into(),
         Value::Bytea(bytes) if data_type.kind == TypeKind::Bytea => match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(char::is_control) => text.into(),
-            _ => to_text(value, *data_type),
+            _ => types.text_of(value, *data_type),
         },
-        _ => to_text(value, *data_type),
+        _ => types.text_of(value, *data_type),
     };
     let mut texts: Vec<String> = key_values(table, index, columns)?.iter().map(text).collect();
     let last = table.key_positions().last().and_then(|position| table.columns.get(position));

@@ -25,6 +25,7 @@ mod records;
 mod redefinition;
 pub mod repartition;
 mod restore;
+pub(crate) mod retired;
 pub mod ring;
 mod roles;
 pub(crate) mod routine;

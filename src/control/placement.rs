@@ -51,9 +51,11 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network, handovers: R
     while !network.has_left() {
         let topology = network.topology();
         if placed != Some(topology.version) && !successions.handovers.delays_removal(&topology, seat) {
-            let was_waiting = has_unsaved_rows(&replicas);
+            let was_waiting = has_unsaved_rows(router, &replicas);
             match place(router, &replicas, &network, &topology, seat).await {
-                Ok(()) => placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(&replicas)),
+                Ok(()) => {
+                    placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(router, &replicas))
+                }
                 Err(_) if failed.replace(topology.version) == Some(topology.version) => {}
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }
@@ -83,9 +85,9 @@ pub(super) async fn host_initial(router: &Router, network: &Network) -> Result<(
     }
 }
 
-/// Whether a diverged replica waits for its rows to be saved. It is not removed until then.
-fn has_unsaved_rows(replicas: &Replicas) -> bool {
-    Appointee::all(replicas).iter().any(is_unsaved)
+/// Whether a diverged or evicted replica waits for its rows to be saved. It is not removed until then.
+fn has_unsaved_rows(router: &Router, replicas: &Replicas) -> bool {
+    Appointee::all(replicas).iter().any(is_unsaved) || router.tablets().multi().salvage().has_evicted()
 }
 
 fn is_unsaved(appointee: &Appointee) -> bool {
@@ -106,8 +108,8 @@ async fn place(router: &Router, replicas: &Replicas, network: &Network, topology
         let is_wanted =
             here.any(|place| incarnation.is_none_or(|stored| placed_incarnation(stored) == place.incarnation));
         let appointee = Appointee::of(replicas, tablet).inspect(|appointee| appointee.follow(topology));
-        let is_wanted = is_wanted || appointee.as_ref().is_some_and(is_unsaved);
-        if topology.tablets.contains_key(&tablet) && !is_wanted || topology.is_removed(tablet) {
+        let is_gone = topology.tablets.contains_key(&tablet) && !is_wanted || topology.is_removed(tablet);
+        if is_gone && !appointee.as_ref().is_some_and(is_unsaved) && router.tablets().multi().salvage().evict(tablet) {
             tracing::info!(%tablet, "the replica has moved away and is removed");
             router.tablets().multi().remove(tablet);
             replicas.remove(tablet).await?;

@@ -12,6 +12,7 @@ pub(crate) mod first;
 pub(crate) mod gauge;
 pub(crate) mod late;
 pub(crate) mod limited;
+mod long_entries;
 mod modify;
 mod owner;
 mod position;

@@ -9,6 +9,7 @@ use super::{
     entries::RowKeys,
     gauge::{Gauge, LATE_ROWS_MIN},
     late::Late,
+    long_entries::LongEntries,
     owner::TabletContext,
     position::{Part, Position},
     ranges::{has_whole_keys, ranges},
@@ -93,6 +94,8 @@ pub struct Source {
     records: Option<RecordReader>,
     /// The replica's own snapshot, which such a scan reads at.
     _snapshot: Option<Snapshot>,
+    /// Of an index of a multi-leader table.
+    long_entries: LongEntries,
 }
 
 impl Source {
@@ -117,6 +120,7 @@ impl Source {
         Ok(Source {
             records,
             _snapshot: None,
+            long_entries: LongEntries::default(),
             tablet,
             keyspace,
             view,
@@ -154,6 +158,9 @@ impl Source {
         };
         let most = self.plan.rows_per_key.as_deref().map(|count| constant(count, &self.context)).transpose()?;
         self.has_ranges = true;
+        if self.records.is_some() && self.plan.index != IndexId::PRIMARY {
+            self.long_entries.ranges = ranges.iter().map(|(_, range)| range.clone()).collect();
+        }
         match &mut self.points {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
@@ -233,6 +240,9 @@ impl Source {
             for part in &mut self.parts {
                 part.check_ownership(&self.view, &self.keyspace, self.plan.index).await?;
             }
+            if !self.long_entries.ranges.is_empty() {
+                Box::pin(self.read_long_entries()).await?;
+            }
             self.is_ownership_checked = true;
         }
         if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
@@ -270,6 +280,16 @@ impl Source {
         part.has_strays = has_strays;
         self.view = ReadView::at(snapshot.timestamp());
         self._snapshot = Some(snapshot);
+        Ok(())
+    }
+
+    async fn read_long_entries(&mut self) -> Result<()> {
+        let (replicas, table) = (self.tablet.fragments.router().tablets().multi(), &*self.plan.table);
+        let is_wanted =
+            |entry: &[u8]| self.long_entries.covers(entry) && self.parts[0].has(&self.keyspace, table, entry);
+        let entries =
+            replicas.long_entries(self.tablet.id, (table, self.plan.index), self.view.snapshot, is_wanted).await?;
+        self.long_entries = LongEntries::new(entries, self.plan.reverse);
         Ok(())
     }
 
@@ -428,8 +448,14 @@ impl Source {
 
     /// Fills a batch from the entries of an index alone.
     async fn read_entries(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
-        while !gauge.is_full(batch) && self.advance().await? {
-            let (Some((scan, _)), Some(covered)) = (self.position.current(), &self.covered) else { break };
+        while !gauge.is_full(batch) {
+            let current = if self.advance().await? { self.position.current() } else { None };
+            let Some(covered) = &self.covered else { break };
+            while let Some(long) = self.long_entries.next_before(current.map(|(scan, _)| scan.key())) {
+                covered.push(&long, &[], batch)?;
+                gauge.estimate += long.len();
+            }
+            let Some((scan, _)) = current else { break };
             covered.push(scan.key(), scan.value(), batch)?;
             gauge.estimate += scan.key().len();
             if batch.rows % ROWS_BETWEEN_YIELDS == 1 {
@@ -445,8 +471,13 @@ impl Source {
         let mut row_keys = RowKeys::new(&self.plan.table, self.plan.index)?;
         let is_local = !self.plan.table.is_placed_by_own_columns(self.plan.index);
         let (mut entries, mut bytes) = (0usize, 0);
-        while batch.rows + self.row_keys.len() < rows_max && bytes < BATCH_BYTES && self.advance().await? {
-            let Some((scan, part)) = self.position.current() else { break };
+        while batch.rows + self.row_keys.len() < rows_max && bytes < BATCH_BYTES {
+            let current = if self.advance().await? { self.position.current() } else { None };
+            while let Some(long) = self.long_entries.next_before(current.map(|(scan, _)| scan.key())) {
+                let (tablet, key) = row_keys.of_entry(&self.plan.table, &self.keyspace, self.tablet.id, &long, &[])?;
+                self.row_keys.push((tablet, key.to_vec()));
+            }
+            let Some((scan, part)) = current else { break };
             let own = &self.parts[part].tablet;
             let (tablet, key) =
                 row_keys.of_entry(&self.plan.table, &self.keyspace, own.id, scan.key(), scan.value())?;

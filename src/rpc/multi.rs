@@ -12,7 +12,7 @@ use crate::{
     },
     cluster::proto::Proto,
     error::{Effect, Error, Result},
-    replication::multi::proto::{DigestRequest, Freshness, RepairRequest},
+    replication::multi::proto::{DigestRequest, Freshness, RepairRequest, ReplicaStatus},
     tablet::{Call, Family, multi::records_of},
     transport::Class,
 };
@@ -25,6 +25,8 @@ const REPAIR_MAX: Duration = Duration::from_secs(120);
 /// How long to wait for a replica that is starting or being moved, and how often to ask.
 const START_WAIT_MAX: Duration = Duration::from_secs(5);
 const START_PAUSE: Duration = Duration::from_millis(20);
+/// How long a core has to report the state of its replicas.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The result of [`Router::anti_entropy`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +62,15 @@ impl Router {
     pub fn takes_writes(&self, seat: Seat) -> bool {
         let multi = self.tablets().multi();
         seat.node == self.node() || self.is_reachable(seat) && !multi.is_paused() && !multi.is_node_paused(seat.node)
+    }
+
+    /// The state of a core's multi-leader replicas; none if the core does not answer soon.
+    pub async fn multi_status(&self, seat: Seat) -> Vec<ReplicaStatus> {
+        if self.network().is_some_and(|network| network.misses(seat.node)) {
+            return Vec::new();
+        }
+        let reply = self.env().timeout(STATUS_WAIT_MAX, self.call_seat(seat, calls::GetMultiStatus)).await;
+        reply.and_then(Result::ok).map(|status| status.0.replicas).unwrap_or_default()
     }
 
     /// Calls one replica of a multi-leader tablet.

@@ -134,8 +134,9 @@ impl Shard {
     pub async fn open(env: Env, options: Options) -> Result<Shard> {
         let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } = options;
         let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
-        let index_key: IndexKey = |table, keyspace, index, key, values| {
-            Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry)
+        let index_key: IndexKey = |table, keyspace, index, key, values, is_limited| match is_limited {
+            true => Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry),
+            false => Layout::new(table, keyspace).long_index_entry(index, key, values),
         };
         let storage =
             tablet::Options { index_key, core: id, sequencer, log, lsm, transactions, raft: replication, catalog };

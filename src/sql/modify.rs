@@ -179,6 +179,14 @@ impl<'a> Layout<'a> {
         Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Put(value)))
     }
 
+    /// The key of a row's entry in a local index that is not unique, however long it is. It may be too long to be stored.
+    pub fn long_index_entry(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<Vec<u8>> {
+        let (_, _, bucket, primary_key) =
+            key::split(row_key).ok_or_else(|| Error::internal("row key without a prefix"))?;
+        let (columns, _) = self.key_columns(index, values)?;
+        Ok([&key::prefix(self.table.storage, index.id, bucket)[..], &columns, primary_key].concat())
+    }
+
     /// What the entries of all rows that collide with this one in a unique index begin with. That is the whole key of the entry
     /// unless the index is deferrable. `None` if the row collides with none: it has a NULL there, or does not meet the predicate.
     pub fn unique_prefix(&self, index: &Index, values: &[Value]) -> Result<Option<Vec<u8>>> {

@@ -7,8 +7,7 @@ use crate::{
         json::{self, Json},
         merge::{self, Version},
         row::{self, RowReader},
-        text,
-        types::{DataType, TypeKind},
+        types::{DataType, TypeKind, Types},
         value::Value,
     },
     catalog::{HiddenColumn, Table},
@@ -18,11 +17,11 @@ use crate::{
 use std::sync::Arc;
 
 /// The columns of a stored row, as the members of a JSON object.
-pub fn json_members(table: &Table, row: &[u8]) -> Result<Vec<(String, Json)>> {
+pub fn json_members(table: &Table, row: &[u8], types: &Types) -> Result<Vec<(String, Json)>> {
     let (row, mut members) = (RowReader::new(row)?, Vec::new());
     for (position, column) in table.live_columns() {
         let value = row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
-        members.push((column.name.clone(), to_json(&value, column.data_type)));
+        members.push((column.name.clone(), to_json(&value, column.data_type, types)));
     }
     Ok(members)
 }
@@ -96,7 +95,8 @@ impl RecordReader {
     }
 
     fn version(&self, version: &Version<'_>) -> Result<Json> {
-        let columns = json_members(&self.table, version.row)?;
+        // A multi-leader table has no user-defined types.
+        let columns = json_members(&self.table, version.row, &Types::default())?;
         let stamps = version.vector.stamps().iter();
         let vector =
             stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
@@ -109,16 +109,16 @@ impl RecordReader {
 }
 
 /// Booleans, finite numbers, JSON, one-dimensional arrays and NULL are native; other values are their text.
-fn to_json(value: &Value, data_type: DataType) -> Json {
+fn to_json(value: &Value, data_type: DataType, types: &Types) -> Json {
     use TypeKind as K;
     match value {
         Value::Null => Json::Null,
         Value::Bool(truth) => Json::Bool(*truth),
         Value::Array(array) if array.dimensions.len() <= 1 => {
-            Json::Array(array.values.iter().map(|element| to_json(element, data_type.element())).collect())
+            Json::Array(array.values.iter().map(|element| to_json(element, data_type.element(), types)).collect())
         }
         _ => {
-            let text = text::to_text(value, data_type);
+            let text = types.text_of(value, data_type);
             let is_number = matches!(data_type.kind, K::Int2 | K::Int4 | K::Int8 | K::Float4 | K::Float8 | K::Numeric);
             let is_native = !data_type.array && (is_number || matches!(data_type.kind, K::Json | K::Jsonb));
             is_native.then(|| json::parse(&text).ok()).flatten().unwrap_or(Json::String(text))

@@ -6,7 +6,7 @@
 //!
 //! Invariant: nothing is removed while an open snapshot may read it. A reader of a table that is dropped meanwhile reads to the end.
 
-use super::TabletSet;
+use super::{TabletSet, leader::Appointee, raft::Replica};
 use crate::{
     base::{
         ids::{IndexId, StorageId},
@@ -88,7 +88,26 @@ impl TabletSet {
             }
         }
         let gone = Rc::new(gone);
-        trees.iter().for_each(|tree| tree.leave_out(gone.clone()));
+        self.own().lsm().leave_out(gone.clone());
+        for replica in self.raft().map(|replicas| replicas.all()).unwrap_or_default() {
+            let is_saved = |storage: &StorageId| self.has_saved_late_writes(&replica, *storage);
+            let own = match gone.storages.iter().all(is_saved) {
+                true => gone.clone(),
+                false => {
+                    let storages = gone.storages.iter().copied().filter(is_saved).collect();
+                    Rc::new(Gone { storages, indexes: gone.indexes.clone() })
+                }
+            };
+            replica.lsm().into_iter().for_each(|tree| tree.leave_out(own.clone()));
+        }
+    }
+
+    /// False while a replica may have writes to a dropped storage that are yet to be listed in `system.divergent_ops`.
+    fn has_saved_late_writes(&self, replica: &Replica, storage: StorageId) -> bool {
+        match self.raft().and_then(|replicas| Appointee::of(replicas, replica.tablet)) {
+            Some(appointee) => !appointee.may_have_lost_rows(),
+            None => !replica.is_private() || self.multi().salvage().is_searched(replica.tablet, storage),
+        }
     }
 
     /// What the catalog does not have any more: storages that trees have data of, and all indexes there ever were.

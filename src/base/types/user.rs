@@ -236,6 +236,13 @@ impl Types {
         })
     }
 
+    /// A value as text, in the default style.
+    pub fn text_of(&self, value: &Value, data_type: DataType) -> String {
+        let mut text = Vec::new();
+        text::write_with(value, data_type, &Style { types: self.clone(), ..Style::default() }, &mut text);
+        String::from_utf8_lossy(&text).into_owned()
+    }
+
     /// The text with names and values in place of their placeholders.
     pub fn resolve(&self, text: &str) -> String {
         self.substitute(text, |meaning| meaning)
@@ -275,9 +282,7 @@ impl Types {
         let (oid, digits) = placeholder.strip_prefix(&VALUE_PLACEHOLDER[1..])?.split_once(':')?;
         let data_type = catalog.base_type(visible(oid)?).filter(|found| found.kind.user_oid().is_some())?;
         let value = row::RowReader::new(&text::parse_hexadecimal(digits).ok()?).ok()?.get(0, data_type).ok()??;
-        let mut shown = Vec::new();
-        text::write_with(&value, data_type, &Style { types: self.clone(), ..Style::default() }, &mut shown);
-        String::from_utf8(shown).ok()
+        Some(self.text_of(&value, data_type))
     }
 }
 

@@ -1,22 +1,27 @@
 //! Saves the rows of a diverged replica to `system.divergent_ops`, after which the replica is replaced.
 //!
 //! It lists each row that the replica changed after its log forked, unless the table has that very row now. The rows are
-//! upserted, so the job starts over after a failure or a restart. Hinted writes to multi-leader tables that come too
-//! late go to the same table.
+//! upserted, so the job starts over after a failure or a restart. Writes to multi-leader tables that come too late go to
+//! the same table: hinted ones, and those that `salvage.rs` finds.
 
 use super::{change_catalog, retry_after, running};
 use crate::{
     base::{
         hash,
-        ids::{DatabaseId, IndexId, TabletId},
+        ids::{DatabaseId, IndexId, StorageId, TabletId},
         json::Json,
         key,
         limits::{KEY_BYTES_MAX, PARTITION_PAGE_BYTES, ROW_BYTES_MAX},
         merge,
         time::Timestamp,
+        types::Types,
         value::Value,
     },
-    catalog::{Catalog, Table, key_text},
+    catalog::{
+        Catalog, Table, key_text,
+        retired::{NamedTable, RetiredStorage},
+        system_tablet,
+    },
     coordinator::{
         Session, Startup,
         state::{
@@ -34,7 +39,6 @@ use crate::{
 use std::{
     collections::BTreeMap,
     rc::{Rc, Weak},
-    sync::Arc,
 };
 
 /// Rows that are saved in one transaction.
@@ -51,9 +55,10 @@ const UPSERT: &str = "INSERT INTO system.divergent_ops (schema_name, table_name,
 
 /// The replica's newest version of a row.
 struct RowVersion {
-    table: Arc<Table>,
-    /// Where the row belongs now.
-    tablet: TabletId,
+    table: Rc<NamedTable>,
+    /// Where the row belongs now; `None` if its storage is retired.
+    tablet: Option<TabletId>,
+    epoch: u64,
     key: Vec<u8>,
     /// `None` if it was deleted.
     row: Option<Vec<u8>>,
@@ -63,7 +68,7 @@ struct RowVersion {
 pub(super) async fn run(core: Weak<Core>) {
     if let Some(running) = running(&core) {
         let core = core.clone();
-        running.shard.kv().hints().save_late_with(Box::new(move |late| Box::pin(save_late(core.clone(), late))));
+        running.shard.kv().hints().save_late_with(Box::new(move |late| Box::pin(save_hinted(core.clone(), late))));
     }
     while let Some(core) = running(&core) {
         let Some(replicas) = core.shard.tablets().raft() else { return };
@@ -85,55 +90,93 @@ pub(super) async fn run(core: Weak<Core>) {
     }
 }
 
+/// What is known of a storage that the catalog calls gone. `None` if no leader-follower or multi-leader table has had it.
+pub(super) async fn retired(core: &Core, storage: StorageId) -> Result<Option<RetiredStorage>> {
+    // A core installs a catalog before the system tablet has learnt the decision. These wait for it, and pass its timestamp.
+    core.shard.control().refresh_catalog().await?;
+    core.shard.control().catch_up().await?;
+    let system = system_tablet(&core.shard.catalog());
+    let row = core.shard.kv().get_latest(system, RetiredStorage::key(storage), None).await?;
+    row.as_deref().map(RetiredStorage::decode).transpose()
+}
+
+/// Finds the tables of storages, current or retired, for keys in ascending order.
+struct Tables<'a> {
+    core: &'a Core,
+    catalog: &'a Catalog,
+    last: Option<(StorageId, Option<Rc<NamedTable>>)>,
+}
+
+impl Tables<'_> {
+    async fn of(&mut self, storage: StorageId) -> Result<Option<Rc<NamedTable>>> {
+        if self.last.as_ref().is_none_or(|(last, _)| *last != storage) {
+            let table = match self.catalog.is_gone(storage) {
+                true => retired(self.core, storage).await?.map(|retired| retired.table),
+                false => self.catalog.table_of_storage(storage).and_then(|table| self.catalog.named(table)),
+            };
+            self.last = Some((storage, table.map(Rc::new)));
+        }
+        Ok(self.last.as_ref().and_then(|(_, table)| table.clone()))
+    }
+}
+
 /// Returns the number of rows.
 async fn save(core: &Rc<Core>, tree: &Transactions, divergence: Divergence) -> Result<usize> {
-    // A table that the catalog lacks counts as dropped.
     core.shard.control().refresh_catalog().await?;
     let (catalog, mut saved) = (core.shard.catalog(), 0);
+    let mut tables = Tables { core, catalog: &catalog, last: None };
     let mut latest = tree.lsm().latest(Vec::new(), divergence.since);
     loop {
-        let page = next_page(core, &catalog, (tree, &mut latest), divergence.since).await?;
+        let page = next_page(&mut tables, (tree, &mut latest), divergence).await?;
         if page.is_empty() {
             return Ok(saved);
         }
         let snapshot = core.shard.begin_snapshot();
         let view = ReadView::at(core.shard.control().read_timestamp_for_latest(snapshot.timestamp()));
-        let keys: Vec<_> = page.iter().map(|version| (version.tablet, version.key.clone())).collect();
+        let keys: Vec<_> = page.iter().filter_map(|version| Some((version.tablet?, version.key.clone()))).collect();
         let mut memory = core.shard.scratch().budget().hold(0);
-        let current = core.shard.kv().get_many(view, &keys, |bytes| memory.grow(bytes)).await?;
-        let lost = page.iter().zip(current).filter(|(version, current)| version.row != *current);
-        saved += save_rows(core, &catalog, divergence.epoch, lost.map(|(version, _)| version).collect()).await?;
+        let mut current = core.shard.kv().get_many(view, &keys, |bytes| memory.grow(bytes)).await?.into_iter();
+        let is_lost =
+            |version: &&RowVersion| version.tablet.is_none() || current.next().is_none_or(|row| version.row != row);
+        let lost: Vec<&RowVersion> = page.iter().filter(is_lost).collect();
+        saved += save_rows(core, &catalog, lost).await?;
     }
 }
 
-/// Saves hinted records under epoch 0. A late delete of a row that is gone has lost nothing.
-async fn save_late(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
+async fn save_hinted(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
     let core = running(&core).ok_or_else(|| Error::internal("the node is stopping"))?;
-    let (catalog, mut versions) = (core.shard.catalog(), Vec::new());
-    for Entry { key, record } in late {
-        let header = merge::header(&record)?;
-        let table = key::split(&key).and_then(|(storage, ..)| catalog.table_of_storage(storage));
-        if let (Some(table), Some(tablet), Some(row)) = (table, catalog.tablet_of_key(&key), header.row) {
-            let (table, key, row) = (table.clone(), key.to_vec(), Some(row.to_vec()));
-            versions.push(RowVersion { table, tablet, key, row, at: header.stamp });
+    save_records(&core, late).await.map(drop)
+}
+
+/// Saves records of multi-leader tables, and returns the number of rows. A record's siblings are numbered in the column `epoch`.
+/// A late delete of a row that is gone has lost nothing.
+pub(super) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result<usize> {
+    let (catalog, mut versions, mut saved) = (core.shard.catalog(), Vec::new(), 0);
+    let mut tables = Tables { core, catalog: &catalog, last: None };
+    for Entry { key, record } in records {
+        let Some((storage, ..)) = key::split(&key) else { continue };
+        let Some(table) = tables.of(storage).await? else { continue };
+        for (epoch, sibling) in (0..).zip(merge::versions(&record)?) {
+            let (table, key, row) = (table.clone(), key.to_vec(), Some(sibling.row.to_vec()));
+            versions.push(RowVersion { table, tablet: None, epoch, key, row, at: sibling.stamp });
         }
     }
     for page in versions.chunks(PAGE_ROWS_MAX) {
-        save_rows(&core, &catalog, 0, page.iter().collect()).await?;
+        saved += save_rows(core, &catalog, page.iter().collect()).await?;
     }
-    Ok(())
+    Ok(saved)
 }
 
 /// Returns the number of rows.
-async fn save_rows(core: &Rc<Core>, catalog: &Catalog, epoch: u64, versions: Vec<&RowVersion>) -> Result<usize> {
+async fn save_rows(core: &Rc<Core>, catalog: &Catalog, versions: Vec<&RowVersion>) -> Result<usize> {
     let mut by_database: BTreeMap<DatabaseId, Vec<Vec<Value>>> = BTreeMap::new();
-    let node = core.shard.control().topology().name_of(core.shard.router().node());
+    let (node, types) = (core.shard.control().topology().name_of(core.shard.router().node()), catalog.types());
     for version in versions {
-        let Some(schema) = catalog.schema(version.table.schema) else { continue };
-        let epoch = Value::Int8(i64::try_from(epoch).unwrap_or(i64::MAX));
-        let names = [&schema.name, &version.table.name, &node].map(Value::text);
-        let values = names.into_iter().chain([epoch]).chain(version.values(core.shard.env().wall_micros())?);
-        by_database.entry(schema.database).or_default().push(values.collect());
+        let NamedTable { database, schema, table } = &*version.table;
+        let epoch = Value::Int8(i64::try_from(version.epoch).unwrap_or(i64::MAX));
+        let names = [schema, &table.name, &node].map(Value::text);
+        let values = names.into_iter().chain([epoch]).chain(version.values(&types, core.shard.env().wall_micros())?);
+        by_database.entry(*database).or_default().push(values.collect());
     }
     let saved = by_database.values().map(Vec::len).sum();
     for (database, rows) in by_database {
@@ -142,30 +185,32 @@ async fn save_rows(core: &Rc<Core>, catalog: &Catalog, epoch: u64, versions: Vec
     Ok(saved)
 }
 
-/// The next rows that were changed after a time; empty at the end.
+/// The next rows that were changed after the fork; empty at the end.
 async fn next_page(
-    core: &Core,
-    catalog: &Catalog,
+    tables: &mut Tables<'_>,
     (tree, latest): (&Transactions, &mut Latest),
-    since: Timestamp,
+    Divergence { epoch, since, .. }: Divergence,
 ) -> Result<Vec<RowVersion>> {
     let (mut page, mut bytes, mut keys, ownership) = (Vec::new(), 0, 0usize, tree.ownership_now());
     while page.len() < PAGE_ROWS_MAX && bytes < PARTITION_PAGE_BYTES && latest.next().await? {
         keys += 1;
         if keys.is_multiple_of(KEYS_BETWEEN_YIELDS) {
-            core.shard.env().yield_if_needed().await;
+            tables.core.shard.env().yield_if_needed().await;
         }
         let split = key::split(latest.key()).filter(|_| latest.timestamp() > since);
         let Some((storage, IndexId::PRIMARY, ..)) = split else { continue };
-        let place = catalog.table_of_storage(storage).zip(catalog.position_of_key(latest.key()));
-        let Some((table, (keyspace, position))) = place else { continue };
+        let Some(table) = tables.of(storage).await? else { continue };
+        let place = tables.catalog.position_of_key(latest.key());
         // What a partition move has copied here, or has deleted behind itself, is no write of a client.
-        let period = ownership.as_ref().and_then(|ownership| ownership.current(keyspace.id));
-        if period.is_none_or(|period| period.owned.contains(&position)) {
+        let is_owned = place.as_ref().is_none_or(|(keyspace, position)| {
+            let period = ownership.as_ref().and_then(|ownership| ownership.current(keyspace.id));
+            period.is_none_or(|period| period.owned.contains(position))
+        });
+        if is_owned {
             let (key, row) = (latest.key().to_vec(), latest.value().map(<[u8]>::to_vec));
             bytes += key.len() + row.as_ref().map_or(0, Vec::len);
-            let tablet = keyspace.tablet_at(&position);
-            page.push(RowVersion { table: table.clone(), tablet, key, row, at: latest.timestamp() });
+            let tablet = place.map(|(keyspace, position)| keyspace.tablet_at(&position));
+            page.push(RowVersion { table, tablet, epoch, key, row, at: latest.timestamp() });
         }
     }
     Ok(page)
@@ -174,12 +219,13 @@ async fn next_page(
 impl RowVersion {
     /// The columns `key`, `data` and `written_at`. Timestamps run ahead of the wall clock after the system tablet has changed
     /// its leader, so the time is capped.
-    fn values(&self, now_micros: i64) -> Result<[Value; 3]> {
-        let mut key = key_text::primary_key(&self.table, self.key.get(key::PREFIX_BYTES..).unwrap_or_default());
+    fn values(&self, types: &Types, now_micros: i64) -> Result<[Value; 3]> {
+        let table = &self.table.table;
+        let mut key = key_text::primary_key(table, self.key.get(key::PREFIX_BYTES..).unwrap_or_default(), types);
         if key.len() > KEY_TEXT_BYTES_MAX {
             key = format!("{}{:016x}", shortened(&key, KEY_TEXT_BYTES_MAX), hash::bytes(&self.key));
         }
-        let data = self.row.as_deref().map(|row| row_json(&self.table, row)).transpose()?;
+        let data = self.row.as_deref().map(|row| row_json(table, row, types)).transpose()?;
         let micros =
             i64::try_from(self.at.millis()).unwrap_or(0).saturating_mul(1000).min(now_micros) - UNIX_TO_2000_MICROS;
         Ok([Value::text(key), data.map_or(Value::Null, Value::text), Value::Timestamptz(micros)])
@@ -191,13 +237,13 @@ fn shortened(text: &str, bytes: usize) -> String {
 }
 
 /// A stored row as a JSON object. If that is too long for a row, its longest values are replaced by their beginnings.
-fn row_json(table: &Table, row: &[u8]) -> Result<String> {
+fn row_json(table: &Table, row: &[u8], types: &Types) -> Result<String> {
     let text_of = |json: &Json| {
         let mut text = String::new();
         json.write(&mut text);
         text
     };
-    let mut members = json_members(table, row)?;
+    let mut members = json_members(table, row, types)?;
     if members.iter().map(|(_, value)| text_of(value).len()).sum::<usize>() > DATA_BYTES_MAX {
         // Escaping may double a text.
         let share = DATA_BYTES_MAX / 2 / members.len();

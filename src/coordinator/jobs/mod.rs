@@ -13,6 +13,7 @@ mod migration;
 mod multi_migration;
 mod outcomes;
 pub mod placement;
+mod salvage;
 mod sizes;
 mod tablet;
 mod temporary;
@@ -54,6 +55,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, salvage::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();

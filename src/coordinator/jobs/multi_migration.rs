@@ -162,7 +162,7 @@ impl<'a> MultiMigration<'a> {
                     entries: entries.to_vec(),
                     is_operation: true,
                     token: self.token,
-                    operations: Vec::new(),
+                    ..MergeRequest::default()
                 };
                 self.router()
                     .call_replica(

@@ -4,12 +4,12 @@
 
 use super::{change_catalog, running};
 use crate::{
-    base::ids::TabletId,
+    base::ids::{NodeId, TabletId},
     catalog::{
         Catalog, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
         repartition, ring,
     },
-    cluster::{Change, Mode, Pool, Topology},
+    cluster::{Change, Member, Mode, Pool, Topology},
     coordinator::state::shared::Core,
     error::Result,
     rpc::calls,
@@ -172,6 +172,15 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>) -> Result<bo
     if unused_tablets(&core.shard.catalog(), &topology).is_empty() {
         *unused_since = None;
         return Ok(true);
+    }
+    // A node that is away may have writes in these tablets. It finds them by comparing its replicas with the tablets' own.
+    let is_away = |(node, member): (&NodeId, &Member)| !member.is_leaving && control.misses(*node);
+    let may_have_writes = |tablet: &TabletId| topology.pool_of(*tablet).mode != Mode::Raft;
+    if topology.members.iter().any(is_away)
+        && unused_tablets(&core.shard.catalog(), &topology).iter().any(may_have_writes)
+    {
+        *unused_since = None;
+        return Ok(false);
     }
     let now = core.shard.env().now();
     if now >= *unused_since.get_or_insert(now) + UNUSED_FOR {

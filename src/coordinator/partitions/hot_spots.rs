@@ -58,8 +58,8 @@ impl HotSpots {
         }
         let mut keys = Vec::from_iter(sums);
         keys.sort_by_key(|(_, ops)| Reverse(*ops));
-        let top = keys.into_iter().take(count);
-        Ok(top.map(|((key, _), ops)| HotKey { key: key_text::primary_key(&table, &key), ops }).collect())
+        let (top, types) = (keys.into_iter().take(count), core.shard.catalog().types());
+        Ok(top.map(|((key, _), ops)| HotKey { key: key_text::primary_key(&table, &key, &types), ops }).collect())
     }
 
     /// Forgets the operations on a table, or on all if none is named.

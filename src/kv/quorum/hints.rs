@@ -237,10 +237,16 @@ impl HintStore {
         }
         // No origin will pass the others on, so each goes to the tablet that has its key now.
         let (catalog, mut by_tablet) = (self.router.catalog(), BTreeMap::<TabletId, Vec<_>>::new());
+        let mut retired = Vec::new();
         for entry in orphans {
-            if key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)) {
-                by_tablet.entry(catalog.tablet_of_key(&entry.key).unwrap_or(tablet)).or_default().push(entry);
+            match key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)) {
+                true => by_tablet.entry(catalog.tablet_of_key(&entry.key).unwrap_or(tablet)).or_default().push(entry),
+                false => retired.push(entry),
             }
+        }
+        let save = self.save_late.get().ok_or_else(|| Error::internal("the node has not started yet"));
+        if !retired.is_empty() {
+            save.clone()?(retired).await?;
         }
         for (tablet, entries) in by_tablet {
             let request =
@@ -250,8 +256,7 @@ impl HintStore {
                 // A replica of an older version does not say which.
                 let is_dropped = |position: &u32| reply.dropped.is_empty() || reply.dropped.contains(position);
                 let late = (0..).zip(entries).filter(|(position, _)| is_dropped(position)).map(|(_, entry)| entry);
-                let save = self.save_late.get().ok_or_else(|| Error::internal("the node has not started yet"))?;
-                save(late.collect()).await?;
+                save.clone()?(late.collect()).await?;
                 tracing::warn!(rows = reply.too_old, %tablet, "hinted writes came too late, and are in system.divergent_ops");
             }
         }

@@ -270,9 +270,8 @@ impl Quorums<'_> {
             let entries = stale.map(|((key, record), _)| Entry { key: key.clone(), record: record.clone() }).collect();
             // The token has the positions of all replicas that have answered.
             let operations = self.session_freshness(tablet).operations;
-            let call = calls::MergeRecords {
-                request: Proto(MergeRequest { entries, is_operation: false, operations, token: 0 }),
-            };
+            let call =
+                calls::MergeRecords { request: Proto(MergeRequest { entries, operations, ..MergeRequest::default() }) };
             Box::pin(self.router().call_replica(answer.replica, tablet, call))
         });
         let outcomes = self.router().env().timeout(REPAIR_WAIT, join_all(repairs.collect())).await;

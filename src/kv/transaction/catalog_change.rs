@@ -99,7 +99,9 @@ async fn prepare_catalog(
 ) -> Result<Timestamp> {
     let rows = catalog::differences(Some(&change.base), catalog)?;
     let kind = |value: Option<Vec<u8>>| value.map_or(WriteKind::Delete, WriteKind::Put);
-    let writes: Vec<Write> = rows.into_iter().map(|(key, value)| Write { key, kind: kind(value) }).collect();
+    let mut writes: Vec<Write> = rows.into_iter().map(|(key, value)| Write { key, kind: kind(value) }).collect();
+    let retiring = Box::pin(super::retire::writes(kv, &change.base, catalog));
+    writes.extend(retiring.await.map_err(|error| error.with_effect(Effect::NotDone))?);
     let system = system_tablet(catalog);
     transaction.participants.insert(system);
     kv.router().call(system, write(transaction, change.read_at.timestamp(), writes)).await?;

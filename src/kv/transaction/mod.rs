@@ -17,6 +17,7 @@ mod one_round;
 mod ordered;
 mod read;
 mod refresh;
+mod retire;
 mod scan;
 mod serializable;
 mod table_lock;

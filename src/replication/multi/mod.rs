@@ -28,4 +28,8 @@ pub struct Controls {
     pub purges_early: bool,
     /// Now and then a mutation is applied twice.
     pub applies_twice: bool,
+    /// A replica that was replaced while it was away is removed with the writes that only it has.
+    pub discards_evicted_replicas: bool,
+    /// A schema change does not record the storages that it retires, so late writes to them are not listed.
+    pub forgets_retired_storages: bool,
 }

@@ -242,6 +242,15 @@ impl Appointee {
         self.state.divergence.get()
     }
 
+    /// Whether it has lost rows that are not saved yet, or may learn of some: a leader that is cut off does not know its successor.
+    pub fn may_have_lost_rows(&self) -> bool {
+        match self.divergence() {
+            Some(divergence) => !divergence.is_saved,
+            None if self.replica.leads().is_some() => !self.all_in_sync(|follower| !self.is_silent(follower)),
+            None => !self.replica.group.borrow().is_following(),
+        }
+    }
+
     /// Its tree for reading, once all committed entries are applied. `None` while it leads.
     pub fn settled_tree(&self) -> Option<Transactions> {
         let is_applied = self.replica.applied() >= self.replica.group.borrow().committed().index.0;

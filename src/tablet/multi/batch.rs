@@ -17,6 +17,7 @@ use crate::{
         ids::{IndexId, StorageId},
         key,
         merge::{self, Cell, Change, Mutation},
+        modes::Conflict,
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -152,6 +153,32 @@ impl<'a> Batch<'a> {
         };
         self.replica.host.sequencer.observe(latest);
         Ok(Some(merged.map(|merged| row.new = Some(merged)).is_some()))
+    }
+
+    /// The same for a record of an evicted replica. The row enters the draft only if it changes.
+    async fn merge_salvaged(&self, draft: &mut Draft, entry: &Entry, mark: Timestamp) -> Result<Option<bool>> {
+        let mut own = Draft::new();
+        let before = self.row(&mut own, &entry.key, mark).await?.new.clone();
+        let was_live = before.as_deref().map(merge::header).transpose()?.is_some_and(|header| header.row.is_some());
+        let merged = self.merge_entry(&mut own, entry, mark, mark).await?;
+        if merged != Some(true) {
+            return Ok(merged);
+        }
+        let row = self.row(&mut own, &entry.key, Timestamp::MIN).await?;
+        if let Some(record) = row.new.clone().filter(|record| was_live && merge::is_purgeable(record, Timestamp::MAX)) {
+            // Stability has not waited for the evicted replica, so with its old stamp the tombstone could be purged before the
+            // peers have it.
+            let delete = match merge::header(&record)?.conflict {
+                Conflict::Lww => Change::Delete,
+                Conflict::Vector => Change::DeleteVersions(merge::context(&record)?),
+                Conflict::Crdt => Change::Clear,
+            };
+            let renewed = delete.apply(Some(&record), self.replica.transactions().draw())?;
+            self.replica.host.sequencer.observe(merge::latest_stamp(&renewed)?);
+            row.new = Some(renewed.into());
+        }
+        draft.append(&mut own);
+        Ok(merged)
     }
 
     fn take(&mut self, draft: Draft) {
@@ -319,13 +346,20 @@ impl<'a> Batch<'a> {
                     return Err(unavailable("a record is more than a minute ahead of this replica's clock"));
                 }
                 let mark = self.admit(storage)?;
-                match self.merge_entry(&mut draft, entry, mark, mark).await? {
+                let merged = match request.is_salvaged {
+                    true => self.merge_salvaged(&mut draft, entry, mark).await?,
+                    false => self.merge_entry(&mut draft, entry, mark, mark).await?,
+                };
+                match merged {
                     Some(has_changed) => outcome.changed += u32::from(has_changed),
                     None => outcome.too_old.push(position),
                 }
+            } else if is_operation && request.token == 0 && self.catalog.is_gone(storage) {
+                // No replica has the write, so the sender must list it.
+                outcome.too_old.push(position);
             }
         }
-        if is_operation {
+        if is_operation && !(request.is_salvaged && draft.is_empty()) {
             outcome.operations.push(self.originate(draft, Timestamp::MIN));
         } else {
             self.take(draft);

@@ -2,7 +2,7 @@
 
 use super::{
     batch::Batch,
-    oplog,
+    long_entries, oplog,
     replica::{Layout, Replica},
     state::{Kind, row_key, rows_between},
     writer::Work,
@@ -75,7 +75,14 @@ fn purgeable(replica: &Replica, catalog: &Catalog, storage: StorageId, stable: T
 /// Removes one page, and returns the number of its rows.
 pub(super) async fn page(batch: &mut Batch<'_>) -> Result<u32> {
     let (replica, layout, mut removed) = (batch.replica, batch.layout.clone(), 0);
-    batch.indexes = replica.indexes.borrow().dropped(&batch.catalog);
+    let dropped = replica.indexes.borrow().dropped(&batch.catalog);
+    if !dropped.is_empty() {
+        removed += long_entries::collect(batch, PAGE_ROWS).await?;
+    }
+    // They make the next page due for as long as they have markers.
+    if removed < PAGE_ROWS {
+        batch.indexes = dropped;
+    }
     for run in delivered(&batch.state.logged, &layout).runs() {
         removed += oplog::truncate(batch, run, 0, PAGE_ROWS.saturating_sub(removed)).await?;
     }

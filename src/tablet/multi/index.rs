@@ -5,7 +5,7 @@
 
 use super::{
     batch::Batch,
-    not_yet,
+    long_entries, not_yet,
     replica::Replica,
     state::{HEAD_BYTES, Kind, field, row_key, rows_between},
     writer::Work,
@@ -42,7 +42,11 @@ struct Progress {
 
 /// The indexes that a replica has entries of. `None` removes one, in a batch.
 #[derive(Default)]
-pub(super) struct Indexes(BTreeMap<(StorageId, IndexId), Option<Progress>>);
+pub(super) struct Indexes {
+    progress: BTreeMap<(StorageId, IndexId), Option<Progress>>,
+    /// False if no row has an entry that is too long, which spares scans the search for those.
+    pub has_long_entries: bool,
+}
 
 impl Indexes {
     pub async fn read(lsm: &Lsm) -> Result<Indexes> {
@@ -55,13 +59,14 @@ impl Indexes {
                 [] => Progress::unbuilt(),
                 value => Progress { ownership: Timestamp(u64::from_be_bytes(field(value, 0)?)), next: None },
             };
-            indexes.0.insert((storage, index), Some(progress));
+            indexes.progress.insert((storage, index), Some(progress));
         }
+        indexes.has_long_entries = long_entries::exist(lsm).await?;
         Ok(indexes)
     }
 
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
-        self.0.iter().map(|((storage, index), progress)| {
+        self.progress.iter().map(|((storage, index), progress)| {
             let value =
                 |it: &Progress| if it.next.is_none() { it.ownership.0.to_be_bytes().to_vec() } else { Vec::new() };
             (row_key(Kind::Index, &[&storage.0.to_be_bytes(), &index.0.to_be_bytes()]), progress.as_ref().map(value))
@@ -70,17 +75,17 @@ impl Indexes {
 
     /// Takes over the changes of a batch that was committed.
     pub fn publish(&mut self, changes: Indexes) {
-        for (index, progress) in changes.0 {
+        for (index, progress) in changes.progress {
             match progress {
-                None => self.0.remove(&index),
-                progress => self.0.insert(index, progress),
+                None => self.progress.remove(&index),
+                progress => self.progress.insert(index, progress),
             };
         }
     }
 
     /// Fails if a catalog is older than an index here, as it may be after a restart: a write would leave its entries behind.
     pub fn check_known(&self, catalog: &Catalog, storage: StorageId) -> Result<()> {
-        let newest = self.0.range((storage, IndexId::PRIMARY)..=(storage, IndexId(u16::MAX))).next_back();
+        let newest = self.progress.range((storage, IndexId::PRIMARY)..=(storage, IndexId(u16::MAX))).next_back();
         match newest.is_some_and(|((_, index), _)| is_newer(catalog, storage, *index)) {
             true => Err(outdated_catalog()),
             false => Ok(()),
@@ -89,19 +94,18 @@ impl Indexes {
 
     /// The removal of those that were dropped. Their entries are collected with other dropped data.
     pub fn dropped(&self, catalog: &Catalog) -> Indexes {
-        let is_dropped = |(storage, index): &&(StorageId, IndexId)| {
-            !is_newer(catalog, *storage, *index) && find(catalog, *storage, *index).is_none()
-        };
-        Indexes(self.0.keys().filter(is_dropped).map(|index| (*index, None)).collect())
+        let dropped = self.progress.keys().filter(|(storage, index)| is_dropped(catalog, *storage, *index));
+        Indexes { progress: dropped.map(|index| (*index, None)).collect(), has_long_entries: false }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.progress.is_empty()
     }
 
     /// The row at which the build goes on; `None` if it is complete.
     fn next_row(&self, storage: StorageId, index: IndexId, ownership: Timestamp) -> Option<Vec<u8>> {
-        let progress = self.0.get(&(storage, index)).and_then(Option::as_ref).filter(|it| it.ownership == ownership);
+        let progress =
+            self.progress.get(&(storage, index)).and_then(Option::as_ref).filter(|it| it.ownership == ownership);
         progress.map_or(Some(Vec::new()), |progress| progress.next.clone())
     }
 }
@@ -116,6 +120,10 @@ fn is_newer(catalog: &Catalog, storage: StorageId, index: IndexId) -> bool {
     catalog.table_of_storage(storage).map_or(!catalog.is_gone(storage), |table| index >= table.next_index)
 }
 
+pub(super) fn is_dropped(catalog: &Catalog, storage: StorageId, index: IndexId) -> bool {
+    !is_newer(catalog, storage, index) && find(catalog, storage, index).is_none()
+}
+
 fn find(catalog: &Catalog, storage: StorageId, index: IndexId) -> Option<(&Table, &Index)> {
     let table = catalog.table_of_storage(storage)?;
     Some((table, table.index(index)?))
@@ -125,38 +133,49 @@ fn outdated_catalog() -> Error {
     not_yet("this replica does not have the table's newest definition yet")
 }
 
-/// The key of a row's entry in an index.
-fn entry(batch: &Batch<'_>, table: &Table, index: &Index, key: &[u8], row: &[u8]) -> Result<Vec<u8>> {
-    let keyspace = batch.catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
+/// The key of a row's entry in an index. With `is_limited`, one that is too long to be stored fails with 54000.
+pub(super) fn entry(
+    replica: &Replica,
+    catalog: &Catalog,
+    (table, index): (&Table, &Index),
+    (key, row): (&[u8], &[u8]),
+    is_limited: bool,
+) -> Result<Vec<u8>> {
+    let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
     let (reader, mut values) = (RowReader::new(row)?, vec![Value::Null; table.columns.len()]);
     for position in index.columns.iter().map(|part| usize::from(part.column.0)) {
         let column = &table.columns[position];
         values[position] = reader.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
     }
-    (batch.replica.host.index_key)(table, keyspace, index, key, &values)
+    (replica.host.index_key)(table, keyspace, index, key, &values, is_limited)
 }
 
-/// The same for a row that cannot be refused any more: its origin did not know the index. A value that is too long gets no entry.
-fn entry_if_any(
+/// The key and value that are stored for a row which cannot be refused any more: its entry, or a marker if that is too long.
+fn stored_entry(
     batch: &Batch<'_>,
     table: &Table,
     index: &Index,
     key: &[u8],
     row: Option<&[u8]>,
-) -> Result<Option<Vec<u8>>> {
-    match row.map(|row| entry(batch, table, index, key, row)).transpose() {
+) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+    let Some(row) = row else { return Ok(None) };
+    match entry(batch.replica, &batch.catalog, (table, index), (key, row), true) {
         Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {
-            tracing::warn!(%error, index = index.name, "a row is missing from an index");
-            Ok(None)
+            // Before the commit, whose rows readers see a moment before its state is published.
+            batch.replica.indexes.borrow_mut().has_long_entries = true;
+            Ok(Some((long_entries::marker(table.storage, index.id, key), key.to_vec())))
         }
-        entry => entry,
+        entry => entry.map(|entry| Some((entry, Vec::new()))),
     }
 }
 
 /// Fails if an origin must refuse a row because one of its entries would be too long (54000).
 pub(super) fn check_row(batch: &Batch<'_>, storage: StorageId, key: &[u8], row: Option<&[u8]>) -> Result<()> {
     let Some((table, row)) = batch.catalog.table_of_storage(storage).zip(row) else { return Ok(()) };
-    table.indexes.iter().try_for_each(|index| entry(batch, table, index, key, row).map(drop))
+    table
+        .indexes
+        .iter()
+        .try_for_each(|index| entry(batch.replica, &batch.catalog, (table, index), (key, row), true).map(drop))
 }
 
 /// Adds the changes of the entries of a row, given as it was and as it will be.
@@ -168,14 +187,14 @@ pub(super) fn update(
 ) -> Result<()> {
     let Some(table) = batch.catalog.table_of_storage(storage).filter(|_| old != new) else { return Ok(()) };
     for index in &table.indexes {
-        if !batch.replica.indexes.borrow().0.contains_key(&(storage, index.id)) {
-            batch.indexes.0.entry((storage, index.id)).or_insert_with(|| Some(Progress::unbuilt()));
+        if !batch.replica.indexes.borrow().progress.contains_key(&(storage, index.id)) {
+            batch.indexes.progress.entry((storage, index.id)).or_insert_with(|| Some(Progress::unbuilt()));
         }
-        let before = entry_if_any(batch, table, index, key, old)?;
-        let after = entry_if_any(batch, table, index, key, new)?;
+        let before = stored_entry(batch, table, index, key, old)?;
+        let after = stored_entry(batch, table, index, key, new)?;
         if before != after {
-            batch.changes.extend(before.map(|entry| (entry, None)));
-            batch.changes.extend(after.map(|entry| (entry, Some(Vec::new()))));
+            batch.changes.extend(before.map(|(entry, _)| (entry, None)));
+            batch.changes.extend(after.map(|(entry, value)| (entry, Some(value))));
         }
     }
     Ok(())
@@ -196,15 +215,15 @@ pub(super) async fn build_page(batch: &mut Batch<'_>, storage: StorageId, id: In
             break;
         }
         let row = merge::header(cursor.value())?.row.filter(|_| batch.writer.owns(cursor.key()));
-        if let Some(entry) = entry_if_any(batch, table, index, cursor.key(), row)? {
-            bytes += entry.len();
-            entries.push((entry, Some(Vec::new())));
+        if let Some((entry, value)) = stored_entry(batch, table, index, cursor.key(), row)? {
+            bytes += entry.len() + value.len();
+            entries.push((entry, Some(value)));
         }
         rows += 1;
         replica.env().yield_if_needed().await;
     }
     batch.changes.append(&mut entries);
-    batch.indexes.0.insert((storage, id), Some(Progress { ownership, next }));
+    batch.indexes.progress.insert((storage, id), Some(Progress { ownership, next }));
     Ok(())
 }
 

@@ -7,13 +7,14 @@
 //! | File | Mechanism |
 //! |---|---|
 //! | `writer.rs`, `batch.rs` | the one task that changes a replica: read, merge, commit |
-//! | `state.rs`, `oplog.rs`, `index.rs` | the replica's own rows |
+//! | `state.rs`, `oplog.rs`, `index.rs`, `long_entries.rs` | the replica's own rows |
 //! | `push.rs` | writes at the origin, and pushing along the table's topology |
 //! | `pull.rs` | summaries, `FetchUpdates`, and catching up for a read |
 //! | `read.rs` | reads |
 //! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
 //! | `collect.rs` | purges tombstones and truncates the op log |
 //! | `moves.rs` | when a replica move is complete |
+//! | `salvage.rs` | the writes of a replaced replica, and late writes to a truncated or dropped table |
 //! | `fence.rs` | the replica's part in moving rows to another tablet |
 //!
 //! Invariants:
@@ -26,6 +27,7 @@ pub mod calls;
 mod collect;
 mod fence;
 mod index;
+mod long_entries;
 mod moves;
 mod oplog;
 mod peer;
@@ -34,10 +36,12 @@ mod push;
 mod read;
 mod repair;
 mod replica;
+mod salvage;
 mod state;
 mod writer;
 
 pub use repair::records_of;
+pub use salvage::{Salvage, StoredReplica};
 
 use self::{
     calls::{MultiReply, MultiRequest},
@@ -91,8 +95,9 @@ pub trait Peers {
     ) -> Pin<Box<dyn Future<Output = Result<MultiReply>>>>;
 }
 
-/// Gives the key of a row's entry in an index, from the row's key and its values by position. It is a part of SQL.
-pub type IndexKey = fn(&Table, &Keyspace, &Index, &[u8], &[Value]) -> Result<Vec<u8>>;
+/// Gives the key of a row's entry in an index, from the row's key and its values by position. It is a part of SQL. If the last
+/// argument is true, it fails with 54000 for a key that is too long to be stored.
+pub type IndexKey = fn(&Table, &Keyspace, &Index, &[u8], &[Value], bool) -> Result<Vec<u8>>;
 
 /// What the replicas of a core share.
 struct Host {
@@ -108,6 +113,7 @@ struct Host {
     replica_count: Cell<usize>,
     index_key: IndexKey,
     controls: Controls,
+    salvage: salvage::Progress,
 }
 
 impl Host {
@@ -172,8 +178,9 @@ impl Multi {
         let env = storage.env().clone();
         let raft = if let Replication::Raft(replicas) = &storage { Some(replicas.clone()) } else { None };
         let sequencer = raft.as_ref().map_or(node_sequencer, Replicas::private_sequencer);
-        let (peers, is_paused, paused_nodes, replica_count) = Default::default();
-        let host = Host { env, sequencer, raft, peers, is_paused, paused_nodes, replica_count, index_key, controls };
+        let (peers, is_paused, paused_nodes, replica_count, salvage) = Default::default();
+        let host =
+            Host { env, sequencer, raft, peers, is_paused, paused_nodes, replica_count, index_key, controls, salvage };
         Multi { host: Rc::new(host), storage, replicas: RefCell::default(), is_closed: Cell::new(false) }
     }
 
@@ -215,6 +222,22 @@ impl Multi {
 
     /// Stops the replica of a tablet, before its storage is removed.
     pub fn remove(&self, tablet: TabletId) {
+        self.stop(tablet);
+        self.host.salvage.forget(tablet);
+    }
+
+    /// Access to the writes that replication can no longer deliver.
+    pub fn salvage(&self) -> Salvage<'_> {
+        Salvage(self)
+    }
+
+    /// The broken behaviour that a simulation has asked for.
+    #[doc(hidden)]
+    pub fn controls(&self) -> Controls {
+        self.host.controls
+    }
+
+    fn stop(&self, tablet: TabletId) {
         self.replicas.borrow_mut().remove(&tablet).inspect(|replica| replica.stop());
         self.host.replica_count.set(self.replicas.borrow().len());
     }
@@ -284,6 +307,17 @@ impl Multi {
         let check =
             |catalog: &Catalog| replica.state.borrow().fences.check_scan(catalog, tablet, table.storage, positions);
         Ok((replica.transactions().begin_snapshot(), replica.transactions().with_catalog(check)?))
+    }
+
+    /// The selected entries of an index that are too long to be stored in it, at the snapshot of [`Multi::begin_scan`].
+    pub async fn long_entries(
+        &self,
+        tablet: TabletId,
+        index: (&Table, IndexId),
+        snapshot: Timestamp,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Vec<u8>>> {
+        long_entries::read(&*self.replica(tablet).await?, index, snapshot, is_wanted).await
     }
 
     /// Whether some replica waits for a newer version of the catalog, which a move of rows was about to commit.

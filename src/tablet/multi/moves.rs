@@ -4,7 +4,7 @@
 //! 2. A replica that is going stops originating.
 //! 3. When all that stay have what each replica had at that point, any of them reports the move as complete.
 //!
-//! A replica that has been silent for long is not waited for. What only it had is lost.
+//! A replica that has been silent for long is not waited for. When it is back, it hands over what only it had (`salvage.rs`).
 
 use super::{
     replica::{Layout, Replica},

@@ -98,6 +98,20 @@ pub(super) async fn read(replica: &Replica, wanted: &AppliedSet) -> Result<(Vec<
     Ok((operations, false))
 }
 
+/// The keys of a run's first operations, about `count` of them, and the rest of the run.
+pub(super) async fn keys(lsm: &Lsm, run: Run, count: usize) -> Result<(Vec<Bytes>, Option<Run>)> {
+    let (mut rows, mut keys) = (Rows::of(lsm, run), Vec::new());
+    while let Some((own, row)) = rows.next().await? {
+        let wanted =
+            (own.first..).zip(row.operations).filter(|(sequence, _)| (run.first..=run.last).contains(sequence));
+        keys.extend(wanted.flat_map(|(_, operation)| operation.keys));
+        if keys.len() >= count && own.last < run.last {
+            return Ok((keys, Some(Run { first: own.last + 1, ..run })));
+        }
+    }
+    Ok((keys, None))
+}
+
 async fn with_records(replica: &Replica, id: OperationId, logged: LoggedOperation) -> Result<Option<Operation>> {
     let (transactions, mut entries, mut bytes) = (replica.transactions(), Vec::with_capacity(logged.keys.len()), 0);
     let storage = logged.keys.first().map(|key| storage_of(key)).transpose()?;

@@ -125,6 +125,7 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
             }
         }
     };
+    let until = replica.env().now() + CATCH_UP_MAX;
     let has_asked_all = replica.env().timeout(CATCH_UP_MAX, pulling).await.is_some();
     if lacking > 0 {
         let message =
@@ -134,6 +135,16 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
     if has_asked_all {
         // What only a removed replica had will never come.
         session.retain_origins(|origin| layout.peer(origin).is_some() || origin.1 > layout.newest);
+    }
+    // What has left the op logs is on its way by a synchronisation.
+    let is_coming = || {
+        let live = layout.peers.iter().filter(|peer| replica.host.is_live(peer.place.seat));
+        let missing = session.difference(&replica.state.borrow().applied);
+        !missing.is_empty() && live.fold(missing, |rest, peer| rest.difference(&peer.applied.borrow())).is_empty()
+    };
+    while is_coming() && replica.env().now() < until {
+        layout.peers.iter().for_each(|peer| peer.wake.set());
+        replica.env().sleep(MOVING_ROUND).await;
     }
     if !has_session(&session) {
         return Err(unavailable("no replica within reach has all that this session has seen").with_hint(

@@ -1,6 +1,6 @@
 //! Reads of one replica. Each sees a snapshot of the replica's own clock, taken when it is fresh enough.
 
-use super::{batch::storage_of, fence, index, pull, replica::Replica, state::State, unavailable};
+use super::{batch::storage_of, fence, index, long_entries, pull, replica::Replica, state::State, unavailable};
 use crate::{
     base::{
         ids::{IndexId, NodeId, StorageId, TableId},
@@ -124,11 +124,28 @@ pub(super) async fn scan(replica: &Rc<Replica>, request: ScanRequest) -> Result<
         only.as_ref().is_none_or(|only| catalog.position_of_key(key).is_some_and(|(_, at)| only.contains(&at)))
     };
     let range = (Bound::Included(request.start.to_vec()), Bound::Excluded(request.end.to_vec()));
+    let mut long = Vec::new();
+    if let Some(table) = catalog.table_of_storage(storage) {
+        let is_wanted = |entry: &[u8]| &request.start[..] <= entry && entry < &request.end[..] && is_owned(entry);
+        long = long_entries::read(replica, (table, index), snapshot.timestamp(), is_wanted).await?;
+        long.sort_unstable_by(|left, right| right.cmp(left));
+    }
     let (mut scan, mut reply, mut bytes) =
         (transactions.scan(view, range, Direction::Forward).await, ScanReply::default(), 0);
-    while !reply.has_more && scan.next().await.map_err(refused)? {
-        if is_owned(scan.key()) && (index != IndexId::PRIMARY || merge::header(scan.value())?.row.is_some()) {
-            let entry = Entry { key: Bytes::copy_from_slice(scan.key()), record: Bytes::copy_from_slice(scan.value()) };
+    let mut is_on_entry = scan.next().await.map_err(refused)?;
+    while !reply.has_more && (is_on_entry || !long.is_empty()) {
+        let entry = match long.pop_if(|entry| !is_on_entry || entry.as_slice() < scan.key()) {
+            Some(entry) => Some(Entry { key: entry.into(), record: Bytes::new() }),
+            None => {
+                let (key, record) = (scan.key(), scan.value());
+                let is_wanted = is_owned(key) && (index != IndexId::PRIMARY || merge::header(record)?.row.is_some());
+                let entry = is_wanted
+                    .then(|| Entry { key: Bytes::copy_from_slice(key), record: Bytes::copy_from_slice(record) });
+                is_on_entry = scan.next().await.map_err(refused)?;
+                entry
+            }
+        };
+        if let Some(entry) = entry {
             bytes += entry.bytes();
             reply.entries.push(entry);
             reply.has_more = reply.entries.len() >= request.limit as usize || bytes >= REPLY_BYTES;

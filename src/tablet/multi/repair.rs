@@ -44,7 +44,7 @@ pub fn records_of(storage: StorageId) -> Range<Bytes> {
 }
 
 /// The keys of all records. They do not come from the catalog, which may not have all tables yet.
-fn all_records() -> Range<Bytes> {
+pub(super) fn all_records() -> Range<Bytes> {
     records_of(RECORDS_STORAGE).start..records_of(StorageId(u32::MAX)).start
 }
 
@@ -153,8 +153,8 @@ async fn read_keys(replica: &Replica, keys: Vec<Bytes>) -> Result<Vec<Entry>> {
 
 /// One repair from one peer.
 struct Repair<'a> {
-    replica: &'a Replica,
-    peer: Seat,
+    replica: &'a Rc<Replica>,
+    peer: &'a Peer,
     /// The higher purge mark of the two replicas.
     stable: Timestamp,
     /// Those of the peer.
@@ -162,17 +162,18 @@ struct Repair<'a> {
     repaired: u64,
 }
 
-impl Repair<'_> {
-    fn new(replica: &Replica, peer: Seat) -> Repair<'_> {
+impl<'a> Repair<'a> {
+    fn new(replica: &'a Rc<Replica>, peer: &'a Peer) -> Repair<'a> {
         Repair { replica, peer, stable: replica.state.borrow().mark, fences: Fences::default(), repaired: 0 }
     }
 
     /// Asks the peer, and merges the records of its reply.
     async fn ask(&mut self, request: DigestRequest) -> Result<DigestReply> {
         let request = Proto(DigestRequest { mark: self.stable.0, ..request });
-        let reply = self.replica.call(self.peer, Digest { request }).await?.0;
+        let reply = self.replica.call(self.peer.place.seat, Digest { request }).await?.0;
         (self.stable, self.fences) = (Timestamp(reply.mark), Fences::decode(&reply.fences)?);
         if !reply.entries.is_empty() {
+            glimpse(self.replica, self.peer).await?;
             self.repaired += u64::from(
                 self.replica
                     .queue
@@ -254,15 +255,12 @@ pub(super) async fn page(replica: &Rc<Replica>, request: RepairRequest) -> Resul
     let seat = Seat { node: NodeId(request.node), core: ShardId(request.core as u16) };
     let peer = replica.layout().peers.iter().find(|peer| peer.place.seat == seat).cloned();
     let peer = peer.ok_or_else(|| unavailable("that core has no replica of the tablet"))?;
-    let mut repair = Repair::new(replica, seat);
+    let mut repair = Repair::new(replica, &peer);
     let next = repair.page(request.start..request.end).await?;
-    if repair.repaired > 0 {
-        glimpse(replica, &peer).await?;
-    }
     Ok(RepairReply { next, repaired: repair.repaired })
 }
 
-/// Notes that records have come from a peer, for the positions of later reads.
+/// Notes that records come from a peer, for the positions of the reads that will see them.
 async fn glimpse(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     let applied = pull::fetch(replica, peer, Some(&AppliedSet::default())).await?.applied;
     replica.glimpsed.borrow_mut().union(&applied);
@@ -271,16 +269,15 @@ async fn glimpse(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
 
 /// The periodic comparison of all records with a peer's.
 pub(super) async fn check(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
-    let mut repair = Repair::new(replica, peer.place.seat);
+    let mut repair = Repair::new(replica, peer);
     repair.all().await?;
-    if repair.repaired == 0 {
-        return Ok(());
+    if repair.repaired > 0 {
+        tracing::info!(tablet = %replica.tablet.id, records = repair.repaired, "anti-entropy has repaired records");
     }
-    tracing::info!(tablet = %replica.tablet.id, records = repair.repaired, "anti-entropy has repaired records");
-    glimpse(replica, peer).await
+    Ok(())
 }
 
-/// Keeps reads away from a replica that is being synchronised.
+/// Shows that a replica is being synchronised.
 struct NeedsSync<'a>(&'a Replica);
 
 impl Drop for NeedsSync<'_> {
@@ -296,9 +293,8 @@ pub(super) async fn sync(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     replica.set_needs_sync(true);
     let _needs_sync = NeedsSync(replica);
     let applied = pull::fetch(replica, peer, Some(&AppliedSet::default())).await?.applied;
-    let mut repair = Repair::new(replica, peer.place.seat);
+    let mut repair = Repair::new(replica, peer);
     repair.all().await?;
-    glimpse(replica, peer).await?;
     let promise = Timestamp(peer.summary.borrow().promise);
     replica.queue.submit(Work::Adopt { applied, mark: repair.stable, promise, fences: repair.fences }).await.map(drop)
 }

@@ -24,7 +24,7 @@ use crate::{
     error::{Error, Result},
     replication::multi::{
         AppliedSet, ReplicaName, Stability,
-        proto::{LinkStatus, Position, ReplicaStatus, Run, Summary},
+        proto::{LinkStatus, Position, Promise, ReplicaStatus, Run, Summary},
     },
     storage::log::LogPosition,
     tablet::{Call, Tablet},
@@ -108,7 +108,7 @@ impl Replica {
     /// The name of this core's replica of a tablet.
     pub fn name_in(host: &Host, tablet: TabletId) -> Result<ReplicaName> {
         let Some(raft) = &host.raft else { return Ok(ReplicaName::default()) };
-        let stored = raft.replica(tablet).filter(|stored| stored.is_private());
+        let stored = raft.replica(tablet).filter(|stored| stored.is_private() && !host.salvage.is_evicted(tablet));
         stored.map(|stored| stored.name()).ok_or_else(|| not_yet("this core has no multi-leader replica of the tablet"))
     }
 
@@ -231,9 +231,9 @@ impl Replica {
         self.name.1 == 0 || self.state.borrow().has_copied
     }
 
-    /// Whether it has the data to answer reads.
+    /// Whether it has the data to answer reads. One that has fallen behind has, also while it is synchronised: records only grow.
     pub fn is_readable(&self) -> bool {
-        self.is_ready() && !self.needs_sync.get()
+        self.is_ready()
     }
 
     pub fn set_needs_sync(&self, needs_sync: bool) {
@@ -318,10 +318,14 @@ impl Replica {
     }
 
     pub fn status(self: &Rc<Self>) -> ReplicaStatus {
-        let (layout, needs_sync) = (self.layout(), !self.is_readable() || self.host.damage(self.tablet.id).is_some());
+        let layout = self.layout();
+        let needs_sync = !self.is_ready() || self.needs_sync.get() || self.host.damage(self.tablet.id).is_some();
         let link = |peer: &Rc<Peer>| LinkStatus { target: peer.place.seat.node.0, ops_pushed: peer.ops_pushed.get() };
         let state = self.state.borrow();
+        let heard = |peer: &Rc<Peer>| Promise { node: peer.place.seat.node.0, stamp: peer.summary.borrow().promise };
+        let own = Promise { node: self.name.0.0, stamp: state.promise.0 };
         ReplicaStatus {
+            promises: layout.peers.iter().map(heard).chain([own]).collect(),
             tablet: self.tablet.id.0,
             applied: state.applied.runs().collect(),
             needs_sync,

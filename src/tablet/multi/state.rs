@@ -5,6 +5,7 @@
 //! 1 · node u32 · last sequence u64         LogRow (`oplog.rs`)
 //! 2 · storage u32 · stamp u64 · hash u64   the user key of a tombstone, in the order in which they are purged
 //! 3 · storage u32 · index u16              nothing while the index is being built, then a timestamp (`index.rs`)
+//! 4 · storage u32 · index u16 · hash u128  the user key of a row whose entry is too long (`long_entries.rs`)
 //! ```
 //!
 //! Integers are big-endian.
@@ -35,6 +36,7 @@ pub(super) enum Kind {
     Log = 1,
     Tombstone = 2,
     Index = 3,
+    LongEntry = 4,
 }
 
 /// Bytes of a key before its parts.

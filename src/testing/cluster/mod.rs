@@ -32,6 +32,8 @@ mod handover_tests;
 #[cfg(test)]
 mod key_value_tests;
 #[cfg(test)]
+mod late_write_tests;
+#[cfg(test)]
 mod leader_tests;
 mod linearizable;
 #[cfg(test)]

@@ -168,6 +168,9 @@ pub struct MergeRequest {
     /// Not 0 if the records are copies from another tablet: the token of that move.
     #[prost(uint64, tag = "4")]
     pub token: u64,
+    /// The records are those of a replica that was replaced while it was away. Only those that change a row become the operation.
+    #[prost(bool, tag = "15")]
+    pub is_salvaged: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MergeReply {
@@ -340,6 +343,14 @@ pub struct LinkStatus {
     #[prost(uint64, tag = "2")]
     pub ops_pushed: u64,
 }
+/// The replica on a node originates no further operation at or below a stamp.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Promise {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(uint64, tag = "2")]
+    pub stamp: u64,
+}
 /// One replica, for `system.replicas` and `system.links`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatus {
@@ -361,6 +372,9 @@ pub struct ReplicaStatus {
     pub held_back: u64,
     #[prost(message, repeated, tag = "8")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
+    /// Its own, and the last that it has heard of each peer.
+    #[prost(message, repeated, tag = "15")]
+    pub promises: ::prost::alloc::vec::Vec<Promise>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CoreStatus {

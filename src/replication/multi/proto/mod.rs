@@ -7,8 +7,8 @@ mod generated;
 pub use generated::{
     CoreStatus, DigestReply, DigestRequest, Entry, Fence, FenceRequest, FetchReply, FetchRequest, Freshness,
     LinkStatus, LogRow, LoggedOperation, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId,
-    Position, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus, Run,
-    ScanReply, ScanRequest, Segment, StorageCount, Summary,
+    Position, Promise, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus,
+    Run, ScanReply, ScanRequest, Segment, StorageCount, Summary,
 };
 
 impl Entry {

@@ -1,0 +1,99 @@
+//! Retired storages: those that a leader-follower or multi-leader table has lost by TRUNCATE, a rewrite or DROP.
+//!
+//! A node that is cut off goes on acknowledging writes to such a storage. To list them in `system.divergent_ops` later, it needs the
+//! table's old definition, and must tell them from the rows that the statement removed. The schema change stores both in the
+//! system tablet, outside the catalog:
+//!
+//! ```text
+//! SYSTEM_STORAGE · RETIRED · 0 · storage u32     RetiredStorage
+//! SYSTEM_STORAGE · RETIRED · 1 · slot u32        the storages (u32 each) that the slot's last version of the catalog retired
+//! ```
+//!
+//! Versions of the catalog take the slots in turn, and remove the storages of the slot's last user. That bounds the rows.
+
+use super::{Catalog, ReplicationMode, SYSTEM_STORAGE, Table};
+use crate::{
+    base::{
+        ids::{DatabaseId, IndexId, PartitionId, StorageId, TabletId},
+        key,
+        time::Timestamp,
+    },
+    error::{Error, Result},
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+const RETIRED: IndexId = IndexId(20);
+/// A retired storage is remembered for at least so many versions of the catalog.
+const SLOTS: u64 = 1 << 16;
+
+/// A table with its place in a database, which the catalog may no longer have.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NamedTable {
+    pub database: DatabaseId,
+    pub schema: String,
+    pub table: Table,
+}
+
+/// What the replicas of a multi-leader tablet had written when a schema change began to commit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct WrittenBefore {
+    pub tablet: TabletId,
+    /// The operations of the replicas that answered, as runs: origin node, first and last sequence number.
+    pub operations: Vec<(u32, u64, u64)>,
+    /// For the node of each replica, a stamp that all its later writes are above.
+    pub stamps: Vec<(u32, Timestamp)>,
+}
+
+/// The stored row of a retired storage.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RetiredStorage {
+    pub table: NamedTable,
+    /// Empty for a leader-follower table, whose lost rows follow from the fork of a log.
+    pub written: Vec<WrittenBefore>,
+}
+
+impl RetiredStorage {
+    /// The key of a storage's row.
+    pub fn key(storage: StorageId) -> Vec<u8> {
+        row_key(0, storage.0)
+    }
+
+    /// The key of the slot of a version of the catalog.
+    pub fn slot_key(version: u64) -> Vec<u8> {
+        row_key(1, (version % SLOTS) as u32)
+    }
+
+    /// The value of its row.
+    pub fn encode(&self) -> Result<Vec<u8>> {
+        rmp_serde::to_vec_named(self)
+            .map_err(|cause| Error::internal("a retired storage cannot be encoded").with_cause(cause))
+    }
+
+    /// Reads the value of a row.
+    pub fn decode(bytes: &[u8]) -> Result<RetiredStorage> {
+        rmp_serde::from_slice(bytes)
+            .map_err(|cause| Error::corrupt("a retired storage cannot be decoded").with_cause(cause))
+    }
+}
+
+fn row_key(kind: u8, number: u32) -> Vec<u8> {
+    [&key::prefix(SYSTEM_STORAGE, RETIRED, PartitionId(0))[..], &[kind], &number.to_be_bytes()].concat()
+}
+
+impl Catalog {
+    /// A table with its place. `None` for an internal one, which is in no schema.
+    pub fn named(&self, table: &Table) -> Option<NamedTable> {
+        let schema = self.schema(table.schema)?;
+        Some(NamedTable { database: schema.database, schema: schema.name.clone(), table: table.clone() })
+    }
+
+    /// The leader-follower and multi-leader tables of `base`, from which this catalog was made, whose storages it does not have.
+    pub fn retired_since<'b>(&self, base: &'b Catalog) -> Vec<&'b Arc<Table>> {
+        let is_retired = |table: &&Arc<Table>| {
+            self.is_gone(table.storage)
+                && base.keyspace(table.keyspace).is_some_and(|it| it.replication.mode != ReplicationMode::Raft)
+        };
+        self.tables_changed_since(base).into_iter().filter_map(|id| base.table(id)).filter(is_retired).collect()
+    }
+}

@@ -1,0 +1,296 @@
+//! Writes that a node acknowledges while it is cut off, when the others replace its replicas or change the table meanwhile. Each is
+//! in the table afterwards, superseded, or in `system.divergent_ops`.
+
+use super::{
+    statement_tests::{ask, session, shard},
+    tests::{plan, with_table_of},
+    workload::divergence,
+    *,
+};
+use crate::{base::ids::TabletId, cluster::Change, replication::multi::proto::ReplicaStatus};
+
+const LOOSE: &str = "WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one', partitions = 1)";
+const LISTED: &str =
+    "SELECT string_agg(key || '=' || coalesce(data->>'v', ''), ' ' ORDER BY key) FROM system.divergent_ops";
+
+async fn run_all(machine: &Machine, statements: &[&str]) {
+    let mut session = session(machine);
+    for statement in statements {
+        ask(&mut session, statement).await.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
+    }
+}
+
+/// The one text that a query returns; empty for NULL.
+async fn text(machine: &Machine, query: &str) -> String {
+    let answer = ask(&mut session(machine), query).await.unwrap_or_else(|error| panic!("{query}: {error:?}"));
+    answer.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"')).map_or("", |(text, _)| text).to_owned()
+}
+
+async fn rows(machine: &Machine) -> String {
+    text(machine, "SELECT string_agg(k || '=' || v, ' ' ORDER BY k) FROM t").await
+}
+
+fn statuses(machine: &Machine) -> Vec<ReplicaStatus> {
+    shard(machine).tablets().multi().status().replicas
+}
+
+impl Scenario {
+    async fn pause(&self, seconds: u64) {
+        self.env.sleep(Duration::from_secs(seconds)).await;
+    }
+
+    fn tablet_of_t(&self) -> TabletId {
+        let catalog = shard(&self.machines.all[0]).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet
+    }
+
+    /// Cuts off the first replica of table `t`, which is its leader if it has one. Returns that machine and another.
+    async fn cut_off_replica(&self) -> [&Machine; 2] {
+        self.pause(10).await;
+        let (all, tablet) = (&self.machines.all, self.tablet_of_t());
+        let away = all.iter().find(|machine| shard(machine).tablets().peek(tablet).is_some()).unwrap();
+        for other in all.iter().filter(|other| other.id != away.id) {
+            self.machines.simulation.cut(away.address, other.address);
+            self.machines.simulation.cut(other.address, away.address);
+        }
+        [away, all.iter().find(|other| other.id != away.id).unwrap()]
+    }
+
+    async fn await_eviction(&self, [away, other]: [&Machine; 2]) {
+        let (tablet, until) = (self.tablet_of_t(), self.env.now() + HEALED_MAX);
+        while shard(other).control().topology().places(tablet).any(|place| place.seat.node == away.id) {
+            assert!(self.env.now() < until, "the replica is not replaced");
+            self.pause(1).await;
+        }
+    }
+
+    async fn heal_and_settle(&self) {
+        self.machines.simulation.mend_all();
+        self.pause(40).await;
+        assert_eq!(divergence(shard(&self.machines.all[0])).await, None);
+        assert!(!self.machines.all.iter().any(|machine| shard(machine).tablets().multi().salvage().has_evicted()));
+    }
+
+    async fn set_op_log_to_minimum(&self) {
+        let quota = Change::Set { name: "op_log_bytes".into(), value: Some(1 << 20) };
+        shard(&self.machines.all[0]).control().change_topology(quota).await.unwrap();
+    }
+}
+
+fn outlast_replacement(adjust: Adjust, expected: &'static str) {
+    with_table_of(Plan { nodes: 4, adjust, ..plan(1) }, move |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}");
+        run_all(&scenario.machines.all[0], &[&create, "INSERT INTO t VALUES (1, 'old'), (2, 'old'), (3, 'old')"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        let update = "UPDATE t SET v = 'away' WHERE k IN (2, 3)";
+        run_all(away, &["INSERT INTO t VALUES (4, 'away')", "DELETE FROM t WHERE k = 1", update]).await;
+        scenario.await_eviction([away, other]).await;
+        run_all(other, &["UPDATE t SET v = 'later' WHERE k = 3"]).await;
+        scenario.heal_and_settle().await;
+        for machine in &scenario.machines.all {
+            assert_eq!([rows(machine).await, text(machine, LISTED).await], [expected, ""]);
+        }
+    });
+}
+
+#[test]
+fn the_writes_of_a_replaced_replica_are_merged() {
+    outlast_replacement(|_| {}, "2=away 3=later 4=away");
+}
+
+#[test]
+fn discarding_a_replaced_replica_is_caught() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.discards_evicted_replicas = true;
+    outlast_replacement(adjust, "1=old 2=old 3=later");
+}
+
+#[test]
+fn a_write_of_a_replaced_replica_that_could_undo_a_purged_delete_is_listed() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}");
+        run_all(&scenario.machines.all[0], &[&create, "INSERT INTO t VALUES (1, 'old'), (2, 'old'), (3, 'old')"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["UPDATE t SET v = 'away' WHERE k < 3"]).await;
+        scenario.await_eviction([away, other]).await;
+        run_all(other, &["DELETE FROM t WHERE k IN (1, 3)"]).await;
+        scenario.pause(20).await;
+        assert!(scenario.machines.all.iter().flat_map(statuses).all(|status| status.tombstones == 0));
+        scenario.heal_and_settle().await;
+        assert_eq!([rows(away).await, text(away, LISTED).await], ["2=away", "1=away"]);
+    });
+}
+
+#[test]
+fn a_replaced_replica_hands_over_more_than_its_op_log_after_a_power_cut() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT, n pncounter) {LOOSE}");
+        run_all(&scenario.machines.all[0], &[&create, "INSERT INTO t VALUES (0, '', 1)"]).await;
+        scenario.set_op_log_to_minimum().await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["UPDATE t SET n = n + 10"]).await;
+        for key in 1..=10 {
+            run_all(away, &[&format!("INSERT INTO t VALUES ({key}, repeat('x', 50000), 100)")]).await;
+        }
+        scenario.await_eviction([away, other]).await;
+        assert!(statuses(away).iter().map(|status| status.op_log).sum::<u64>() < 11);
+        run_all(other, &["UPDATE t SET n = n + 1"]).await;
+        scenario.machines.stop(away, true);
+        scenario.machines.start(away).unwrap();
+        scenario.heal_and_settle().await;
+        assert_eq!(text(other, "SELECT count(*) || ' ' || sum(n) FROM t").await, "11 1012");
+    });
+}
+
+/// Has a cut-off node write row 2 after the others have changed the table, and compares what is listed.
+fn miss_schema_change(plan: Plan, options: &'static str, change: &'static [&'static str], expected: &'static str) {
+    with_table_of(plan, move |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v INT) {options}");
+        run_all(&scenario.machines.all[0], &[&create]).await;
+        for (key, machine) in (10..).zip(&scenario.machines.all) {
+            run_all(machine, &[&format!("INSERT INTO t VALUES ({key}, 0)")]).await;
+        }
+        let [away, other] = scenario.cut_off_replica().await;
+        match scenario.machines.all.len() {
+            3 => scenario.pause(10).await,
+            _ => scenario.await_eviction([away, other]).await,
+        }
+        run_all(other, change).await;
+        run_all(away, &["INSERT INTO t VALUES (2, 7)"]).await;
+        // Long enough for unused tablets to be removed, and for dropped rows to be collected.
+        scenario.pause(40).await;
+        scenario.machines.stop(away, true);
+        scenario.machines.start(away).unwrap();
+        scenario.heal_and_settle().await;
+        assert_eq!(text(other, &format!("{LISTED} WHERE table_name = 't'")).await, expected, "{change:?}");
+    });
+}
+
+const LEADER: &str = "WITH (replication = 'leader')";
+const REWRITE: &[&str] = &["ALTER TABLE t ALTER v TYPE numeric"];
+const TRUNCATE: &[&str] = &["TRUNCATE t"];
+const RECREATE: &[&str] = &["DROP TABLE t", "CREATE TABLE t (name TEXT PRIMARY KEY)"];
+
+#[test]
+fn a_deposed_leader_lists_its_writes_to_a_retired_storage() {
+    for change in [REWRITE, TRUNCATE, RECREATE] {
+        miss_schema_change(plan(1), LEADER, change, "2=7");
+    }
+}
+
+#[test]
+fn a_multi_leader_replica_lists_its_late_writes_to_a_retired_storage() {
+    for (nodes, change) in [(3, TRUNCATE), (3, RECREATE), (4, TRUNCATE), (4, RECREATE)] {
+        miss_schema_change(Plan { nodes, ..plan(1) }, LOOSE, change, "2=7");
+    }
+}
+
+#[test]
+fn forgetting_a_retired_storage_is_caught() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    miss_schema_change(Plan { adjust, ..plan(1) }, LEADER, REWRITE, "");
+    miss_schema_change(Plan { adjust, ..plan(1) }, LOOSE, TRUNCATE, "");
+}
+
+#[test]
+fn rows_from_before_a_truncate_are_not_listed() {
+    with_table_of(plan(1), |scenario| async move {
+        let (all, create) = (&scenario.machines.all, format!("CREATE TABLE t (k INT PRIMARY KEY, v INT) {LOOSE}"));
+        run_all(&all[0], &[&create]).await;
+        for change in ["TRUNCATE t", "TRUNCATE t", "DROP TABLE t"] {
+            for (key, machine) in all.iter().enumerate() {
+                run_all(machine, &[&format!("INSERT INTO t VALUES ({key}, 0)")]).await;
+            }
+            run_all(&all[0], &[change]).await;
+        }
+        scenario.heal_and_settle().await;
+        assert_eq!(text(&all[0], LISTED).await, "");
+        assert!(all.iter().flat_map(statuses).next().is_none(), "the unused tablets are removed");
+    });
+}
+
+#[test]
+fn lost_rows_show_the_values_of_user_defined_types() {
+    with_table_of(plan(1), |scenario| async move {
+        let types = ["CREATE TYPE size AS ENUM ('small', 'large')", "CREATE TYPE item AS (n INT, s size)"];
+        let create = format!("CREATE TABLE t (k size PRIMARY KEY, v item, w size[]) {LEADER}");
+        run_all(&scenario.machines.all[0], &[types[0], types[1], &create]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        scenario.pause(10).await;
+        run_all(away, &["INSERT INTO t VALUES ('large', '(3,small)', '{small,large}')"]).await;
+        scenario.heal_and_settle().await;
+        assert_eq!(text(other, LISTED).await, "large=(3,small)");
+        assert_eq!(text(other, "SELECT data->'w'->>1 FROM system.divergent_ops").await, "large");
+    });
+}
+
+#[test]
+fn an_index_finds_rows_whose_entries_are_too_long() {
+    with_table_of(plan(1), |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT, w INT) {LOOSE}");
+        let fill = "INSERT INTO t VALUES (1, 'a'), (2, 'b' || repeat('x', 40000) || 'z'), (3, 'c')";
+        run_all(&scenario.machines.all[0], &[&create, fill]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        scenario.pause(10).await;
+        run_all(other, &["CREATE INDEX ON t (v)"]).await;
+        run_all(away, &["INSERT INTO t VALUES (4, 'b' || repeat('x', 40000) || 'y'), (5, repeat('z', 20000))"]).await;
+        scenario.machines.stop(other, true);
+        scenario.machines.start(other).unwrap();
+        scenario.heal_and_settle().await;
+        let keys = async |machine: &Machine, rest: &str| {
+            let query = format!("SELECT k FROM t {rest}");
+            let plan = ask(&mut session(machine), &format!("EXPLAIN {query}")).await.unwrap();
+            assert!(plan.contains("t_v_idx"), "{plan}");
+            let found = ask(&mut session(machine), &query).await.unwrap();
+            found.lines().filter_map(|line| line.strip_prefix("Int4(")?.strip_suffix(')')).collect::<String>()
+        };
+        for machine in &scenario.machines.all {
+            assert_eq!(keys(machine, "WHERE v >= 'b' AND v < 'c' ORDER BY v").await, "42");
+            assert_eq!(keys(machine, "ORDER BY v LIMIT 9").await, "14235");
+            assert_eq!(keys(machine, "WHERE w IS NULL ORDER BY v DESC LIMIT 4").await, "5324");
+            assert_eq!(keys(machine, "WHERE v = repeat('z', 20000)").await, "5");
+        }
+        run_all(other, &["UPDATE t SET v = 'd' WHERE k = 2", "DELETE FROM t WHERE k = 5"]).await;
+        assert_eq!(keys(other, "ORDER BY v LIMIT 9").await, "1432");
+    });
+}
+
+#[test]
+fn replicas_serve_while_they_catch_up_beyond_the_op_log() {
+    with_table_of(plan(1), |scenario| async move {
+        let (all, create) = (&scenario.machines.all, format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}"));
+        run_all(&all[0], &[&create]).await;
+        scenario.set_op_log_to_minimum().await;
+        scenario.pause(10).await;
+        for (from, to) in all.iter().flat_map(|from| all.iter().map(move |to| (from, to))) {
+            if from.id != to.id {
+                scenario.machines.simulation.cut(from.address, to.address);
+            }
+        }
+        scenario.pause(10).await;
+        for key in 0..30 {
+            run_all(&all[key % 3], &[&format!("INSERT INTO t VALUES ({key}, repeat('x', 100000))")]).await;
+        }
+        scenario.pause(5).await;
+        scenario.machines.simulation.mend_all();
+        let (mut sessions, mut has_synced) = (Vec::from_iter(all.iter().map(session)), false);
+        let until = scenario.env.now() + HEALED_MAX;
+        while text(&all[0], "SELECT count(*)::text FROM t").await != "30" || !has_synced {
+            assert!(scenario.env.now() < until, "no replica is seen to synchronise");
+            for (key, machine) in all.iter().enumerate() {
+                has_synced |= statuses(machine).iter().any(|status| status.needs_sync);
+                let query = format!("SELECT k FROM t WHERE k = {key}");
+                assert_eq!(ask(&mut session(machine), &query).await.unwrap(), format!("Int4({key})\nSELECT 1"));
+            }
+            if has_synced {
+                // Each read makes the session's token name operations that the replica has only a part of.
+                for own in &mut sessions {
+                    ask(own, "SELECT count(*) FROM t").await.unwrap();
+                    ask(own, "SELECT count(*) FROM t").await.unwrap();
+                }
+            }
+            scenario.env.sleep(Duration::from_millis(2)).await;
+        }
+        scenario.heal_and_settle().await;
+    });
+}
