@@ -247,7 +247,8 @@ fn an_index_finds_rows_whose_entries_are_too_long() {
         for machine in &scenario.machines.all {
             assert_eq!(keys(machine, "WHERE v >= 'b' AND v < 'c' ORDER BY v").await, "42");
             assert_eq!(keys(machine, "ORDER BY v LIMIT 9").await, "14235");
-            assert_eq!(keys(machine, "WHERE w IS NULL ORDER BY v DESC LIMIT 4").await, "5324");
+            assert_eq!(keys(machine, "ORDER BY v DESC LIMIT 4").await, "5324");
+            assert_eq!(keys(machine, "WHERE v >= 'b' AND v < 'd' AND w IS NULL ORDER BY v DESC").await, "324");
             assert_eq!(keys(machine, "WHERE v = repeat('z', 20000)").await, "5");
         }
         run_all(other, &["UPDATE t SET v = 'd' WHERE k = 2", "DELETE FROM t WHERE k = 5"]).await;
