@@ -208,11 +208,23 @@ impl Resizer {
             if self.is_pending
                 && current.members.get(&node).is_some_and(|it| (it.cores, it.draining) == (self.cores, 0))
             {
+                self.await_handover().await?;
                 self.finish().await?;
             }
         }
         while shard.control().topology().version == known.version {
             shard.router().topology_changed().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the surplus cores store no multi-leader replica. One that was replaced may have writes that no other has.
+    async fn await_handover(&self) -> Result<()> {
+        let router = self.coordinator.shard().router();
+        for core in router.cores().skip(usize::from(self.cores)) {
+            while router.call_core(core, crate::rpc::calls::GetMultiStatus).await?.0.has_storage {
+                router.env().sleep(Duration::from_millis(100)).await;
+            }
         }
         Ok(())
     }

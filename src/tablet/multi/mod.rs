@@ -353,6 +353,7 @@ impl Multi {
         CoreStatus {
             replicas: self.all().iter().map(|replica| replica.status()).collect(),
             is_paused: self.is_paused(),
+            has_storage: self.host.raft.iter().flat_map(Replicas::all).any(|stored| stored.is_private()),
         }
     }
 }

@@ -429,6 +429,12 @@ impl Scenario {
         let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
         let mut tasks: Vec<_> =
             (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect();
+        let nodes = self.machines.all.iter().map(|machine| Some(machine.id)).chain([None]);
+        for (number, only) in (300..).zip(nodes).filter(|_| multi_clients > 0) {
+            let mut client = self.client(number);
+            client.only = only;
+            tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_late(client)));
+        }
         if let Some(enforcement) = families {
             let family = |number| workload.clone().use_families(self.client(180 + number), enforcement);
             tasks.extend((0..FAMILY_CLIENTS).map(|number| self.env.spawn(TaskClass::Query, family(number))));

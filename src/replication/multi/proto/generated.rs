@@ -382,6 +382,9 @@ pub struct CoreStatus {
     pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
     #[prost(bool, tag = "2")]
     pub is_paused: bool,
+    /// It stores a multi-leader replica, perhaps one that was replaced and has yet to hand over its writes.
+    #[prost(bool, tag = "15")]
+    pub has_storage: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StorageCount {

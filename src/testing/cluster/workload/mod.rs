@@ -10,6 +10,7 @@
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
+//! - `late`, in the same runs: writes to one replica, which are kept or listed however long its node is cut off.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
 
@@ -18,6 +19,7 @@ mod bookings;
 mod events;
 mod families;
 mod generations;
+mod late;
 mod lists;
 mod multi;
 mod registers;
@@ -94,6 +96,7 @@ pub struct Workload {
     families: families::Families,
     generations: generations::Generations,
     multi: multi::Multi,
+    late: late::Late,
 }
 
 impl Workload {
@@ -111,6 +114,7 @@ impl Workload {
             families: Default::default(),
             generations: Default::default(),
             multi: Default::default(),
+            late: Default::default(),
         }
     }
 
@@ -158,7 +162,7 @@ impl Workload {
 
     /// The same for the tables of [`Workload::use_multi`].
     pub fn setup_multi(tables: Tables) -> Vec<String> {
-        multi::setup(tables)
+        [multi::setup(tables), late::setup()].concat()
     }
 
     /// The life of a client of multi-leader tables.
@@ -172,9 +176,21 @@ impl Workload {
         }
     }
 
+    /// The life of a client that stays with one node and writes to one replica. Without a node, it truncates their tables.
+    pub async fn write_late(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(800))).await;
+            match client.only {
+                Some(_) => self.late.insert(self.next(), &mut client).await,
+                None => self.late.truncate(&mut client, &self.trace).await,
+            }
+        }
+    }
+
     /// Compares the multi-leader tables, as one node has them, with what their clients were told.
     pub async fn check_multi(&self, client: &mut Client) {
         self.multi.check(client, &self.trace).await;
+        self.late.check(client, &self.trace).await;
     }
 
     /// The life of a client that runs serializable transactions.

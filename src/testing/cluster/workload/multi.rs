@@ -224,7 +224,13 @@ pub async fn divergence(shard: Shard) -> Option<String> {
     None
 }
 
-/// Waits until all replicas are equal, and have neither an op log nor tombstones left.
+fn unsalvaged(shard: &Shard) -> Option<String> {
+    let salvage = shard.tablets().multi().salvage();
+    let is_due = salvage.has_evicted() || !salvage.pending_search(&shard.catalog()).is_empty();
+    (is_due && shard.tablets().raft().is_some()).then(|| format!("n{} has not saved its late writes", shard.router().node()))
+}
+
+/// Waits until all replicas are equal, and have neither an op log, tombstones nor late writes left.
 pub async fn await_convergence(client: &mut Client, machines: &Machines, trace: &Trace) {
     let until = client.env.now() + HEALED_MAX;
     loop {
@@ -232,7 +238,8 @@ pub async fn await_convergence(client: &mut Client, machines: &Machines, trace: 
         let mut statuses = doors.flat_map(|door| door.coordinator.shard().tablets().multi().status().replicas);
         let kept = statuses
             .find(|it| it.needs_sync || it.op_log + it.tombstones > 0)
-            .map(|it| format!("a replica keeps {it:?}"));
+            .map(|it| format!("a replica keeps {it:?}"))
+            .or_else(|| machines.all.iter().flat_map(|machine| machine.doors()).find_map(|door| unsalvaged(door.coordinator.shard())));
         let left = match client.any_door() {
             Some(door) => {
                 door.env.spawn(TaskClass::Query, divergence(door.coordinator.shard().clone())).await.flatten().or(kept)
