@@ -329,3 +329,7 @@ const _: () = assert!(RAFT_COMMAND_BYTES_MAX + (32 << 10) <= FRAME_BODY_BYTES_MA
 // A wait is three numbers.
 const _: () = assert!(32 * WAITS_TOLD_MAX <= FRAME_BODY_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_PIECE_BYTES + 1024 <= FRAME_BODY_BYTES_MAX && SNAPSHOT_PIECE_BYTES.is_multiple_of(4096));
+
+/// How far the clock of a node may be from the others' for it to stamp multi-leader writes, and how far a stamp may be ahead of
+/// the replica that takes it. A hybrid logical clock never goes back, so it must not follow a clock that is far off.
+pub const CLOCK_OFFSET_MAX: std::time::Duration = std::time::Duration::from_secs(60);

@@ -11,6 +11,7 @@ use crate::{
     base::{
         ids::{KeyspaceId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     error::{Error, Result},
 };
@@ -20,9 +21,19 @@ use std::{
 };
 
 const STAGED_PREFIX: &str = "restoring_";
+/// The parameter of a staged multi-leader table that has the time at which its restore began, in milliseconds.
+const BEGAN_PARAMETER: &str = "restore_began=";
 
 fn staged_name(restore: StorageId, table: TableId) -> String {
     format!("{STAGED_PREFIX}{restore}_{table}")
+}
+
+impl Table {
+    /// When the restore of a staged table began, if [`Catalog::note_restore_time`] has recorded that.
+    pub fn restore_began(&self) -> Option<Timestamp> {
+        let millis = self.parameters.iter().rev().find_map(|it| it.strip_prefix(BEGAN_PARAMETER)?.parse().ok());
+        millis.map(Timestamp::from_millis)
+    }
 }
 
 impl Catalog {
@@ -114,6 +125,17 @@ impl Catalog {
         Ok(restore)
     }
 
+    /// Records a time for the staged multi-leader tables, so that a step which is repeated gives their records the same stamps.
+    pub fn note_restore_time(&mut self, restore: StorageId, now: Timestamp) {
+        for id in Vec::from_iter(self.staged_tables(Some(restore))) {
+            let Some(mut staged) = self.table(id).filter(|it| it.is_multi()).map(|it| Table::clone(it)) else {
+                continue;
+            };
+            staged.parameters.push(format!("{BEGAN_PARAMETER}{}", now.millis()));
+            self.put_table(staged);
+        }
+    }
+
     /// Whether [`Catalog::restored`] was committed for this restore.
     pub fn has_finished(&self, restore: StorageId) -> bool {
         self.table_of_storage(restore).is_some_and(|table| table.schema != NO_SCHEMA)
@@ -137,6 +159,7 @@ impl Catalog {
                 id: table.id,
                 schema: table.schema,
                 name: table.name.clone(),
+                parameters: table.parameters.clone(),
                 version,
                 ..staged
             });

@@ -76,7 +76,9 @@ impl Oracle {
                 self.reserved.set(reserved);
             }
         }
-        let wall = u64::try_from(env.wall_micros() / 1000).unwrap_or(0);
+        // Epochs never go back, so they do not follow a clock that is far ahead of the others.
+        let wall = env.wall_micros().min(system.transactions.sequencer().peer_clocks().agreed_micros(env));
+        let wall = u64::try_from(wall / 1000).unwrap_or(0);
         let wall = wall.max(system.transactions.with_catalog(|catalog| catalog.clock_floor_millis()));
         let now = env.now();
         loop {

@@ -3,6 +3,8 @@
 //! The first core of each node sends them and feeds its failure detector. The reply carries a newer topology if there is one, so
 //! topologies also spread without the system tablet. In a small cluster of small nodes every core is pinged, and so learns that the
 //! sender's transactions are alive. Elsewhere a core asks when it needs to know (`kv/liveness.rs`).
+//!
+//! The reply of a first core also has its wall clock, which this node compares its own with (`txn/peer_clocks.rs`).
 
 use super::topology::TopologyStore;
 use crate::{
@@ -16,9 +18,9 @@ use crate::{
     },
     env::TaskClass,
     error::Result,
-    rpc::{Network, calls},
+    rpc::{Network, Router, calls},
 };
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 const PINGING: detector::Options = detector::Options {
     every: Duration::from_millis(500),
@@ -28,6 +30,8 @@ const PINGING: detector::Options = detector::Options {
 /// A node that has started pings every core of the cluster so many times. That ends its old transactions there, and their
 /// back-off towards it.
 const FIRST_ROUNDS: u32 = 4;
+/// How long a peer's clock counts after the ping that read it was sent. This also bounds the error that a slow reply brings.
+const CLOCK_VALID: Duration = Duration::from_secs(3);
 
 /// The cores that a node pings in one round.
 fn targets(topology: &Topology, own: NodeId, is_starting: bool) -> Vec<Seat> {
@@ -45,11 +49,14 @@ fn targets(topology: &Topology, own: NodeId, is_starting: bool) -> Vec<Seat> {
 pub(super) struct Pings {
     detector: RefCell<Detector>,
     round_trips: RefCell<HashMap<NodeId, Duration>>,
+    /// When each clock was asked for, and its lead over this node's monotonic clock in microseconds.
+    clocks: RefCell<BTreeMap<NodeId, (Duration, i64)>>,
 }
 
 impl Default for Pings {
     fn default() -> Pings {
-        Pings { detector: RefCell::new(Detector::new(PINGING)), round_trips: RefCell::default() }
+        let (round_trips, clocks) = Default::default();
+        Pings { detector: RefCell::new(Detector::new(PINGING)), round_trips, clocks }
     }
 }
 
@@ -74,6 +81,8 @@ impl Pings {
                 // No ping waits for another. A failed one shows as silence.
                 env.spawn(TaskClass::Replication, self.clone().ping(store.clone(), seat)).detach();
             }
+            let has_waited = rounds >= FIRST_ROUNDS || rounds > 0 && !self.clocks.borrow().is_empty();
+            self.publish_clocks(&store.router, has_waited);
             rounds = rounds.saturating_add(1);
             env.sleep(PINGING.every).await;
             let neighbours = network.topology().neighbours(network.own());
@@ -90,10 +99,36 @@ impl Pings {
         Some(Pulse { round_trip, phi, is_suspected: detector.suspects(node) })
     }
 
+    /// Gives all cores the clocks of the neighbours that answer. `has_waited`: the others have had time to.
+    fn publish_clocks(&self, router: &Router, has_waited: bool) {
+        let (neighbours, now) = (router.topology().neighbours(router.node()), router.env().now());
+        let (mut clocks, shared) = (self.clocks.borrow_mut(), router.tablets().multi().peer_clocks());
+        clocks.retain(|node, (asked_at, _)| neighbours.contains(node) && now < *asked_at + CLOCK_VALID);
+        shared.set(clocks.values().map(|(_, lead)| *lead));
+        if has_waited || clocks.len() == neighbours.len() || !router.is_enabled(Feature::IntegrityChecks) {
+            shared.settle();
+        }
+    }
+
     async fn ping(self: Rc<Self>, store: Rc<TopologyStore>, seat: Seat) -> Result<()> {
         let router = &store.router;
-        let began = router.env().now();
-        let reply = router.call_urgent(seat, calls::Ping { topology: router.topology().version }).await?;
+        let (began, topology) = (router.env().now(), router.topology().version);
+        let reply = if seat.core == ShardId(0) && router.is_enabled(Feature::IntegrityChecks) {
+            router.call_urgent(seat, calls::PingWithClock { topology }).await?.map(|(newer, wall_micros)| {
+                let read_at = (began + router.env().now()) / 2;
+                let clock = (began, wall_micros.saturating_sub(read_at.as_micros() as i64));
+                // Replies may overtake each other.
+                self.clocks
+                    .borrow_mut()
+                    .entry(seat.node)
+                    .and_modify(|known| *known = clock.max(*known))
+                    .or_insert(clock);
+                self.publish_clocks(router, false);
+                newer
+            })
+        } else {
+            router.call_urgent(seat, calls::Ping { topology }).await?
+        };
         // A node that refuses the ping is alive too.
         if seat.core == ShardId(0) {
             let now = router.env().now();

@@ -61,6 +61,7 @@ impl Stage {
         let statuses = self.statuses().await;
         if let Some(shard) = self.shard() {
             super::repair::update_metrics(registry, shard, &statuses).await;
+            metrics::show_clock(registry, shard);
         }
         metrics::text(registry, &statuses)
     }

@@ -41,6 +41,7 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
         "ailing_replicas": ailing(&topology, statuses),
         "jobs": cluster::jobs(&topology),
         "features": topology.features.names(),
+        "clock_offset_ms": shard.tablets().multi().peer_clocks().offset_micros(shard.env()).map(|micros| micros / 1000),
         "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)).unwrap_or(0),
     })
 }

@@ -194,6 +194,8 @@ family! {
     35 FindEnded { transactions: Vec<TransactionId> } -> Vec<TransactionId>, idempotent;
     /// A ping from a node with this topology version. The first core replies with its topology if that is newer.
     38 Ping { topology: u64 } -> Option<Arc<Topology>>, idempotent;
+    /// [`Ping`] to the first core, which also replies with its wall clock in microseconds.
+    185 PingWithClock { topology: u64 } -> (Option<Arc<Topology>>, i64), idempotent;
     /// Makes the core get an epoch for the caller, which shares its clock. Replies with the version of the catalog at the oracle,
     /// or `None` if the core has not joined its cluster yet.
     249 RelayEpoch -> Option<u64>, idempotent;

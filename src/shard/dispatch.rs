@@ -221,9 +221,9 @@ impl Shard {
             CoreRequest::GetRepairStatus(_) => CoreReply::GetRepairStatus(Proto(self.tablets().repair_status())),
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
-            CoreRequest::Ping(call) => {
-                let is_newer = |topology: &Arc<Topology>| topology.version > call.topology && self.id() == ShardId(0);
-                CoreReply::Ping(Some(self.router().topology()).filter(is_newer))
+            CoreRequest::Ping(call) => CoreReply::Ping(self.topology_after(call.topology)),
+            CoreRequest::PingWithClock(call) => {
+                CoreReply::PingWithClock((self.topology_after(call.topology), self.env().wall_micros()))
             }
             CoreRequest::ExchangeSnapshotReports(call) => {
                 CoreReply::ExchangeSnapshotReports(Proto(self.control().exchange_snapshot_reports(&call.reports.0)))
@@ -246,6 +246,11 @@ impl Shard {
             other => return Handling::pending(self.finish_core_call(other), Response::Core),
         };
         Handling::done(Response::Core(reply))
+    }
+
+    /// What the first core replies to a ping from a node with this version of the topology.
+    fn topology_after(&self, version: u64) -> Option<Arc<Topology>> {
+        Some(self.router().topology()).filter(|topology| topology.version > version && self.id() == ShardId(0))
     }
 
     /// The core calls that may wait.

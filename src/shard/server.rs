@@ -111,6 +111,8 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
     let request: Request = read(shard, &rest)?;
     let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
     let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
+    let is_behind =
+        |version: u64| asked.from.affiliation.cluster == router.topology().id && version < router.topology().version;
     match (check_member(shard, &asked.from), &request) {
         (Ok(()), Request::Control(ControlRequest::Announce(call))) => {
             let known = call.heartbeat.topology;
@@ -130,10 +132,11 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
         }
         (Err(_), Request::Control(ControlRequest::Announce(_))) => to_system(request).await,
         // So a node learns at once that it was removed, even if it knows no replica of the system tablet any more.
-        (Err(_), Request::Core(CoreRequest::Ping(call)))
-            if asked.from.affiliation.cluster == router.topology().id && call.topology < router.topology().version =>
-        {
+        (Err(_), Request::Core(CoreRequest::Ping(call))) if is_behind(call.topology) => {
             Ok(Response::Core(CoreReply::Ping(Some(router.topology()))))
+        }
+        (Err(_), Request::Core(CoreRequest::PingWithClock(call))) if is_behind(call.topology) => {
+            Ok(Response::Core(CoreReply::PingWithClock((Some(router.topology()), shard.env().wall_micros()))))
         }
         (Err(stranger), _) => Err(stranger),
     }

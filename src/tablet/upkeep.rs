@@ -68,6 +68,7 @@ impl TabletSet {
             troubles.extend(trees.iter().find_map(Lsm::compaction_failure).map(|failure| stuck(&failure)));
         }
         troubles.extend(self.own().lsm().memory().overflow());
+        troubles.extend(self.multi().clock_troubles(self.own().shard().0 == 0));
         troubles
     }
 

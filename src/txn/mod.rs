@@ -69,6 +69,7 @@ mod obstacle;
 mod one_round;
 mod ownership;
 mod pages;
+mod peer_clocks;
 mod pending;
 mod read;
 mod record;
@@ -113,6 +114,7 @@ pub use newest_catalog::NewestCatalog;
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};
 pub use pages::{Page, Wanted};
+pub use peer_clocks::PeerClocks;
 pub use read::Look;
 #[cfg(test)]
 pub use record::Encoder;
@@ -283,7 +285,7 @@ impl Common {
         }
     }
 
-    /// The same with a sequencer of this core alone, which follows the wall clock and puts the node's number in its timestamps.
+    /// The same with a sequencer of this core alone, which needs no epochs and puts the node's number in its timestamps.
     pub fn with_own_clock(&self, node: NodeId) -> Common {
         let sequencer = Arc::new(Sequencer::hybrid(self.shard.0 + 1, node.0));
         Common { snapshots: Snapshots::new(sequencer.clone(), self.shard), sequencer, ..self.clone() }

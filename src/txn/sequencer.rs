@@ -30,6 +30,8 @@ pub struct Sequencer {
     node: u64,
     /// Times beyond the millisecond of the last one are drawn by somebody else, who tells of them (see `control::oracle`).
     follows: bool,
+    /// Whether [`Sequencer::draw`] keeps up with the wall clock.
+    reads_wall: bool,
     /// The last epoch that this node was handed, and when, in milliseconds of the monotonic clock. The time is written first and
     /// read last, so it is never older than the epoch.
     handed: AtomicU64,
@@ -44,6 +46,7 @@ pub struct Sequencer {
     /// See [`Sequencer::note_peers`].
     peers_version: AtomicU64,
     waits: Waits,
+    peer_clocks: super::PeerClocks,
     newest_catalog: super::NewestCatalog,
     sequence_blocks: crate::catalog::sequence_blocks::SequenceBlocks,
     temporary_storages: crate::catalog::temporary_rows::TemporaryStorages,
@@ -63,9 +66,10 @@ impl Sequencer {
         Sequencer::of_node(shards, u64::from(node) % Timestamp::NODES_MAX, true)
     }
 
-    /// A hybrid logical clock of one of several nodes, which needs no epochs.
+    /// A hybrid logical clock of one of several nodes, which needs no epochs. It follows the wall clock only through
+    /// [`Sequencer::observe`]: a commit in the background must not take it into the future while that clock is wrong.
     pub fn hybrid(shards: u16, node: u32) -> Sequencer {
-        Sequencer::of_node(shards, u64::from(node) % Timestamp::NODES_MAX, false)
+        Sequencer { reads_wall: false, ..Sequencer::of_node(shards, u64::from(node) % Timestamp::NODES_MAX, false) }
     }
 
     /// The least id of a transaction of this node that Raft tablets may see. It is above [`Timestamp::MIN`] only if the node has
@@ -87,6 +91,7 @@ impl Sequencer {
             last: Padded(AtomicU64::new(0)),
             node,
             follows,
+            reads_wall: !follows,
             handed,
             handed_at_millis,
             oldest,
@@ -95,6 +100,7 @@ impl Sequencer {
             deposed: AtomicU64::new(0),
             peers_version: AtomicU64::new(0),
             waits: Waits::default(),
+            peer_clocks: super::PeerClocks::new(follows),
             newest_catalog: Default::default(),
             temporary_storages: Default::default(),
             sequence_blocks: Default::default(),
@@ -167,6 +173,11 @@ impl Sequencer {
         self.peers_version.load(Ordering::SeqCst) <= version
     }
 
+    /// The wall clocks of the other nodes.
+    pub fn peer_clocks(&self) -> &super::PeerClocks {
+        &self.peer_clocks
+    }
+
     /// Who waits for whom, on all cores.
     pub fn waits(&self) -> &Waits {
         &self.waits
@@ -179,7 +190,7 @@ impl Sequencer {
 
     /// Draws `count` timestamps in a row, [`Timestamp::STEP`] apart, and gives the first.
     pub fn draw_many(&self, count: u64, wall_micros: i64) -> Timestamp {
-        let wall = if self.follows { 0 } else { u64::try_from(wall_micros / 1000).unwrap_or(0) };
+        let wall = if self.reads_wall { u64::try_from(wall_micros / 1000).unwrap_or(0) } else { 0 };
         let wall = Timestamp::from_millis(wall).0 | self.node;
         let after = |last: u64| (((last / Timestamp::STEP + 1) * Timestamp::STEP) | self.node).max(wall);
         let next = |last: u64| Some(after(last) + (count - 1) * Timestamp::STEP);

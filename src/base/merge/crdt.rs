@@ -158,6 +158,18 @@ impl<'a> CrdtRow<'a> {
         CrdtRow { seen, snapshots, tallies, elements }
     }
 
+    /// `map` must keep the order of the stamps, and the node of each.
+    pub fn map_stamps(self, map: &mut dyn FnMut(Timestamp) -> Timestamp) -> CrdtRow<'a> {
+        let mut mapped = CrdtRow { seen: self.seen.map_stamps(map), ..CrdtRow::default() };
+        for (stamp, mut snapshot) in self.snapshots {
+            snapshot.registers.iter_mut().for_each(|(assigned, _)| *assigned = map(*assigned));
+            mapped.snapshots.insert(map(stamp), snapshot);
+        }
+        mapped.tallies.extend(self.tallies.into_iter().map(|((column, began), tally)| ((column, map(began)), tally)));
+        mapped.elements.extend(self.elements.into_keys().map(|(column, text, added)| ((column, text, map(added)), ())));
+        mapped
+    }
+
     /// Creates or updates the row.
     pub fn update(mut self, table_version: u32, cells: &'a [Cell], stamp: Timestamp) -> Result<CrdtRow<'a>> {
         let mut snapshot = self.latest_values();

@@ -17,11 +17,13 @@
 
 mod crdt;
 mod mutation;
+mod restamp;
 mod siblings;
 mod vector;
 
 pub use crdt::Cell;
 pub use mutation::{Change, Mutation, decode_mutations, encode_mutations};
+pub use restamp::with_stamps_up_to;
 pub use siblings::Version;
 pub use vector::VersionVector;
 

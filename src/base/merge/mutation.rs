@@ -68,13 +68,21 @@ impl Change {
             Change::DeleteVersions(context) => siblings()?.write(context, None, stamp)?.encode(),
             Change::Update { version, cells } => crdt()?.update(*version, cells, stamp)?.encode(),
             Change::Clear => crdt()?.clear(stamp).encode(),
-            Change::Merge(record) => match old {
-                Some(old) => merge(old, record)?.unwrap_or_else(|| old.to_vec()),
-                None => latest_stamp(record).map(|_| record.clone())?,
-            },
+            // Merges may have taken it beyond the limit.
+            Change::Merge(record) => {
+                return Ok(match old {
+                    Some(old) => merge(old, record)?.unwrap_or_else(|| old.to_vec()),
+                    None => latest_stamp(record).map(|_| record.clone())?,
+                });
+            }
         };
         check_row_bytes(record.len(), MERGED_RECORD_BYTES_MAX)?;
         Ok(record)
+    }
+
+    /// Whether it needs a new stamp.
+    pub fn is_stamped(&self) -> bool {
+        !matches!(self, Change::Merge(_))
     }
 
     /// Whether the new record depends on the old one only through its stamp.

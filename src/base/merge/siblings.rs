@@ -74,6 +74,16 @@ impl<'a> Siblings<'a> {
         Siblings { seen, versions }
     }
 
+    /// `map` must keep the order of the stamps, and the node of each.
+    pub fn map_stamps(self, map: &mut dyn FnMut(Timestamp) -> Timestamp) -> Siblings<'a> {
+        let mut mapped = Siblings { seen: self.seen.map_stamps(map), versions: BTreeMap::new() };
+        for Version { stamp, vector, row } in self.versions.into_values() {
+            let stamp = map(stamp);
+            mapped.versions.insert(stamp, Version { stamp, vector: vector.map_stamps(map), row });
+        }
+        mapped
+    }
+
     /// Replaces the siblings that a context has seen by a row, or by nothing.
     pub fn write(mut self, context: &VersionVector, row: Option<&'a [u8]>, stamp: Timestamp) -> Result<Siblings<'a>> {
         let before = self.versions.len();

@@ -50,6 +50,11 @@ impl VersionVector {
         other.0.iter().for_each(|stamp| self.observe(*stamp));
     }
 
+    /// `map` must keep the node of each stamp.
+    pub(super) fn map_stamps(self, map: &mut dyn FnMut(Timestamp) -> Timestamp) -> VersionVector {
+        VersionVector(self.0.into_iter().map(map).collect())
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_count(self.0.len(), out);
         self.0.iter().for_each(|stamp| put_stamp(*stamp, out));

@@ -40,8 +40,8 @@ use std::{cell::RefCell, collections::BTreeMap, future::pending, rc::Rc, time::D
 const LOCK_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 /// How far a node's own timestamps may have been ahead of a snapshot that sees its rows.
 const ROW_ID_MARGIN_MILLIS: u64 = 1000;
-/// A clock never goes back, so it does not follow a backup that is further in the future.
-const CLOCK_JUMP_MAX_MILLIS: u64 = 86_400_000;
+/// The beginning of the year 2108. Timestamps end in 2109, and the cluster's must be able to go on from the backup's.
+const BACKUP_MILLIS_MAX: u64 = 4_354_819_200_000;
 /// Less than the minute beyond which replicas refuse each other's operations.
 const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
 
@@ -122,8 +122,8 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
     let floor_millis = if has_row_ids { timestamp.millis() + ROW_ID_MARGIN_MILLIS } else { 0 };
-    if floor_millis > clock.next().millis() + CLOCK_JUMP_MAX_MILLIS {
-        return Err(from_the_future());
+    if floor_millis > BACKUP_MILLIS_MAX {
+        return Err(malformed("its timestamp is out of range"));
     }
     let mut placed = Vec::new();
     for keyspace in backup.keyspaces_to_restore() {
@@ -131,6 +131,10 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     }
     let catalog = transaction.catalog_mut()?;
     let restore = catalog.stage_restore(backup, placed)?;
+    // An older node would leave the time in the table's parameters.
+    if kv.router().is_enabled(Feature::IntegrityChecks) {
+        catalog.note_restore_time(restore, kv.router().tablets().multi().now());
+    }
     if backup.has_application_sql() {
         catalog.mark_application_sql();
     }
@@ -149,7 +153,7 @@ fn from_the_future() -> Error {
         SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
         "the backup has timestamps that are ahead of this node's clock",
     )
-    .with_hint("Check the clocks of both clusters, and run the restore again when this one has caught up.")
+    .with_hint("Upgrade all nodes of this cluster, and run the restore again.")
 }
 
 /// A keyspace of the backup on this cluster's tablets. It keeps its bounds, but for a ring, whose bounds follow from the nodes.
@@ -251,16 +255,21 @@ async fn put_rows(kv: &Kv, table: &Table, tablet: TabletId, rows: Vec<KeyValue>)
     Ok(())
 }
 
-/// Stores records of a multi-leader table with their own stamps, so that siblings, vectors and tallies stay as they were.
+/// Stores records of a multi-leader table with their own stamps, so that siblings, vectors and tallies stay as they were. Stamps
+/// from the future are brought back, because replicas would hold them back.
 ///
 /// All replicas must take them: anti-entropy would drop a record that is older than its replica's purge mark, and an origin may
 /// continue the tally of a node with its number only if it has all of that tally.
 async fn merge_records(kv: &Kv, table: &Table, records: impl Iterator<Item = KeyValue>) -> Result<()> {
-    let latest_millis = kv.router().tablets().multi().stamp().millis() + STAMP_AHEAD_MAX_MILLIS;
-    let mutation = |(key, record): KeyValue| match merge::latest_stamp(&record) {
-        Ok(stamp) if stamp.millis() > latest_millis => Err(from_the_future()),
-        Ok(_) => Ok(Mutation { key, change: Change::Merge(record) }),
-        Err(error) => Err(malformed(error.message())),
+    let began = table.restore_began();
+    let start = began.unwrap_or_else(|| kv.router().tablets().multi().now());
+    let limit = Timestamp::from_millis(start.millis() + STAMP_AHEAD_MAX_MILLIS);
+    let mutation = |(key, record): KeyValue| {
+        if began.is_none() && merge::latest_stamp(&record).is_ok_and(|stamp| stamp > limit) {
+            return Err(from_the_future());
+        }
+        let record = merge::with_stamps_up_to(record, start, limit).map_err(|error| malformed(error.message()))?;
+        Ok(Mutation { key, change: Change::Merge(record) })
     };
     let mutations = records.map(mutation).collect::<Result<Vec<_>>>()?;
     let consistency = Consistency { write: Some(Quorum::All), read: None, sloppy: Some(false) };

@@ -25,7 +25,7 @@ use crate::{
     sql::{
         access::Need,
         execute::{Executor, Step},
-        expr::Context,
+        expr::{Context, Expr},
         plan::{Bound, Gather, Node, Scan, Statement, Targets},
         record::RecordReader,
     },
@@ -117,14 +117,7 @@ pub struct RowFragment {
 impl RowFragment {
     /// `None` if the exchange is of another kind.
     pub fn new(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<RowFragment>> {
-        let Targets::PartitionOf(values) = &gather.targets else { return Ok(None) };
-        let Some(scan) = only_scan(&gather.input) else { return Ok(None) };
-        let is_by_key = scan.index == IndexId::PRIMARY
-            && scan.bounds.len() == values.len()
-            && scan.bounds.iter().all(|bound| matches!(bound, Bound::Equal(_)));
-        if !scan.table.is_multi() || !is_by_key {
-            return Ok(None);
-        }
+        let Some((scan, values)) = scan_by_key(gather) else { return Ok(None) };
         let key = locate(&scan.table, values, catalog, context)?.map(|(_, key)| key);
         Ok(Some(RowFragment { plan: gather.input.clone(), key }))
     }
@@ -150,6 +143,27 @@ impl RowFragment {
                 Step::Done => return Ok(batches),
             }
         }
+    }
+}
+
+/// The scan of an exchange that is a [`RowFragment`], and the values of its key.
+fn scan_by_key(gather: &Gather) -> Option<(&Scan, &[Expr])> {
+    let Targets::PartitionOf(values) = &gather.targets else { return None };
+    let scan = only_scan(&gather.input)?;
+    let is_by_key = scan.index == IndexId::PRIMARY
+        && scan.bounds.len() == values.len()
+        && scan.bounds.iter().all(|bound| matches!(bound, Bound::Equal(_)));
+    (scan.table.is_multi() && is_by_key).then_some((scan, &values[..]))
+}
+
+/// Whether the only source of a plan is a [`RowFragment`].
+pub fn reads_one_key(mut node: &Node) -> bool {
+    loop {
+        node = match (node, &node.inputs()[..]) {
+            (Node::Gather(gather), _) => return scan_by_key(gather).is_some(),
+            (_, [only]) => *only,
+            _ => return false,
+        };
     }
 }
 

@@ -15,7 +15,7 @@ mod salting;
 mod write;
 
 pub use hints::{HintCount, HintStore, SaveLate, hint_counts};
-pub use write::{Receipt, partly_written};
+pub use write::{Receipt, WriteOptions, partly_written};
 
 use super::Kv;
 use crate::{

@@ -104,7 +104,7 @@ impl Quorums<'_> {
         let call = calls::CatchUp { request: Proto(Freshness::default()) };
         let position = self.router().call_replica(replica, tablet, call).await.map_err(not_done)?;
         self.note_position(tablet, Some(position.0));
-        self.session.borrow_mut().observe(self.router().tablets().multi().stamp());
+        self.session.borrow_mut().observe(self.router().tablets().multi().now());
         Ok(())
     }
 

@@ -8,7 +8,7 @@
 //!   purged from the row.
 //! - Salting ends in three steps: writes go to the row as well, the buckets of all replicas are merged into it, and the mark is removed.
 
-use super::{Consistency, Quorums, Receipt, partly_written};
+use super::{Consistency, Quorums, Receipt, WriteOptions, partly_written};
 use crate::{
     base::{
         ids::{IndexId, TabletId},
@@ -120,14 +120,21 @@ impl<'a> Quorums<'a> {
         self,
         all: &SaltedKeys,
         mutations: Vec<Mutation>,
-        wants_records: bool,
+        options: WriteOptions,
     ) -> Result<Vec<Receipt>> {
+        // The quorums of two buckets do not overlap, so only a read of all buckets orders a write after the earlier ones.
+        let salted = mutations.iter().filter(|it| it.change.is_stamped() && all.find(&it.key).is_some());
+        let keys = Vec::from_iter(salted.map(|it| it.key.clone()));
+        if !keys.is_empty() && self.write_quorum(usize::MAX) > 1 {
+            let consistency = Consistency { read: self.on_buckets(all).consistency.write, ..self.consistency };
+            Quorums { consistency, ..self }.read(&keys).await?;
+        }
         // One choice for the call keeps the mutations of a key in order.
         let choice = self.router().env().random_u64();
         let (places, diverted): (Vec<usize>, Vec<Mutation>) =
             mutations.iter().enumerate().filter_map(|(place, it)| Some((place, all.divert(it, choice)?))).unzip();
         let mut receipts = vec![None; mutations.len()];
-        for (&place, receipt) in places.iter().zip(self.on_buckets(all).write_rows(diverted, wants_records).await?) {
+        for (&place, receipt) in places.iter().zip(self.on_buckets(all).write_rows(diverted, options).await?) {
             let record = receipt.record.as_deref().map(unwrap_bucket).transpose()?.flatten();
             receipts[place] = Some(Receipt { record, ..receipt });
         }
@@ -137,7 +144,7 @@ impl<'a> Quorums<'a> {
         let rest =
             mutations.into_iter().enumerate().filter(|(place, it)| receipts[*place].is_none() || !is_done(&it.key));
         let (rest_places, rest): (Vec<usize>, Vec<Mutation>) = rest.unzip();
-        let written = self.write_rows(rest, wants_records).await;
+        let written = self.write_rows(rest, options).await;
         let written = written.map_err(|error| if places.is_empty() { error } else { partly_written(error) })?;
         rest_places.into_iter().zip(written).for_each(|(place, receipt)| receipts[place] = Some(receipt));
         Ok(receipts.into_iter().flatten().collect())
@@ -155,7 +162,7 @@ impl<'a> Quorums<'a> {
             let Some(record) = record.filter(|_| has_changed) else { continue };
             if !is_absent || merge::header(&record)?.row.is_some() {
                 let mutations = vec![Mutation { key, change: Change::Merge(record) }];
-                Quorums { consistency: nearest, ..self }.write_rows(mutations, false).await?;
+                Quorums { consistency: nearest, ..self }.write_rows(mutations, WriteOptions::default()).await?;
             }
         }
         Ok(())
@@ -173,6 +180,6 @@ impl<'a> Quorums<'a> {
         let everywhere = Quorums { consistency, ..self };
         everywhere.merge_buckets(&all, &key, &mut record).await?;
         let mutations = Vec::from_iter(record.map(|record| Mutation { key, change: Change::Merge(record) }));
-        everywhere.write_rows(mutations, false).await.map(|_| Some(all.companion))
+        everywhere.write_rows(mutations, WriteOptions::default()).await.map(|_| Some(all.companion))
     }
 }

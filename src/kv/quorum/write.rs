@@ -37,6 +37,15 @@ pub struct Receipt {
     pub record: Option<Vec<u8>>,
 }
 
+/// How mutations are written.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteOptions {
+    /// The receipts have the new records.
+    pub wants_records: bool,
+    /// The session has read all their keys at R since the client asked for the write. That may save the origin a round of messages.
+    pub follows_read: bool,
+}
+
 /// Mutations that one origin applies atomically, each with its place in the caller's list.
 #[derive(Default)]
 struct Batch {
@@ -57,22 +66,27 @@ impl Quorums<'_> {
     /// Writes mutations of any tablets, and returns a receipt for each. Those of one key keep their order. They are atomic only as
     /// far as they share a tablet and fit one operation.
     pub async fn write(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
+        self.write_with(mutations, WriteOptions { wants_records, follows_read: false }).await
+    }
+
+    /// The same with all options.
+    pub async fn write_with(self, mutations: Vec<Mutation>, options: WriteOptions) -> Result<Vec<Receipt>> {
         match self.salted_keys() {
-            Some(salted) => Box::pin(self.write_salted(&salted, mutations, wants_records)).await,
+            Some(salted) => Box::pin(self.write_salted(&salted, mutations, options)).await,
             None if mutations.len() == 1 => {
                 let tablet = self.tablet_of(&*self.keyspace()?, &mutations[0].key)?;
-                self.write_operation(tablet, &mutations, wants_records).await
+                self.write_operation(tablet, &mutations, options).await
             }
-            None => Box::pin(self.write_rows(mutations, wants_records)).await,
+            None => Box::pin(self.write_rows(mutations, options)).await,
         }
     }
 
     /// The same without regard to salting.
-    pub(super) async fn write_rows(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
+    pub(super) async fn write_rows(self, mutations: Vec<Mutation>, options: WriteOptions) -> Result<Vec<Receipt>> {
         let mut pending: Vec<(usize, Mutation)> = mutations.into_iter().enumerate().collect();
         let (mut receipts, mut retry) = (Vec::with_capacity(pending.len()), Retry::default());
         while !pending.is_empty() {
-            let failure = self.write_round(&mut pending, &mut receipts, wants_records).await.err();
+            let failure = self.write_round(&mut pending, &mut receipts, options).await.err();
             let Some(error) = failure else { break };
             if receipts.is_empty() {
                 return Err(error);
@@ -88,14 +102,21 @@ impl Quorums<'_> {
         Ok(receipts.into_iter().map(|(_, receipt)| receipt).collect())
     }
 
-    /// Fails with 57P03 if any tablet of the table is known to have too few live replicas for a write.
+    /// Fails with 57P03 if any tablet of the table is known to have too few live replicas for a write, or if this node's clock
+    /// is far off.
     pub fn check_writable(self) -> Result<()> {
+        self.check_clock()?;
         self.keyspace()?.tablets().try_for_each(|(tablet, _)| self.check_tablet(tablet))
     }
 
     /// The same for the tablet of one user key.
     pub fn check_key_writable(self, key: &[u8]) -> Result<()> {
+        self.check_clock()?;
         self.check_tablet(self.tablet_of(&*self.keyspace()?, key)?)
+    }
+
+    fn check_clock(self) -> Result<()> {
+        self.router().tablets().multi().peer_clocks().check(self.router().env())
     }
 
     fn check_tablet(self, tablet: TabletId) -> Result<()> {
@@ -122,7 +143,7 @@ impl Quorums<'_> {
         self,
         pending: &mut Vec<(usize, Mutation)>,
         receipts: &mut Vec<(usize, Receipt)>,
-        wants_records: bool,
+        options: WriteOptions,
     ) -> Result<()> {
         let by_tablet = self.batches(std::mem::take(pending))?;
         // A single origin refuses by itself, and knows better.
@@ -130,7 +151,7 @@ impl Quorums<'_> {
             self.known_replicas(tablet).await?;
             self.check_tablet(tablet)?;
         }
-        let writes = by_tablet.into_iter().map(|(tablet, all)| Box::pin(self.write_tablet(tablet, all, wants_records)));
+        let writes = by_tablet.into_iter().map(|(tablet, all)| Box::pin(self.write_tablet(tablet, all, options)));
         let mut worst: Option<Error> = None;
         for Progress { receipts: written, failure } in join_all(writes.collect()).await {
             receipts.extend(written);
@@ -155,10 +176,10 @@ impl Quorums<'_> {
         Ok(by_tablet)
     }
 
-    async fn write_tablet(self, tablet: TabletId, batches: Vec<Batch>, wants_records: bool) -> Progress {
+    async fn write_tablet(self, tablet: TabletId, batches: Vec<Batch>, options: WriteOptions) -> Progress {
         let (mut progress, mut batches) = (Progress::default(), batches.into_iter());
         for batch in batches.by_ref() {
-            match self.write_operation(tablet, &batch.mutations, wants_records).await {
+            match self.write_operation(tablet, &batch.mutations, options).await {
                 Ok(receipts) => progress.receipts.extend(batch.places.into_iter().zip(receipts)),
                 Err(error) => {
                     progress.failure = Some((error, vec![batch]));
@@ -174,8 +195,12 @@ impl Quorums<'_> {
         self,
         tablet: TabletId,
         mutations: &[Mutation],
-        wants_records: bool,
+        WriteOptions { wants_records, follows_read }: WriteOptions,
     ) -> Result<Vec<Receipt>> {
+        if mutations.iter().any(|mutation| mutation.change.is_stamped()) {
+            self.router().tablets().multi().peer_clocks().settled(self.router().env()).await;
+            self.check_clock()?;
+        }
         let replicas = self.known_replicas(tablet).await?;
         let (needed, substitutes) = (self.write_quorum(replicas.len()), self.write_substitutes(tablet, &replicas));
         let contexts = mutations.iter().filter_map(|mutation| mutation.change.context());
@@ -201,6 +226,8 @@ impl Quorums<'_> {
                 after: after.0,
                 wants_records,
                 coordinator: self.router().node().0,
+                // Substitutes may have answered a sloppy read.
+                follows_read: follows_read && substitutes.is_empty() && self.read_quorum(replicas.len()) >= needed,
                 ..MutateRequest::default()
             };
             self.router().call(tablet, calls::Mutate { request: Proto(request) }).await.map_err(interrupted)?.0
@@ -248,7 +275,7 @@ impl Quorums<'_> {
         // Each record is stamped after the one before, and the first after all that the session has seen.
         let mut previous = Bytes::from(Change::Delete.apply(None, after)?);
         for Mutation { key, change } in mutations {
-            previous = change.apply(Some(&previous), self.router().tablets().multi().stamp())?.into();
+            previous = change.apply(Some(&previous), self.router().tablets().multi().stamp()?)?.into();
             operation.stamp = merge::latest_stamp(&previous)?.0;
             operation.entries.push(Entry { key: Bytes::copy_from_slice(key), record: previous.clone() });
             reply.stamps.push(operation.stamp);

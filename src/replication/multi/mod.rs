@@ -32,4 +32,6 @@ pub struct Controls {
     pub discards_evicted_replicas: bool,
     /// A schema change does not record the storages that it retires, so late writes to them are not listed.
     pub forgets_retired_storages: bool,
+    /// An origin stamps a write without reading the clocks of its quorum.
+    pub stamps_alone: bool,
 }

@@ -344,6 +344,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::InstallTopology { topology: topology() }),
         Request::of(calls::GetOwnership),
         Request::of(calls::Ping { topology: 7 }),
+        Request::of(calls::PingWithClock { topology: 7 }),
         Request::of(calls::GetCatalogVersion),
         Request::of(calls::LatestTimestamp { key: Some(vec![1, 2]) }),
         Request::of(calls::ReadPage {

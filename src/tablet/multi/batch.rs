@@ -6,6 +6,7 @@ use super::{
     index::{self, Indexes},
     not_yet,
     oplog::Appender,
+    order,
     read::check_table,
     replica::{Layout, Replica},
     state::{State, tombstone_key},
@@ -253,6 +254,10 @@ impl<'a> Batch<'a> {
         }
         keys.clone().try_for_each(|key| self.state.fences.check_key(&self.catalog, tablet.id, storage, key))?;
         self.writer.admit(keys).await.map_err(|failure| tablet.error(failure))?;
+        order::check_not_ahead(self.replica, &self.layout.peers)?;
+        if mutations.iter().any(|mutation| mutation.change.is_stamped()) {
+            self.replica.host.follow_wall()?;
+        }
         let contexts = mutations.iter().filter_map(|mutation| Some(mutation.change.context()?.latest()));
         self.follow(contexts.fold(Timestamp(request.after), Timestamp::max))?;
         let (mark, mut draft, mut records) = (self.admit(storage)?, Draft::new(), Vec::with_capacity(mutations.len()));
@@ -276,8 +281,12 @@ impl<'a> Batch<'a> {
                 return Err(error.with_hint("Change fewer rows in each statement."));
             }
             let visible = merge::header(&record)?.row;
-            self.writer.check_row(&key, visible).map_err(|failure| tablet.error(failure))?;
-            index::check_row(self, storage, &key, visible)?;
+            let fits = self.writer.check_row(&key, visible).map_err(|failure| tablet.error(failure));
+            match fits.and_then(|()| index::check_row(self, storage, &key, visible)) {
+                // A merge may have made a record too long, and its backup must still be restored.
+                Err(error) if !change.is_stamped() && error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {}
+                checked => checked?,
+            }
             records.push(row.new.insert(record.into()).clone());
         }
         Ok(Outcome { operations: vec![self.originate(draft, mark)], records, ..Outcome::default() })
@@ -303,6 +312,7 @@ impl<'a> Batch<'a> {
             }
             if self.replica.is_ahead(Timestamp(operation.stamp)) {
                 self.replica.held_back.update(|count| count + 1);
+                self.replica.host.held_back_at.set(Some(self.replica.env().now()));
                 continue;
             }
             // Stability has not waited for a hint whose origin was removed.

@@ -9,6 +9,7 @@
 //! | `writer.rs`, `batch.rs` | the one task that changes a replica: read, merge, commit |
 //! | `state.rs`, `oplog.rs`, `index.rs`, `long_entries.rs` | the replica's own rows |
 //! | `push.rs` | writes at the origin, and pushing along the table's topology |
+//! | `order.rs` | stamps a write above all that its quorum has |
 //! | `pull.rs` | summaries, `FetchUpdates`, and catching up for a read |
 //! | `read.rs` | reads |
 //! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
@@ -30,6 +31,7 @@ mod index;
 mod long_entries;
 mod moves;
 mod oplog;
+mod order;
 mod peer;
 mod pull;
 mod push;
@@ -55,6 +57,7 @@ use crate::{
     base::{
         ids::{IndexId, NodeId, Seat, TabletId},
         join::join_all,
+        limits::CLOCK_OFFSET_MAX,
         position::Intervals,
         session::SessionToken,
         sqlstate::SqlState,
@@ -66,7 +69,7 @@ use crate::{
     env::Env,
     error::{Error, NotOwner, Result},
     replication::multi::{Controls, proto::CoreStatus},
-    txn::{Sequencer, Snapshot},
+    txn::{PeerClocks, Sequencer, Snapshot},
 };
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -79,6 +82,8 @@ use std::{
 
 /// How long pausing or resuming waits for the peers to hear of it.
 const ANNOUNCE_MAX: Duration = Duration::from_secs(1);
+/// How long an operation that was held back is reported. It is pulled again every second.
+const HELD_BACK_SHOWN: Duration = Duration::from_secs(10);
 
 /// How replicas reach each other.
 pub trait Peers {
@@ -104,6 +109,10 @@ struct Host {
     env: Env,
     /// The hybrid logical clock of the stamps.
     sequencer: Arc<Sequencer>,
+    /// The node's, which has the clocks of its peers.
+    node_sequencer: Arc<Sequencer>,
+    /// When a replica last held back an operation.
+    held_back_at: Cell<Option<Duration>>,
     /// The storage of the replicas in a cluster.
     raft: Option<Replicas>,
     peers: OnceCell<Box<dyn Peers>>,
@@ -152,9 +161,25 @@ impl Host {
         }
     }
 
-    /// The wall clock as a stamp.
+    /// The wall clock as a stamp. While this node's is far off, that of its peers.
     fn wall(&self) -> Timestamp {
-        Timestamp::from_millis(u64::try_from(self.env.wall_micros() / 1000).unwrap_or(0))
+        stamp_of(self.node_sequencer.peer_clocks().agreed_micros(&self.env))
+    }
+
+    /// The time of the hybrid logical clock.
+    fn clock(&self) -> Timestamp {
+        self.wall().max(self.sequencer.last())
+    }
+
+    fn is_ahead_of_wall(&self) -> bool {
+        self.sequencer.last().millis() > self.wall().millis() + CLOCK_OFFSET_MAX.as_millis() as u64
+    }
+
+    /// Moves the hybrid logical clock up to the wall clock, before it stamps a write. Fails with 57P03 while that is far off.
+    fn follow_wall(&self) -> Result<()> {
+        // Read first: a jump after the check must not get into a stamp.
+        let wall = stamp_of(self.env.wall_micros());
+        self.node_sequencer.peer_clocks().check(&self.env).map(|()| self.sequencer.observe(wall))
     }
 }
 
@@ -177,10 +202,22 @@ impl Multi {
     ) -> Multi {
         let env = storage.env().clone();
         let raft = if let Replication::Raft(replicas) = &storage { Some(replicas.clone()) } else { None };
-        let sequencer = raft.as_ref().map_or(node_sequencer, Replicas::private_sequencer);
-        let (peers, is_paused, paused_nodes, replica_count, salvage) = Default::default();
-        let host =
-            Host { env, sequencer, raft, peers, is_paused, paused_nodes, replica_count, index_key, controls, salvage };
+        let sequencer = raft.as_ref().map_or_else(|| node_sequencer.clone(), Replicas::private_sequencer);
+        let (peers, is_paused, paused_nodes, replica_count, held_back_at, salvage) = Default::default();
+        let host = Host {
+            env,
+            sequencer,
+            node_sequencer,
+            held_back_at,
+            raft,
+            peers,
+            is_paused,
+            paused_nodes,
+            replica_count,
+            index_key,
+            controls,
+            salvage,
+        };
         Multi { host: Rc::new(host), storage, replicas: RefCell::default(), is_closed: Cell::new(false) }
     }
 
@@ -343,9 +380,33 @@ impl Multi {
         self.host.env.timeout(ANNOUNCE_MAX, announcing).await;
     }
 
-    /// A new stamp of this node.
-    pub fn stamp(&self) -> Timestamp {
-        self.host.sequencer.draw(self.host.env.wall_micros())
+    /// A new stamp of this node. Fails with 57P03 while its clock is far off.
+    pub fn stamp(&self) -> Result<Timestamp> {
+        self.host.follow_wall().map(|()| self.host.sequencer.draw(self.host.env.wall_micros()))
+    }
+
+    /// About the stamp that a write would get now, unless the others could not follow that. It does not move the clock.
+    pub fn now(&self) -> Timestamp {
+        if self.host.is_ahead_of_wall() { self.host.wall() } else { self.host.clock() }
+    }
+
+    /// The wall clocks of the other nodes.
+    pub fn peer_clocks(&self) -> &PeerClocks {
+        self.host.node_sequencer.peer_clocks()
+    }
+
+    /// What wrong clocks do to the core's replicas. The first core also reports the node's wall clock.
+    pub(super) fn clock_troubles(&self, is_first_core: bool) -> Vec<Error> {
+        let env = &self.host.env;
+        let mut troubles = Vec::from_iter(self.peer_clocks().check(env).err().filter(|_| is_first_core));
+        troubles.extend(self.all().iter().find_map(|it| order::check_not_ahead(it, &it.layout().peers).err()));
+        if self.host.held_back_at.get().is_some_and(|at| env.now() < at + HELD_BACK_SHOWN) {
+            let error = unavailable("multi-leader writes from a clock that was far ahead are held back");
+            troubles.push(
+                error.with_hint("Check the clocks of all nodes. The rows arrive when their timestamps have passed."),
+            );
+        }
+        troubles
     }
 
     /// The state of the open replicas.
@@ -356,6 +417,10 @@ impl Multi {
             has_storage: self.host.raft.iter().flat_map(Replicas::all).any(|stored| stored.is_private()),
         }
     }
+}
+
+fn stamp_of(wall_micros: i64) -> Timestamp {
+    Timestamp::from_millis(u64::try_from(wall_micros / 1000).unwrap_or(0))
 }
 
 /// A refusal (57P03) that another replica may not have.

@@ -1,6 +1,6 @@
 //! What a replica knows of another replica of its tablet.
 
-use super::push::Outbox;
+use super::{order::ClockReads, push::Outbox};
 use crate::{
     cluster::Place,
     env::{Task, signal::Signal},
@@ -26,14 +26,15 @@ pub(super) struct Peer {
     /// Has the pulling task look now.
     pub wake: Signal,
     pub ops_pushed: Cell<u64>,
+    pub clock_reads: ClockReads,
     /// They end when they are dropped.
     pub tasks: RefCell<Vec<Task<()>>>,
 }
 
 impl Peer {
     pub fn new(place: Place, now: Duration) -> Peer {
-        let (applied, summary, outbox, queued, wake, ops_pushed, tasks) = Default::default();
-        Peer { place, applied, summary, heard_at: Cell::new(now), outbox, queued, wake, ops_pushed, tasks }
+        let (applied, summary, outbox, queued, wake, ops_pushed, clock_reads, tasks) = Default::default();
+        Peer { place, applied, summary, heard_at: Cell::new(now), outbox, queued, wake, ops_pushed, clock_reads, tasks }
     }
 
     pub fn is_ready(&self) -> bool {

@@ -7,6 +7,7 @@
 use super::{
     batch::storage_of,
     calls::PushOperations,
+    order,
     peer::Peer,
     pull,
     replica::{Layout, Replica},
@@ -205,25 +206,29 @@ fn paused() -> Error {
 }
 
 /// The replicas that count for one write.
-struct Quorum<'a> {
+pub(super) struct Quorum<'a> {
     replica: &'a Replica,
-    layout: Rc<Layout>,
-    wanted: usize,
+    pub layout: Rc<Layout>,
+    pub wanted: usize,
 }
 
-impl Quorum<'_> {
+impl<'a> Quorum<'a> {
+    pub fn of(replica: &'a Rc<Replica>, request: &MutateRequest) -> Quorum<'a> {
+        Quorum { replica, layout: replica.layout(), wanted: request.acks as usize }
+    }
+
     fn count(&self, places: &[Place], selects: impl Fn(&Peer) -> bool) -> usize {
         let peer = |place: &Place| self.layout.peer(place.id());
         places.iter().filter(|place| peer(place).is_none_or(|peer| selects(peer))).count()
     }
 
     /// Whether this replica and the selected peers are a quorum. During a move they must be one before and after it.
-    fn is_met(&self, selects: impl Fn(&Peer) -> bool) -> bool {
+    pub fn is_met(&self, selects: impl Fn(&Peer) -> bool) -> bool {
         let sets = [&self.layout.established, &self.layout.next];
         sets.into_iter().all(|places| self.count(places, &selects) >= self.wanted.min(places.len()))
     }
 
-    fn is_live(&self, peer: &Peer) -> bool {
+    pub fn is_live(&self, peer: &Peer) -> bool {
         self.replica.host.is_live(peer.place.seat)
     }
 
@@ -232,9 +237,9 @@ impl Quorum<'_> {
         peer.applied.borrow().contains(id) && peer.summary.borrow().newest_replica <= self.layout.newest
     }
 
-    fn too_few(&self) -> Error {
+    pub fn too_few(&self, is_live: impl Fn(&Peer) -> bool) -> Error {
         let (all, tablet) = (&self.layout.established, self.replica.tablet.id);
-        let live = self.count(all, |peer| self.is_live(peer));
+        let live = self.count(all, is_live);
         unavailable(format!(
             "{live} of {} replicas of tablet {tablet} are live, and the write needs {}",
             all.len(),
@@ -273,14 +278,18 @@ impl Quorum<'_> {
 }
 
 /// Handles [`Mutate`](super::calls::Mutate).
-pub(super) async fn mutate(replica: &Rc<Replica>, request: MutateRequest) -> Result<MutateReply> {
-    let MutateRequest { acks, is_sloppy, wants_records, coordinator, .. } = request;
+pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) -> Result<MutateReply> {
+    let MutateRequest { is_sloppy, wants_records, coordinator, .. } = request;
     if replica.host.is_paused.get() && NodeId(coordinator) != replica.name.0 {
         return Err(paused());
     }
-    let mut quorum = Quorum { replica, layout: replica.layout(), wanted: acks as usize };
+    replica.host.node_sequencer.peer_clocks().settled(replica.env()).await;
+    let mut quorum = Quorum::of(replica, &request);
     if !is_sloppy && !quorum.is_met(|peer| quorum.is_live(peer)) {
-        return Err(quorum.too_few());
+        return Err(quorum.too_few(|peer| quorum.is_live(peer)));
+    }
+    if quorum.wanted > 1 && !request.follows_read && !replica.host.controls.stamps_alone {
+        request.after = request.after.max(order::latest_of_quorum(replica, &request).await?.0);
     }
     let mut outcome = replica.queue.submit(Work::Mutate(request)).await?;
     let operation = outcome.operations.pop().ok_or_else(|| Error::internal("a write has made no operation"))?;

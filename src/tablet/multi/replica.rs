@@ -7,6 +7,7 @@ use super::{
     index::{self, Indexes},
     moves::{self, Handover},
     not_yet,
+    order::{self, Arrivals},
     peer::Peer,
     pull, push,
     state::State,
@@ -16,6 +17,7 @@ use super::{
 use crate::{
     base::{
         ids::{NodeId, Seat, StorageId, TabletId},
+        limits::CLOCK_OFFSET_MAX,
         time::Timestamp,
     },
     catalog::Catalog,
@@ -39,9 +41,6 @@ use std::{
 
 /// How often a replica does its maintenance.
 const TICK: Duration = Duration::from_secs(1);
-/// How far a stamp may be ahead of this node's clock. A clock never goes back, so it must not follow one that is far off. Ordinary
-/// skew is followed: a write that was held back would fail its quorum, and still win over the writes made meanwhile.
-const AHEAD_MAX: Duration = Duration::from_secs(60);
 /// How long a stable tombstone stays, for read repairs that are in flight.
 const PURGE_DELAY: Duration = Duration::from_secs(5);
 /// The same in a sloppy table, for blind writes that wait on a node without a replica.
@@ -87,6 +86,7 @@ pub(super) struct Replica {
     /// Operations whose effects may have arrived within the records of others.
     pub glimpsed: RefCell<AppliedSet>,
     pub queue: Queue,
+    pub arrivals: Arrivals,
     pub indexes: RefCell<Indexes>,
     pub stability: RefCell<Stability>,
     pub handover: RefCell<Handover>,
@@ -125,6 +125,7 @@ impl Replica {
             committing: RefCell::default(),
             glimpsed: RefCell::default(),
             queue: Queue::default(),
+            arrivals: Arrivals::default(),
             indexes: RefCell::new(indexes),
             stability: RefCell::default(),
             handover: RefCell::default(),
@@ -213,7 +214,8 @@ impl Replica {
         let (env, peer) = (self.env(), Rc::new(Peer::new(place, self.env().now())));
         let pushing = env.spawn(TaskClass::Replication, push::run(self.clone(), peer.clone()));
         let pulling = env.spawn(TaskClass::Replication, pull::run(self.clone(), peer.clone()));
-        peer.tasks.replace(vec![pushing, pulling]);
+        let ordering = env.spawn(TaskClass::Replication, order::run(self.clone(), peer.clone()));
+        peer.tasks.replace(vec![pushing, pulling, ordering]);
         peer
     }
 
@@ -262,6 +264,7 @@ impl Replica {
             is_retired: state.is_retired,
             newest_replica: layout.newest,
             topology: layout.topology.version,
+            clock: self.host.clock().0,
         }
     }
 
@@ -301,10 +304,11 @@ impl Replica {
         sets.flat_map(AppliedSet::runs).for_each(visit);
     }
 
-    /// Whether a stamp is too far in the future for the clock to follow it.
+    /// Whether a stamp is too far in the future for the clock to follow it. Ordinary skew is followed: a write that was held back
+    /// would fail its quorum, and still win over the writes made meanwhile.
     pub fn is_ahead(&self, stamp: Timestamp) -> bool {
-        let now = self.host.wall().max(self.host.sequencer.last());
-        stamp.millis() > now.millis() + AHEAD_MAX.as_millis() as u64
+        stamp > self.host.sequencer.last()
+            && stamp.millis() > self.host.clock().millis() + CLOCK_OFFSET_MAX.as_millis() as u64
     }
 
     /// The stamp up to which tombstones of a storage count as purged, given that of causal stability.

@@ -15,6 +15,8 @@ mod backup_tests;
 mod boot;
 mod client;
 #[cfg(test)]
+mod clock_tests;
+#[cfg(test)]
 mod commit_tests;
 mod connection;
 pub(crate) mod cost;

@@ -252,8 +252,12 @@ fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
         let (fast, other) = (&machines.all[0], &machines.all[1]);
         run_all(&mut session(fast), &[LOOSE]).await;
         env.sleep(Duration::from_secs(5)).await;
-        fast.set_clock(WallClock { ahead_micros: 80_000_000, gains_micros: 0 });
+        // Only a node that reaches no other stamps a write with such a clock.
+        clock_tests::cut(&machines, 0, &[1, 2]);
+        env.sleep(Duration::from_secs(5)).await;
+        fast.set_clock(WallClock { ahead_micros: 100_000_000, gains_micros: 0 });
         run_all(&mut session(fast), &["INSERT INTO t VALUES (1, '')"]).await;
+        machines.simulation.mend_all();
         env.sleep(Duration::from_secs(10)).await;
         assert_eq!(count(&mut session(other), "t").await, "Int8(0)");
         assert!(statuses(other).iter().any(|status| status.held_back > 0));

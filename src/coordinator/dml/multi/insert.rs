@@ -84,7 +84,8 @@ impl Inserter {
             execution.connection.preemptible().run(|| proposed.iter().map(insert).collect()).await?;
         inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
         let update = on_conflict.and_then(|on_conflict| on_conflict.update.as_ref());
-        let records = if inserts.is_empty() || update.is_some_and(|update| overwrites(&table, update)) {
+        self.writer.reads_by_key = !update.is_some_and(|update| overwrites(&table, update));
+        let records = if inserts.is_empty() || !self.writer.reads_by_key {
             vec![None; inserts.len()]
         } else {
             let keys: Vec<Vec<u8>> = inserts.iter().map(|insert| insert.key.clone()).collect();

@@ -13,7 +13,12 @@ use super::insert::{insert_input, stored_values};
 use crate::{
     base::{batch::Batch, value::Value},
     catalog::Table,
-    coordinator::execution::{Execution, kept::Kept, multi::each_scan, write::layout},
+    coordinator::execution::{
+        Execution,
+        kept::Kept,
+        multi::{each_scan, reads_one_key},
+        write::layout,
+    },
     error::{Error, Result},
     sql::{
         execute::output_types,
@@ -53,6 +58,8 @@ pub async fn run_modify(
 ) -> Result<(u64, Kept)> {
     let may_stream = scans_of(&change.table, &change.input, context) == 1;
     let mut writer = Writer::new(execution, &change.table, change.returning.clone(), context, may_stream);
+    // EXPLAIN ANALYZE scans a replica even for one key.
+    writer.reads_by_key = reads_one_key(&change.input) && execution.state.watch.is_none();
     let changed = modify_rows(execution, change, context, &mut writer).await;
     writer.finish(execution, changed).await
 }

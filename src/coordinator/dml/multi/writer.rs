@@ -16,6 +16,7 @@ use crate::{
         state::replicas::{DeferredWrites, ReplicaAccess, for_client},
     },
     error::{Effect, Error, Result},
+    kv::quorum::WriteOptions,
     sql::{
         execute::memory::Held,
         expr::{Context, Expr},
@@ -34,6 +35,8 @@ pub struct Writer {
     pub table: Arc<Table>,
     pub access: ReplicaAccess,
     pub context: Arc<Context>,
+    /// The statement has read each key at R by itself, and not with a scan.
+    pub reads_by_key: bool,
     mutations: Vec<Mutation>,
     held: Held,
     /// Keys that the statement has dealt with.
@@ -66,6 +69,7 @@ impl Writer {
             table: table.clone(),
             access: execution.connection.replicas(),
             context: context.clone(),
+            reads_by_key: false,
             mutations: Vec::new(),
             held: budget.hold(0),
             keys: BTreeSet::new(),
@@ -172,8 +176,9 @@ impl Writer {
             return Ok(());
         }
         let keys: Vec<Vec<u8>> = mutations.iter().filter(|_| wants_records).map(|it| it.key.clone()).collect();
+        let options = WriteOptions { wants_records, follows_read: self.reads_by_key };
         // Not raced against a cancel: the wait is short, and the token must learn of the write.
-        let writing = self.access.quorums(core.shard.kv(), &self.table).write(mutations, wants_records);
+        let writing = self.access.quorums(core.shard.kv(), &self.table).write_with(mutations, options);
         let receipts = writing.await.map_err(for_client)?;
         (self.has_sent, execution.connection.has_written_replicas) = (true, true);
         if !wants_records {

@@ -89,6 +89,9 @@ pub struct MutateRequest {
     /// The coordinator's node. A paused replica takes writes only from its own.
     #[prost(uint32, tag = "9")]
     pub coordinator: u32,
+    /// The coordinator has just read all keys from W replicas or more, so `after` covers their stamps.
+    #[prost(bool, tag = "15")]
+    pub follows_read: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MutateReply {
@@ -211,6 +214,9 @@ pub struct Summary {
     pub newest_replica: u32,
     #[prost(uint64, tag = "10")]
     pub topology: u64,
+    /// Its clock, which is not durable. It holds back operations that are more than a minute ahead of this.
+    #[prost(uint64, tag = "15")]
+    pub clock: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {

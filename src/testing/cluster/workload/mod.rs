@@ -11,6 +11,7 @@
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //! - `late`, in the same runs: writes to one replica, which are kept or listed however long its node is cut off.
+//! - `real_time`, with `multi`: a write at overlapping quorums wins over those that were acknowledged before it began.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
 
@@ -22,6 +23,7 @@ mod generations;
 mod late;
 mod lists;
 mod multi;
+mod real_time;
 mod registers;
 mod schema;
 pub(crate) mod shifts;
@@ -97,6 +99,7 @@ pub struct Workload {
     generations: generations::Generations,
     multi: multi::Multi,
     late: late::Late,
+    real_time: real_time::RealTime,
 }
 
 impl Workload {
@@ -115,6 +118,7 @@ impl Workload {
             generations: Default::default(),
             multi: Default::default(),
             late: Default::default(),
+            real_time: Default::default(),
         }
     }
 
@@ -162,7 +166,7 @@ impl Workload {
 
     /// The same for the tables of [`Workload::use_multi`].
     pub fn setup_multi(tables: Tables) -> Vec<String> {
-        [multi::setup(tables), late::setup()].concat()
+        [multi::setup(tables), late::setup(), vec![real_time::setup(tables)]].concat()
     }
 
     /// The life of a client of multi-leader tables.
@@ -173,6 +177,9 @@ impl Workload {
                 client.disconnect();
             }
             self.multi.step(self.next(), &mut client, &self.trace).await;
+            if client.random.one_in(4) {
+                self.real_time.step([self.next(), self.next()], &mut client, &self.trace).await;
+            }
         }
     }
 
@@ -191,6 +198,7 @@ impl Workload {
     pub async fn check_multi(&self, client: &mut Client) {
         self.multi.check(client, &self.trace).await;
         self.late.check(client, &self.trace).await;
+        self.real_time.check(client, &self.trace).await;
     }
 
     /// The life of a client that runs serializable transactions.
