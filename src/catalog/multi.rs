@@ -1,10 +1,15 @@
 //! What the descriptor of a multi-leader table has beyond that of other tables: its options and its hidden columns.
 
 use super::{Column, Table};
-use crate::base::{
-    ids::ColumnId,
-    modes::{Conflict, Graph, Quorum},
-    types::{DataType, TypeKind},
+use crate::{
+    base::{
+        ids::ColumnId,
+        merge,
+        modes::{Conflict, Graph, Quorum},
+        row::RowReader,
+        types::{DataType, TypeKind},
+    },
+    error::Result,
 };
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +95,22 @@ impl Table {
     /// The live and the hidden columns, with their positions in `columns`.
     pub fn readable_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
         self.columns.iter().enumerate().filter(|(_, column)| !column.dropped || column.hidden.is_some())
+    }
+
+    /// A NOT NULL column in which a stored row has no value. The row was written under another definition then.
+    pub fn forbidden_null(&self, row: &[u8]) -> Result<Option<&Column>> {
+        let row = RowReader::new(row)?;
+        for (position, column) in self.live_columns().filter(|(_, column)| column.not_null) {
+            if row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?.is_null() {
+                return Ok(Some(column));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The same for all siblings of a record.
+    pub fn forbidden_null_in_record(&self, record: &[u8]) -> Result<Option<&Column>> {
+        merge::versions(record)?.iter().find_map(|version| self.forbidden_null(version.row).transpose()).transpose()
     }
 
     /// How many columns `pg_attribute` has. Their numbers must have no gaps, so hidden columns that others follow show as dropped.

@@ -18,6 +18,7 @@ pub mod modify;
 pub mod mutation;
 pub mod names;
 pub mod optimize;
+pub mod own_rows;
 pub mod parse;
 pub mod plan;
 pub mod point;
@@ -33,7 +34,7 @@ pub(crate) mod types;
 pub mod utility;
 
 pub use bind::BindContext;
-pub use prepare::prepare;
+pub use prepare::{prepare, prepare_with_own_rows};
 
 #[cfg(test)]
 mod tests;

@@ -85,6 +85,18 @@ impl<'a> Mutator<'a> {
         Ok(Mutation { key: key.to_vec(), change })
     }
 
+    /// The stored form of a row of a CRDT table, with its sets as a merge leaves them.
+    pub fn merged_row(&self, values: &[Value]) -> Result<Vec<u8>> {
+        let nothing = Cell::Elements { remove: Vec::new(), add: Vec::new() };
+        let merged = |(column, value): (&Column, &Value)| match column.crdt {
+            _ if column.dropped => Ok(Value::Null),
+            Some(_) => Ok(applied(&nothing, value)?.unwrap_or_else(|| value.clone())),
+            None => Ok(value.clone()),
+        };
+        let values = self.table.columns.iter().zip(values).map(merged).collect::<Result<Vec<_>>>()?;
+        self.checked(&values).map(|(_, row)| row)
+    }
+
     /// The user key and the stored form of a row that meets NOT NULL and the limits of rows and index entries.
     fn checked(&self, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)> {
         match self.layout.insert(values, 0)?.into_iter().next() {

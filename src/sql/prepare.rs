@@ -4,6 +4,7 @@ use super::{
     bind::{self, BindContext, Bound, BoundStatement, write::BoundWrite},
     expr::Expr,
     optimize,
+    own_rows::{self, OwnRows},
     parse::Parsed,
     plan::{
         Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, Node, OnConflict,
@@ -25,9 +26,20 @@ use std::sync::Arc;
 
 /// Binds, optimizes and plans a statement. `parameter_types` are those that the client declared.
 pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Option<DataType>]) -> Result<Statement> {
-    let BoundStatement { mut bound, parameters, subplans, dependencies, reads_sizes, needs } =
+    prepare_with_own_rows(parsed, bind, parameter_types, None)
+}
+
+/// The same for one run in a transaction that may have written to multi-leader tables.
+pub fn prepare_with_own_rows(
+    parsed: &Parsed,
+    bind: &BindContext<'_>,
+    parameter_types: &[Option<DataType>],
+    own: Option<OwnRows<'_>>,
+) -> Result<Statement> {
+    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
+        own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog(bind);
         let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());

@@ -420,7 +420,7 @@ fn library_calls_work(nodes: &Nodes) {
     assert_eq!(state(nodes.any().begin_transaction().unwrap().get([1])), "0A000");
     let mut mixed = nodes.any().begin_transaction_with(TransactionOptions::default().with_mixed(true)).unwrap();
     mixed.put([1], "new").unwrap();
-    assert_eq!(mixed.scan([], 1).unwrap(), all[1..2]);
+    assert_eq!(mixed.scan([], 1).unwrap(), [(vec![1], b"new".to_vec())]);
     mixed.commit().unwrap();
     assert_eq!(nodes.any().get([1]).unwrap(), Some(b"new".to_vec()));
 }

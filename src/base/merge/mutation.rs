@@ -104,6 +104,13 @@ impl Change {
         }
     }
 
+    /// Makes it replace these writes too, if it names the ones that it replaces.
+    pub fn replace_also(&mut self, others: &VersionVector) {
+        if let Change::PutVersion { context, .. } | Change::DeleteVersions(context) = self {
+            context.join(others);
+        }
+    }
+
     /// About the memory that it takes.
     pub fn bytes(&self) -> usize {
         let of_cell = |cell: &Cell| match cell {

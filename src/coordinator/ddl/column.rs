@@ -16,7 +16,7 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Column, Identity, Node, Sequence, StoredSql, Table},
-    coordinator::execution::Execution,
+    coordinator::{execution::Execution, state::not_null},
     error::{Error, Result},
     sql::{
         bind::{
@@ -136,8 +136,12 @@ pub async fn add(execution: &mut Execution<'_>, old: &Arc<Table>, definition: &C
         // Rows may become too long with it, which only writing them shows.
         return rewrite(execution, old, vec![(position, Expr::Literal { value: missing, data_type })]).await;
     }
-    if definition.not_null && missing.is_null() && !is_empty(execution, old).await? {
-        return Err(contains_nulls(old, &definition.name));
+    if definition.not_null && missing.is_null() {
+        if new.is_multi() {
+            check_replicas(execution, &new).await?;
+        } else if !is_empty(execution, old).await? {
+            return Err(contains_nulls(old, &definition.name));
+        }
     }
     change_table(execution, old.id, |table| table.columns[position].set_missing_value(&missing)).map(drop)
 }
@@ -280,6 +284,11 @@ pub async fn check_nullability(
     if !not_null || column.not_null {
         return Ok(());
     }
+    if table.is_multi() {
+        let mut new = Table::clone(table);
+        new.columns[position].not_null = true;
+        return check_replicas(execution, &new).await;
+    }
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
     let mut query = fill::scan_at(execution, Scan::whole(table.clone(), vec![position], false), snapshot)?;
     let cancel = execution.connection.cancel.clone();
@@ -289,6 +298,12 @@ pub async fn check_nullability(
         }
     }
     Ok(())
+}
+
+/// Checks the rows of a multi-leader table against the NOT NULL constraints of its new definition.
+async fn check_replicas(execution: &Execution<'_>, new: &Table) -> Result<()> {
+    let (connection, own) = (&*execution.connection, execution.connection.replicas().own);
+    connection.cancel.race(Box::pin(not_null::check_rows(connection.core.shard.kv(), new, &own))).await
 }
 
 fn misuse(state: SqlState, table: &Table, column: &str, problem: &str) -> Error {

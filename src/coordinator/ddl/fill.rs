@@ -4,6 +4,7 @@
 //! transaction, as a bulk load: each tablet sorts its part and ingests it as SSTables. It does not stop other readers.
 
 use super::edit::{bound, change_table, current_table, new_storage};
+pub use crate::coordinator::state::not_null::contains_nulls;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -162,11 +163,6 @@ pub fn partitioned_by(table: &Table, change: &str) -> Error {
     let message = format!("cannot {change} of table \"{}\" because the table is partitioned by it", table.name);
     Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
         .with_hint("Create a table with another key, and fill it with INSERT … SELECT.")
-}
-
-pub fn contains_nulls(table: &Table, column: &str) -> Error {
-    let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
-    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table("public", &table.name).with_column(column)
 }
 
 /// Whether a table has no rows.

@@ -26,7 +26,7 @@ use crate::{
         access::Need,
         execute::{Executor, Step},
         expr::{Context, Expr},
-        plan::{Bound, Gather, Node, Scan, Statement, Targets},
+        plan::{Body, Bound, Gather, Node, Scan, Statement, Targets, logical::scan_types},
         record::RecordReader,
     },
 };
@@ -85,6 +85,20 @@ fn is_committed(connection: &Connection, table: &Arc<Table>) -> bool {
     connection.catalog_change().is_none_or(|change| change.base.table(table.id) == Some(table))
 }
 
+/// Whether a statement may scan a multi-leader table that its transaction has written. Reads by key need no plan of their own.
+pub fn scans_own_writes(connection: &Connection, statement: &Statement) -> bool {
+    let Some(buffer) = connection.transaction.as_ref().and_then(|open| open.deferred.buffer()) else { return false };
+    let is_by_key = match &statement.body {
+        Body::PointRead(_) => true,
+        Body::Insert(insert) => matches!(insert.input, Node::Values { .. }),
+        Body::ChangeFound(change) => reads_one_key(&change.input),
+        _ => false,
+    };
+    let catalog = connection.catalog();
+    let mut tables = statement.dependencies.iter().filter_map(|(id, _)| catalog.table(*id));
+    !(is_by_key && statement.subplans.is_empty()) && tables.any(|table| buffer.rows(table).next().is_some())
+}
+
 /// Calls `visit` for every scan of a plan.
 pub fn each_scan<'p>(node: &'p Node, visit: &mut dyn FnMut(&'p Scan)) {
     match node {
@@ -93,14 +107,42 @@ pub fn each_scan<'p>(node: &'p Node, visit: &mut dyn FnMut(&'p Scan)) {
     }
 }
 
-/// The columns at `positions` of the row with this user key, as R replicas have it.
+/// The columns at `positions` of the row with this user key, as the transaction has left it or else as R replicas have it.
 pub async fn read_row(
     shard: &Shard,
     access: &ReplicaAccess,
     (table, key): (&Arc<Table>, &[u8]),
     positions: &[usize],
 ) -> Result<Option<Batch>> {
+    if let Some(own) = own_row(access, (table, key), positions) {
+        return own;
+    }
     let record = access.quorums(shard.kv(), table).read_one(key).await.map_err(for_client)?;
+    row_of_record(shard, (table, key), positions, record)
+}
+
+/// The same if the transaction has written or deleted the row.
+pub fn own_row(
+    access: &ReplicaAccess,
+    (table, key): (&Arc<Table>, &[u8]),
+    positions: &[usize],
+) -> Option<Result<Option<Batch>>> {
+    let batch = |values: Vec<Value>| {
+        let mut batch = Batch::new(scan_types(table, positions, false));
+        batch.push_row(values);
+        batch
+    };
+    let values = access.own.buffer()?.row(key)?.values(table, positions);
+    Some(values.map(|values| values.map(batch)))
+}
+
+/// The same from the key's record.
+pub fn row_of_record(
+    shard: &Shard,
+    (table, key): (&Arc<Table>, &[u8]),
+    positions: &[usize],
+    record: Option<Vec<u8>>,
+) -> Result<Option<Batch>> {
     let Some(record) = &record else { return Ok(None) };
     let reader = RecordReader::new(table, positions.to_vec(), shard.control().topology())?;
     let mut columns = reader.empty_columns();

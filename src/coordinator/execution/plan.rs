@@ -3,7 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{keyed, page_plan::PagePlan, pipelined, stamp::CatalogStamp};
+use super::{keyed, multi, page_plan::PagePlan, pipelined, stamp::CatalogStamp};
 use crate::{
     base::{
         features::Feature,
@@ -19,7 +19,7 @@ use crate::{
         self,
         parse::Parsed,
         plan::{
-            Field, Statement,
+            Field, MultiUse, Statement,
             statistics::{ExchangeMode, Parallelism, Statistics},
         },
     },
@@ -133,11 +133,30 @@ impl CachedPlan {
 
     /// The plan, made anew if what it depends on has changed.
     pub async fn statement(&self, connection: &Connection) -> Result<Arc<Statement>> {
-        match self.cached(connection) {
-            Some(statement) => Ok(statement),
-            // Boxed: every statement would have to have room for it.
-            None => Box::pin(self.replan(connection)).await,
+        // Boxed: every statement would have to have room for them.
+        let statement = match self.cached(connection) {
+            Some(statement) => statement,
+            None => Box::pin(self.replan(connection)).await?,
+        };
+        if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
+            return Box::pin(self.with_own_rows(connection)).await;
         }
+        Ok(statement)
+    }
+
+    /// A plan for one run, which contains the transaction's writes to multi-leader tables.
+    async fn with_own_rows(&self, connection: &Connection) -> Result<Arc<Statement>> {
+        let (catalog, own) = (connection.catalog(), connection.replicas().own);
+        let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
+        let prepare = |bind: &sql::BindContext| {
+            let (bind, buffer) = (sql::BindContext { fixes_clock: self.fixes_clock, ..*bind }, own.buffer());
+            let buffer = buffer.as_deref();
+            let rows = |table: &Table| Vec::from_iter(buffer.into_iter().flat_map(|buffer| buffer.rows(table)));
+            sql::prepare_with_own_rows(&self.parsed, &bind, &types, Some(&rows))
+        };
+        let work = || with_bind_context(connection, &catalog, &self.style, prepare);
+        let statement = connection.preemptible().run(work).await?;
+        connection.authorize(&statement).await.map(|()| Arc::new(statement))
     }
 
     /// The newest plan, if it is current and the session may run it.

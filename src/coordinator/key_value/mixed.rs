@@ -1,10 +1,18 @@
 //! The writes of a mixed transaction to multi-leader namespaces.
 //!
-//! They take no part in the commit. They are buffered, invisible to the transaction, and sent once the rest has committed.
+//! They take no part in the commit. They are buffered, laid over what the transaction reads, and sent once the rest has committed.
 
-use super::multi::RecordOptions;
+use super::{
+    multi::{MergeState, MultiRecords, RecordOptions},
+    namespace::{Namespace, Record},
+};
 use crate::{
-    base::{merge::Mutation, sqlstate::SqlState, time::Timestamp},
+    base::{
+        merge::{self, Mutation},
+        modes::Conflict,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
     catalog::Table,
     error::{Error, Result},
     kv::{
@@ -12,7 +20,7 @@ use crate::{
         quorum::{Consistency, partly_written},
     },
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// A write that waits for its transaction's commit.
 pub(super) struct DeferredWrite {
@@ -21,6 +29,8 @@ pub(super) struct DeferredWrite {
     pub consistency: Consistency,
     /// The clock of its session, which its stamp must exceed.
     pub seen: Timestamp,
+    /// It is a delete, or a write with a context, in a vector namespace. So it also replaces the transaction's own versions.
+    pub replaces_versions: bool,
 }
 
 impl DeferredWrite {
@@ -43,13 +53,55 @@ pub(super) struct DeferredWrites(Vec<Run>);
 
 impl DeferredWrites {
     pub fn push(&mut self, write: DeferredWrite) {
-        let DeferredWrite { table, mutation, consistency, seen } = write;
+        let DeferredWrite { table, mut mutation, consistency, seen, replaces_versions } = write;
+        // No context can name a version that has no stamp yet.
+        for run in self.0.iter_mut().filter(|run| replaces_versions && run.table.id == table.id) {
+            for earlier in Vec::from_iter(run.mutations.extract_if(.., |earlier| earlier.key == mutation.key)) {
+                earlier.change.context().inspect(|context| mutation.change.replace_also(context));
+            }
+        }
         let continues = |run: &mut Run| Arc::ptr_eq(&run.table, &table) && run.options.consistency == consistency;
         let options = RecordOptions { consistency, ..RecordOptions::default() };
         let mut run = self.0.pop_if(continues).unwrap_or(Run { table, options, mutations: Vec::new() });
         run.options.session.get_mut().observe(seen);
         run.mutations.push(mutation);
         self.0.push(run);
+    }
+
+    fn of_table<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Mutation> {
+        self.0.iter().filter(|run| run.table.storage == table.storage).flat_map(|run| &run.mutations)
+    }
+
+    /// The user keys of a namespace that have writes.
+    pub fn keys<'a>(&'a self, table: &'a Table) -> BTreeSet<&'a [u8]> {
+        self.of_table(table).map(|mutation| mutation.key.as_slice()).collect()
+    }
+
+    /// Whether a user key has writes.
+    pub fn has_key(&self, table: &Table, stored: &[u8]) -> bool {
+        self.of_table(table).any(|mutation| mutation.key == stored)
+    }
+
+    /// What the replicas would have of a user key if its writes were sent now.
+    pub async fn record(&self, kv: &Kv, namespace: &Namespace, stored: &[u8]) -> Result<Option<Record>> {
+        let (options, table) = (&RecordOptions::default(), &*namespace.table);
+        let mut record = match table.conflict() {
+            Some(Conflict::Lww) => None,
+            _ => options.quorums(kv, table).read_one(stored).await?,
+        };
+        let known = record.as_deref().map(merge::context).transpose()?.unwrap_or_default();
+        let now = Timestamp::from_millis(kv.router().tablets().multi().now().millis());
+        let stamp = Timestamp(now.0 | (u64::from(kv.router().node().0) % Timestamp::NODES_MAX));
+        for mutation in self.of_table(table).filter(|mutation| mutation.key == stored) {
+            record = Some(mutation.change.apply(record.as_deref(), stamp)?);
+        }
+        let Some(record) = record else { return Ok(None) };
+        let mut found = MultiRecords { kv, namespace, options }.decode(stored, &record)?;
+        // These stamps will never be stored, and a context with them could remove versions that it has not seen.
+        if let Some(MergeState::Siblings { context, .. }) = found.as_mut().and_then(|it| it.state.as_deref_mut()) {
+            *context = known.to_context(stored);
+        }
+        Ok(found)
     }
 
     /// Fails before the commit if it is known that the writes would fail after it: with 40001 or 57P03.

@@ -294,7 +294,9 @@ impl<'a> Records<'a> {
         namespace.count_op(kv, &stored);
         let mutation = MultiRecords { kv, namespace: &namespace, options }.mutation(key, &stored, change).await?;
         let (consistency, seen) = (options.consistency, options.session.borrow().clock());
-        Ok(DeferredWrite { table: namespace.table.clone(), mutation, consistency, seen })
+        let replaces_versions = mutation.change.context().is_some()
+            && !matches!(change, RecordChange::Write { value: Some(_), context: None });
+        Ok(DeferredWrite { table: namespace.table.clone(), mutation, consistency, seen, replaces_versions })
     }
 
     async fn write_in_transaction(

@@ -123,7 +123,7 @@ impl RecordTransaction {
 
     pub async fn get(&mut self, name: &str, key: RecordKey<'_>, for_update: bool) -> Result<Option<Record>> {
         if self.is_multi(name, for_update).await? {
-            return Box::pin(Records(&self.coordinator).get(name, key, &RecordOptions::default())).await;
+            return Box::pin(self.get_multi(name, key)).await;
         }
         self.attempt(name, async |this, namespace| {
             let stored = namespace.stored_key(key)?;
@@ -175,6 +175,27 @@ impl RecordTransaction {
         Ok(())
     }
 
+    async fn get_multi(&self, name: &str, key: RecordKey<'_>) -> Result<Option<Record>> {
+        let (records, namespace) = (Records(&self.coordinator), Records(&self.coordinator).namespace(name).await?);
+        let stored = namespace.stored_key(key)?;
+        match self.deferred.has_key(&namespace.table, &stored) {
+            true => self.deferred.record(self.kv(), &namespace, &stored).await,
+            false => records.get(name, key, &RecordOptions::default()).await,
+        }
+    }
+
+    async fn list_multi(&self, name: &str, listing: &Listing) -> Result<Page> {
+        let (records, namespace) = (Records(&self.coordinator), Records(&self.coordinator).namespace(name).await?);
+        let mut own = Accesses::new();
+        for stored in self.deferred.keys(&namespace.table) {
+            let write = Some(self.deferred.record(self.kv(), &namespace, stored).await?);
+            own.insert(stored[PREFIX_BYTES..].to_vec(), Access { is_locked: false, write });
+            self.kv().router().env().yield_if_needed().await;
+        }
+        let list = async |reader: Reader<'_>| Reader { own: Some(&own), ..reader }.list(listing).await;
+        records.at_snapshot(name, &RecordOptions::default(), list).await
+    }
+
     /// Whether a namespace is a multi-leader table. Fails if it is one, and the transaction may not use it.
     async fn is_multi(&self, name: &str, for_update: bool) -> Result<bool> {
         let is_multi = Records(&self.coordinator).namespace(name).await?.table.is_multi();
@@ -206,7 +227,7 @@ impl RecordTransaction {
 
     pub async fn list(&mut self, name: &str, listing: &Listing) -> Result<Page> {
         if self.is_multi(name, false).await? {
-            return Box::pin(Records(&self.coordinator).list(name, listing, &RecordOptions::default())).await;
+            return Box::pin(self.list_multi(name, listing)).await;
         }
         self.attempt(name, async |this, namespace| {
             let at = this.snapshot();

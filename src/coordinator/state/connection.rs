@@ -244,7 +244,8 @@ impl Connection {
 
     /// How the next statement reads and writes replicas.
     pub fn replicas(&self) -> ReplicaAccess {
-        ReplicaAccess { consistency: self.settings.consistency(), token: self.settings.token().clone() }
+        let own = self.transaction.as_ref().map(|open| open.deferred.clone()).unwrap_or_default();
+        ReplicaAccess { consistency: self.settings.consistency(), token: self.settings.token().clone(), own }
     }
 
     /// After a statement failed because the snapshot is too old: see [`kv::Transaction::refresh`].

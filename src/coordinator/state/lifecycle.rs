@@ -1,6 +1,6 @@
 //! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
 
-use super::{connection::Connection, notifications::Action, transaction::SessionTransaction};
+use super::{connection::Connection, not_null::Tightened, notifications::Action, transaction::SessionTransaction};
 use crate::{
     base::{features::Feature, ids::TableId},
     catalog::{Object, Privileges},
@@ -107,6 +107,7 @@ impl Connection {
         }
         let has_more = |open: &SessionTransaction| {
             !open.deferred.is_empty()
+                || open.kv.catalog_change().is_some()
                 || !open.audited.is_empty()
                 || !open.actions.is_empty()
                 || open.outcome.is_some()
@@ -126,7 +127,7 @@ impl Connection {
     /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
     async fn commit_mixed(&mut self) -> Result<()> {
         let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
-        let mut checked = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv()));
+        let mut checked = deferred.check(core.shard.kv());
         let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
         if let Some(SessionTransaction { kv, outcome: Some(row), .. }) = &mut self.transaction
             && checked.is_ok()
@@ -140,6 +141,7 @@ impl Connection {
             self.roll_back().await;
             return Err(error);
         }
+        let tightened = self.catalog_change().map(|change| Tightened::between(&change.base, &change.current));
         let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
         let committed = kv.commit().await;
         self.note_commit(&committed);
@@ -156,10 +158,11 @@ impl Connection {
             }
         }
         committed?;
-        for writes in deferred {
-            writes.send(core.shard.kv()).await?;
+        let mut outcome = deferred.send(core.shard.kv()).await;
+        for table in tightened.unwrap_or_default() {
+            outcome = outcome.and(Box::pin(table.confirm(core.shard.kv())).await);
         }
-        Ok(())
+        outcome
     }
 
     /// Rolls the open transaction back.

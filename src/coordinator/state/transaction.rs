@@ -1,7 +1,7 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
 use super::audit::AuditEvent;
-use super::{constraints::DeferredChecks, notifications::PendingActions, replicas::DeferredWrites, visibility::Made};
+use super::{constraints::DeferredChecks, deferred::DeferredWrites, notifications::PendingActions, visibility::Made};
 use crate::{
     error::Result,
     kv::{self, Kv, outcomes::OutcomeRow},
@@ -17,7 +17,7 @@ pub struct SessionTransaction {
     /// A statement failed: only ROLLBACK (also to a savepoint) is taken.
     pub failed: bool,
     /// Its writes to multi-leader tables, in order.
-    pub deferred: Vec<DeferredWrites>,
+    pub deferred: DeferredWrites,
     /// Its DDL statements, for the audit log.
     pub audited: Vec<AuditEvent>,
     /// Its constraint checks and triggers that wait for the commit.
@@ -61,7 +61,7 @@ impl SessionTransaction {
             made: Made::default(),
             explicit: false,
             failed: false,
-            deferred: Vec::new(),
+            deferred: DeferredWrites::default(),
             audited: Vec::new(),
             constraints: DeferredChecks::default(),
             actions: PendingActions::default(),

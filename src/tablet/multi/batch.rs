@@ -355,6 +355,14 @@ impl<'a> Batch<'a> {
                 if self.replica.is_ahead(merge::latest_stamp(&entry.record)?) {
                     return Err(unavailable("a record is more than a minute ahead of this replica's clock"));
                 }
+                // No replica had this row when a column became NOT NULL. The caller saves it like one that comes too late.
+                if let Some(table) =
+                    self.catalog.table_of_storage(storage).filter(|_| is_operation && request.token == 0)
+                    && table.forbidden_null_in_record(&entry.record)?.is_some()
+                {
+                    outcome.too_old.push(position);
+                    continue;
+                }
                 let mark = self.admit(storage)?;
                 let merged = match request.is_salvaged {
                     true => self.merge_salvaged(&mut draft, entry, mark).await?,

@@ -99,8 +99,8 @@ fn a_write_that_is_stamped_without_its_quorum_loses() {
 
 #[test]
 fn stamping_without_the_quorum_is_caught_under_clock_jumps() {
-    let kinds = &[Fault::ClockJumps, Fault::ClockJumps, Fault::CutInPart];
-    let broken = |seed| Plan { adjust: STAMPS_ALONE, kinds, clients: 0, multi_clients: 3, ..plan(seed) };
+    let kinds = &[Fault::ClockJumps, Fault::CutInPart];
+    let broken = |seed| Plan { adjust: STAMPS_ALONE, kinds, clients: 0, multi_clients: 1, ..plan(seed) };
     found(broken, &["a later write has lost"]);
 }
 

@@ -49,6 +49,8 @@ mod members;
 #[cfg(test)]
 mod membership_tests;
 #[cfg(test)]
+mod mixed_tests;
+#[cfg(test)]
 mod multi_tests;
 mod outage;
 #[cfg(test)]
@@ -436,6 +438,9 @@ impl Scenario {
             let mut client = self.client(number);
             client.only = only;
             tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_late(client)));
+        }
+        if multi_clients > 0 {
+            tasks.push(self.env.spawn(TaskClass::Query, workload.clone().overwrite(self.client(169))));
         }
         if let Some(enforcement) = families {
             let family = |number| workload.clone().use_families(self.client(180 + number), enforcement);

@@ -4,22 +4,26 @@ use super::{read_values, writer::Writer};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
-        merge::{self, Mutation},
+        merge::Mutation,
         modes::Conflict,
         sqlstate::SqlState,
         value::Value,
     },
     catalog::{Column, Table, duplicate_key},
     coordinator::{
-        execution::{Execution, write::layout},
+        execution::{
+            Execution,
+            multi::{own_row, row_of_record},
+            write::layout,
+        },
         state::replicas::for_client,
     },
     error::{Error, Result},
+    shard::Shard,
     sql::{
         expr::{self, Context, Expr},
         mutation::Mutator,
         plan::{ConflictUpdate, OnConflict},
-        record::RecordReader,
     },
 };
 use std::{iter, sync::Arc};
@@ -93,27 +97,23 @@ impl Inserter {
             execution.connection.cancel.race(reading).await.map_err(for_client)?
         };
         for (((values, line), insert), record) in proposed.into_iter().zip(inserts).zip(records) {
-            let record = match record {
-                Some(record) if merge::header(&record)?.row.is_some() => Some(record),
-                _ => None,
+            let existing = match self.writer.reads_by_key {
+                true => self.existing_row(&core.shard, &insert.key, record)?,
+                false => None,
             };
-            let decided = match (self.writer.has_key(&insert.key), record, update) {
+            let decided = match (self.writer.has_key(&insert.key), existing, update) {
                 (false, None, _) => Some((insert, values)),
                 _ if on_conflict.is_none() => return Err(located(duplicate_key(&catalog, &insert.key), line)),
                 (_, _, None) => None,
                 (true, _, Some(_)) => return Err(affected_twice()),
-                (false, Some(record), Some(update)) => {
-                    let positions = table.readable_columns().map(|(position, _)| position).collect();
-                    let reader = RecordReader::new(&table, positions, core.shard.control().topology())?;
-                    let mut old = Batch { rows: 1, columns: reader.empty_columns() };
-                    reader.push(&insert.key, &record, &mut old.columns)?;
+                (false, Some(old), Some(update)) => {
                     let updating = || updated(&mutator, (&table, update), old, &values, &self.writer.context);
                     execution.evaluate(updating).await?
                 }
             };
             let Some((mutation, shown)) = decided else { continue };
             self.writer.note_key(&mutation.key)?;
-            self.writer.push(mutation, &shown, iter::empty())?;
+            self.writer.push(&mutator, mutation, &shown, iter::empty())?;
         }
         self.writer.send_if_full(execution).await?;
         if update.is_none() {
@@ -121,6 +121,17 @@ impl Inserter {
         }
         core.shard.env().yield_if_needed().await;
         Ok(())
+    }
+
+    /// The readable columns of the row that a key has for the transaction, given the record that the replicas have.
+    fn existing_row(&self, shard: &Shard, key: &[u8], record: Option<Vec<u8>>) -> Result<Option<Batch>> {
+        let Writer { table, access, .. } = &self.writer;
+        if record.is_none() && access.own.is_empty() {
+            return Ok(None);
+        }
+        let positions = Vec::from_iter(table.readable_columns().map(|(position, _)| position));
+        own_row(access, (table, key), &positions)
+            .unwrap_or_else(|| row_of_record(shard, (table, key), &positions, record))
     }
 }
 

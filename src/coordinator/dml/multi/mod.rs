@@ -95,7 +95,7 @@ async fn modify_rows(
                     mutator.update(&old, &values.collect::<Vec<_>>())?
                 }
             };
-            writer.push(mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
+            writer.push(&mutator, mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
             writer.send_if_full(execution).await?;
         }
     }

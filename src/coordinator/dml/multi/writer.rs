@@ -5,7 +5,7 @@
 use crate::{
     base::{
         batch::{Batch, value_bytes},
-        merge::Mutation,
+        merge::{Change, Mutation},
         sqlstate::SqlState,
         types::DataType,
         value::Value,
@@ -13,13 +13,17 @@ use crate::{
     catalog::Table,
     coordinator::{
         execution::{Execution, kept::Kept, write::ROWS_BETWEEN_YIELDS},
-        state::replicas::{DeferredWrites, ReplicaAccess, for_client},
+        state::{
+            deferred::StatementWrites,
+            replicas::{ReplicaAccess, for_client},
+        },
     },
     error::{Effect, Error, Result},
     kv::quorum::WriteOptions,
     sql::{
         execute::memory::Held,
         expr::{Context, Expr},
+        mutation::Mutator,
         plan::expressions::columns_of,
         record::RecordReader,
     },
@@ -38,6 +42,8 @@ pub struct Writer {
     /// The statement has read each key at R by itself, and not with a scan.
     pub reads_by_key: bool,
     mutations: Vec<Mutation>,
+    /// See [`StatementWrites::merged_rows`].
+    merged_rows: Vec<Vec<u8>>,
     held: Held,
     /// Keys that the statement has dealt with.
     keys: BTreeSet<Vec<u8>>,
@@ -71,6 +77,7 @@ impl Writer {
             context: context.clone(),
             reads_by_key: false,
             mutations: Vec::new(),
+            merged_rows: Vec::new(),
             held: budget.hold(0),
             keys: BTreeSet::new(),
             keys_held: budget.hold(0),
@@ -108,8 +115,22 @@ impl Writer {
     }
 
     /// Adds the mutation of a row, which RETURNING sees as `values`, by stored position, and `others`.
-    pub fn push(&mut self, mutation: Mutation, values: &[Value], others: impl Iterator<Item = Value>) -> Result<()> {
+    pub fn push(
+        &mut self,
+        mutator: &Mutator<'_>,
+        mutation: Mutation,
+        values: &[Value],
+        others: impl Iterator<Item = Value>,
+    ) -> Result<()> {
         let mut bytes = ENTRY_BYTES + mutation.key.len() + mutation.change.bytes();
+        if self.is_deferred {
+            bytes += ENTRY_BYTES + mutation.key.len();
+            if matches!(mutation.change, Change::Update { .. }) {
+                let row = mutator.merged_row(values)?;
+                bytes += row.len();
+                self.merged_rows.push(row);
+            }
+        }
         if self.returning.is_some() {
             let own = self.table.readable_columns().map(|(position, _)| values[position].clone());
             self.shown.push_row(own.chain(others).inspect(|value| bytes += value_bytes(value)));
@@ -167,10 +188,11 @@ impl Writer {
         let held = std::mem::replace(&mut self.held, core.shard.scratch().budget().hold(0));
         if self.is_deferred {
             let (table, access) = (self.table.clone(), self.access.clone());
-            execution.connection.open_transaction().deferred.push(DeferredWrites {
+            execution.connection.open_transaction().deferred.push(StatementWrites {
                 table,
                 access,
                 mutations,
+                merged_rows: std::mem::take(&mut self.merged_rows),
                 _held: held,
             });
             return Ok(());
@@ -200,10 +222,8 @@ impl Writer {
     /// Whether RETURNING needs the new records: it reads a column that only the origin can compute. DELETE returns the old rows.
     fn returns_merged_columns(&self) -> bool {
         let Some(returning) = &self.returning else { return false };
-        let is_delete = |mutation: &Mutation| {
-            use crate::base::merge::Change as C;
-            matches!(mutation.change, C::Delete | C::DeleteVersions(_) | C::Clear)
-        };
+        let is_delete =
+            |mutation: &Mutation| matches!(mutation.change, Change::Delete | Change::DeleteVersions(_) | Change::Clear);
         let read: BTreeSet<usize> = returning.iter().flat_map(columns_of).collect();
         let mut columns = self.table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
         !self.mutations.first().is_some_and(is_delete)

@@ -177,9 +177,14 @@ impl Workload {
                 client.disconnect();
             }
             self.multi.step(self.next(), &mut client, &self.trace).await;
-            if client.random.one_in(4) {
-                self.real_time.step([self.next(), self.next()], &mut client, &self.trace).await;
-            }
+        }
+    }
+
+    /// The life of a client that overwrites multi-leader rows. It runs no scans, which would keep it waiting through a partition.
+    pub async fn overwrite(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(120))).await;
+            self.real_time.step([self.next(), self.next()], &mut client, &self.trace).await;
         }
     }
 

@@ -1,0 +1,172 @@
+//! What a transaction block has written to multi-leader tables. The transaction reads these rows from here, and sends them after
+//! its commit.
+
+use super::{
+    not_null::contains_nulls,
+    replicas::{ReplicaAccess, for_client},
+};
+use crate::{
+    base::{
+        merge::{Change, Mutation},
+        modes::Conflict,
+        sqlstate::SqlState,
+    },
+    catalog::Table,
+    error::{Effect, Error, Result},
+    kv::Kv,
+    sql::{execute::memory::Held, own_rows::OwnRow},
+    tablet::multi::records_of,
+};
+use std::{
+    cell::{Ref, RefCell},
+    collections::BTreeMap,
+    ops::Bound,
+    rc::Rc,
+    sync::Arc,
+};
+
+/// The writes of one statement.
+pub struct StatementWrites {
+    pub table: Arc<Table>,
+    pub access: ReplicaAccess,
+    pub mutations: Vec<Mutation>,
+    /// In a CRDT table, the stored row that each mutation leaves. Other mutations contain their rows.
+    pub merged_rows: Vec<Vec<u8>>,
+    pub _held: Held,
+}
+
+/// The writes of all statements.
+#[derive(Default)]
+pub struct Buffer {
+    statements: Vec<StatementWrites>,
+    /// For each user key its mutations, oldest first: the number of the statement, and the place in it.
+    by_key: BTreeMap<Vec<u8>, Vec<(usize, usize)>>,
+}
+
+impl Buffer {
+    /// The row with a user key, if the transaction has written or deleted it.
+    pub fn row(&self, key: &[u8]) -> Option<OwnRow<'_>> {
+        self.by_key.get(key).and_then(|places| self.last_of(places))
+    }
+
+    /// All such rows of a table, in key order.
+    pub fn rows<'a>(&'a self, table: &Table) -> impl Iterator<Item = OwnRow<'a>> + use<'a> {
+        let keys = records_of(table.storage);
+        let range = self.by_key.range::<[u8], _>((Bound::Included(&keys.start[..]), Bound::Excluded(&keys.end[..])));
+        range.filter_map(|(_, places)| self.last_of(places))
+    }
+
+    fn last_of(&self, places: &[(usize, usize)]) -> Option<OwnRow<'_>> {
+        let (statement, place) = *places.last()?;
+        let StatementWrites { mutations, merged_rows, .. } = &self.statements[statement];
+        let Mutation { key, change } = &mutations[place];
+        let row = match change {
+            Change::Put(row) | Change::PutVersion { row, .. } => Some(row),
+            Change::Update { .. } => merged_rows.get(place),
+            Change::Delete | Change::DeleteVersions(_) | Change::Clear | Change::Merge(_) => None,
+        };
+        Some(OwnRow { key, row: row.map(Vec::as_slice), context: change.context() })
+    }
+
+    /// Fails with 23502 if a row has a NULL that this definition of its table forbids.
+    pub fn check_not_null(&self, table: &Table) -> Result<()> {
+        for row in self.rows(table).filter_map(|own| own.row) {
+            table.forbidden_null(row)?.map_or(Ok(()), |column| Err(contains_nulls(table, &column.name)))?;
+        }
+        Ok(())
+    }
+
+    /// The same for the tables that have changed since they were written.
+    fn check_definitions(&self, kv: &Kv) -> Result<()> {
+        let (catalog, mut changed) = (kv.router().catalog(), BTreeMap::new());
+        for written in self.statements.iter().map(|statement| &statement.table) {
+            let current = catalog.table_of_storage(written.storage).filter(|table| table.version > written.version);
+            changed.extend(current.map(|table| (table.id, table)));
+        }
+        changed.values().try_for_each(|table| self.check_not_null(table))
+    }
+}
+
+/// A transaction's handle of its [`Buffer`], which its running queries share. It takes no memory until there is a write.
+#[derive(Clone, Default)]
+pub struct DeferredWrites(Option<Rc<RefCell<Buffer>>>);
+
+impl DeferredWrites {
+    /// `None` if nothing was written.
+    pub fn buffer(&self) -> Option<Ref<'_, Buffer>> {
+        self.0.as_ref().map(|buffer| buffer.borrow())
+    }
+
+    /// The number of statements that have written.
+    pub fn len(&self) -> usize {
+        self.buffer().map_or(0, |buffer| buffer.statements.len())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub fn push(&mut self, mut writes: StatementWrites) {
+        let buffer = &mut *self.0.get_or_insert_default().borrow_mut();
+        // The buffer must not keep itself alive.
+        writes.access.own = DeferredWrites::default();
+        let number = buffer.statements.len();
+        for mutation in &mut writes.mutations {
+            // Only the last version of a row is sent, so it must replace all that the earlier ones have.
+            buffer.row(&mutation.key).and_then(|own| own.context).inspect(|it| mutation.change.replace_also(it));
+        }
+        for (place, mutation) in writes.mutations.iter().enumerate() {
+            buffer.by_key.entry(mutation.key.clone()).or_default().push((number, place));
+        }
+        buffer.statements.push(writes);
+    }
+
+    /// Keeps the writes of the first statements.
+    pub fn truncate(&mut self, statements: usize) {
+        let Some(mut buffer) = self.0.as_ref().map(|buffer| buffer.borrow_mut()) else { return };
+        let first = statements.min(buffer.statements.len());
+        for Mutation { key, .. } in buffer.statements.split_off(first).into_iter().flat_map(|it| it.mutations) {
+            if buffer.by_key.get_mut(&key).is_some_and(|places| places.pop().is_some() && places.is_empty()) {
+                buffer.by_key.remove(&key);
+            }
+        }
+    }
+
+    /// Fails before the commit if the writes are known to fail after it: with 57P03 if too few replicas are live, and with 23502
+    /// if another session has made a column NOT NULL.
+    pub fn check(&self, kv: &Kv) -> Result<()> {
+        let Some(buffer) = self.buffer() else { return Ok(()) };
+        for StatementWrites { table, access, .. } in &buffer.statements {
+            access.quorums(kv, table).check_writable().map_err(for_client)?;
+        }
+        buffer.check_definitions(kv)
+    }
+
+    /// Sends them, unless their table has been dropped or truncated since. A row gets only its last version, but in a CRDT table.
+    pub async fn send(self, kv: &Kv) -> Result<()> {
+        let Some(buffer) = self.0.map(|buffer| buffer.take()) else { return Ok(()) };
+        // The replicas refuse the writes if they have a newer definition than the one that is checked here.
+        let catalog = kv.router().catalog();
+        buffer.check_definitions(kv).map_err(|error| failed_after_commit("multi-leader tables", &error))?;
+        let Buffer { statements, by_key } = buffer;
+        for (number, StatementWrites { table, access, mutations, _held, .. }) in statements.into_iter().enumerate() {
+            let Some(table) = catalog.table_of_storage(table.storage) else { continue };
+            let is_sent = |(place, mutation): &(usize, Mutation)| {
+                table.conflict() == Some(Conflict::Crdt)
+                    || by_key.get(&mutation.key).and_then(|places| places.last()) == Some(&(number, *place))
+            };
+            let mutations = mutations.into_iter().enumerate().filter(is_sent).map(|(_, it)| it).collect();
+            let written = access.quorums(kv, table).write(mutations, false).await;
+            written.map_err(|error| failed_after_commit(&format!("\"{}\"", table.name), &error))?;
+        }
+        Ok(())
+    }
+}
+
+fn failed_after_commit(tables: &str, error: &Error) -> Error {
+    let message = format!("the transaction has committed, but its writes to {tables} have failed");
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
+        .with_detail(format!("{}: {}.", error.state(), error.message()))
+        .with_hint("Some of its writes to multi-leader tables may be missing. Read the rows to find out.")
+        .with_effect(Effect::Unknown)
+}
