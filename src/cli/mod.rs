@@ -31,6 +31,7 @@ mod stop;
 mod stream;
 pub mod table;
 mod token;
+mod verify;
 mod version;
 
 /// The allocator of the `distdb` program.
@@ -89,6 +90,9 @@ enum Command {
     /// Check every file of a node or backup for corruption
     #[command(long_about = scrub::LONG_ABOUT)]
     Scrub(scrub::Scrub),
+    /// Check indexes, constraints and replicas of a running node or cluster
+    #[command(long_about = verify::LONG_ABOUT)]
+    Verify(verify::Verify),
     /// Show the contents of a node's files
     #[command(long_about = inspect::LONG_ABOUT)]
     Inspect(inspect::Inspect),
@@ -124,6 +128,10 @@ pub fn main() -> ExitCode {
         Command::Backup(backup) => on_io_backend(|| backup.run()),
         Command::Restore(restore) => on_io_backend(|| restore.run()),
         Command::Scrub(scrub) => on_io_backend(|| scrub.run()),
+        Command::Verify(verify) => match verify.run() {
+            Ok(status) => return status,
+            Err(error) => Err(error),
+        },
         Command::Inspect(inspect) => on_io_backend(|| inspect.run()),
         Command::Cert(cert) => cert.run(),
         Command::Token(token) => token.run(),
@@ -222,6 +230,7 @@ mod tests {
             ("backup", ["distdb backup /mnt/backups --keep 7", "without stopping it", "distdb restore"]),
             ("restore", ["distdb restore /mnt/backups --data-dir", "--wal-dir", "Everything is verified"]),
             ("scrub", ["--max-rate 50", "the order of all keys", "Exit status 1"]),
+            ("verify", ["distdb verify --database shop", "REINDEX INDEX", "could not be checked"]),
             ("inspect", ["distdb inspect key 00", "sstable", "Nothing is modified"]),
         ] {
             let help = command.find_subcommand_mut(name).expect("a command").render_long_help().to_string();

@@ -18,6 +18,15 @@ pub fn bar(work: &'static str) -> ProgressBar {
     bar
 }
 
+/// A bar that shows a percentage, and a message after it.
+pub fn counting_bar() -> ProgressBar {
+    let bar = ProgressBar::new(1);
+    if let Ok(style) = ProgressStyle::with_template("checking [{bar:30}] {percent}%, {elapsed}, {wide_msg}") {
+        bar.set_style(style.progress_chars("=> "));
+    }
+    bar
+}
+
 /// Does long work that says how many bytes of how many it is through.
 pub fn with_bar<T>(work: &'static str, run: impl FnOnce(Watch) -> Result<T>) -> Result<T> {
     let bar = bar(work);

@@ -24,6 +24,7 @@ pub(crate) mod routines;
 mod session;
 mod state;
 pub(crate) mod vacuum;
+mod verify;
 
 use crate::{error::Result, rpc::Stop, shard::Shard};
 use jobs::auto_analyze::start_auto_analyze;
@@ -57,6 +58,7 @@ pub use state::{
     report::PartitionInfo,
     shared::Metrics,
 };
+pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.
 pub use crate::catalog::{Privileges, Verifier};
@@ -116,6 +118,11 @@ impl Coordinator {
     /// Takes a step of restoring a logical backup, with its rows. Returns the name of a restore that has begun.
     pub async fn restore(&self, step: RestoreStep, rows: &[u8]) -> Result<Option<crate::base::ids::StorageId>> {
         Box::pin(backup::restore(&self.0, step, rows)).await
+    }
+
+    /// Takes the next step in checking indexes, constraints and replicas. The first step has no cursor.
+    pub async fn verify(&self, scope: &VerifyScope, cursor: Option<&str>) -> Result<VerifyStep> {
+        Box::pin(verify::step(&self.0, scope, cursor)).await
     }
 
     /// Shows and changes how tables are partitioned.

@@ -85,4 +85,5 @@ mod temporary;
 mod unread;
 mod upsert;
 mod user_types;
+mod verify;
 mod waiting;

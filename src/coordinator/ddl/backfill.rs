@@ -8,8 +8,9 @@
 //! entry has its row, counting both at one snapshot shows whether any is missing.
 
 use super::{
+    duplicates::explain,
     edit::current_table,
-    fill::{ROWS_AT_ONCE, RowMaker, could_not_create, keys_of, scan_at, scan_table, with_only_index},
+    fill::{ROWS_AT_ONCE, RowMaker, keys_of, scan_at, scan_table, with_only_index},
     index::place_of,
 };
 use crate::{
@@ -119,7 +120,7 @@ impl Job {
         for rows in rows.chunks(ROWS_AT_ONCE) {
             for (key, value) in self.entries(execution, rows).await? {
                 if entries.insert(key.clone(), value).is_some() {
-                    return Err(duplicated(execution, &key));
+                    return Err(self.duplicated(execution, &key).await);
                 }
             }
         }
@@ -129,7 +130,7 @@ impl Job {
                 self.index().unique
                     && self.table.entry_row_key(self.index(), &own) != self.table.entry_row_key(self.index(), &value)
             }) {
-                return Err(duplicated(execution, &key));
+                return Err(self.duplicated(execution, &key).await);
             }
         }
         let writes = entries.into_iter().map(|(key, value)| Write { key, kind: WriteKind::Put(value) }).collect();
@@ -197,8 +198,9 @@ impl Job {
         }
         Ok(count)
     }
-}
 
-fn duplicated(execution: &Execution<'_>, key: &[u8]) -> Error {
-    could_not_create(duplicate_key(&execution.connection.catalog(), key))
+    async fn duplicated(&self, execution: &mut Execution<'_>, key: &[u8]) -> Error {
+        let error = duplicate_key(&execution.connection.catalog(), key);
+        explain(execution, &self.table, self.index().id, error).await
+    }
 }

@@ -118,8 +118,9 @@ pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fre
     let fresh =
         fresh.iter().filter_map(|id| table.index(*id)).filter(|index| index.is_maintained() && !table.is_multi());
     for index in fresh {
-        let filled = each_row(execution, (table, &with_only_index(table, index.id)), Vec::new()).await;
-        filled.map_err(could_not_create)?;
+        if let Err(error) = each_row(execution, (table, &with_only_index(table, index.id)), Vec::new()).await {
+            return Err(super::duplicates::explain(execution, table, index.id, error).await);
+        }
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ mod multi;
 mod pipeline;
 
 pub use pipeline::{
+    Reference,
     deferred::{check_no_pending_events, run_deferred, set_constraints},
     triggers::fire_truncate_triggers,
     validate::{validate_check, validate_foreign_key},

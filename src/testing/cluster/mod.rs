@@ -88,6 +88,9 @@ mod temporary_tests;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod verify;
+#[cfg(test)]
+mod verify_tests;
 mod workload;
 
 pub use faults::Fault;
@@ -393,6 +396,7 @@ impl Scenario {
                 self.read_all(&workload, &mut client).await;
             }
             workload.check();
+            verify::check(&self.machines).await;
         }
     }
 

@@ -35,6 +35,7 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "GET /nodes/{id}/wal",
     "POST /actions/cancel_statement",
     "POST /actions/terminate_session",
+    "POST /actions/verify",
     "POST /backup/begin",
     "POST /backup/end",
     "POST /backup/read",

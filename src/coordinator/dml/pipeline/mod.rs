@@ -30,6 +30,7 @@ mod unique;
 pub mod validate;
 
 pub use events::finish;
+pub use foreign_keys::Reference;
 
 use crate::{
     base::ids::TableId,

@@ -17,6 +17,7 @@ mod sql;
 mod statistics;
 mod status;
 mod transactions;
+mod verify;
 
 use super::table::Group;
 
@@ -40,6 +41,7 @@ pub(super) fn groups() -> Vec<Group> {
         nodes::group(),
         statistics::group(),
         activity::group(),
+        verify::group(),
         // The API's own description.
         openapi::group(),
     ]

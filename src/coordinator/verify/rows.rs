@@ -1,0 +1,201 @@
+//! Decodes the rows of a page, and evaluates the stored SQL of their table for them.
+//!
+//! Stored SQL may call users' functions. It runs as the table's owner, in a read-only session of the table's database.
+
+use super::{
+    FindingKind, constraints,
+    cursor::Part,
+    finding::{Checked, Fault, show_key},
+    indexes,
+    source::{Page, Source},
+};
+use crate::{
+    base::{batch::Batch, key, merge, row::RowReader, types::DataType, value::Value},
+    catalog::{Catalog, Object, Table},
+    coordinator::{
+        ddl::{backfill::is_transient, duplicates::show_row},
+        execution::{Execution, StatementState, plan::with_bind_context},
+        routines::Routines,
+        state::{
+            cancel::Timer,
+            connection::{Connection, Startup},
+            identity::Principal,
+            shared::Core,
+        },
+    },
+    error::{Error, Result},
+    sql::{
+        BindContext,
+        expr::{self, Context, Expr},
+        modify::Layout,
+    },
+};
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+/// Rows whose expressions are evaluated together. Few, because each value may be long.
+pub(super) const ROWS_AT_ONCE: usize = 64;
+/// How long the expressions of a page may take.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// A live row.
+pub(super) struct Row<'p> {
+    pub key: &'p [u8],
+    pub stored: &'p [u8],
+    /// By stored position.
+    pub values: Vec<Value>,
+}
+
+impl<'p> Row<'p> {
+    /// `None` for a tombstone of a multi-leader table.
+    pub fn decode(table: &Table, key: &'p [u8], stored: &'p [u8]) -> Result<Option<Row<'p>>> {
+        let Some(bytes) = (if table.is_multi() { merge::header(stored)?.row } else { Some(stored) }) else {
+            return Ok(None);
+        };
+        let (reader, mut values) = (RowReader::new(bytes)?, vec![Value::Null; table.columns.len()]);
+        for (position, column) in table.live_columns() {
+            values[position] = reader.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+        }
+        Ok(Some(Row { key, stored, values }))
+    }
+
+    pub fn show(&self, table: &Table) -> String {
+        format!("row {}", show_row(table, &self.values))
+    }
+
+    pub fn report(&self, table: &Table, kind: FindingKind, message: String, checked: &mut Checked) {
+        checked.add(self.key, kind, self.show(table), message);
+    }
+}
+
+/// What the checks of one page work with.
+pub(super) struct Checker<'a> {
+    pub source: Source<'a>,
+    pub catalog: &'a Arc<Catalog>,
+    pub part: &'a Part,
+    pub context: Arc<Context>,
+    connection: Connection,
+    state: StatementState,
+}
+
+impl<'a> Checker<'a> {
+    /// Checks the rows or the index entries of a page.
+    pub async fn check(
+        core: &Rc<Core>,
+        source: Source<'a>,
+        part: &'a Part,
+        page: &Page,
+        checked: &mut Checked,
+    ) -> Result<()> {
+        if page.entries.is_empty() {
+            return Ok(());
+        }
+        let (mut checker, mut timer) = (Checker::open(core, source, part)?, Timer::default());
+        timer.start(core.shard.env(), &checker.connection.cancel, PAGE_TIME_MAX);
+        let outcome = match part.table.index(part.index) {
+            Some(index) => Box::pin(indexes::check_entries(&mut checker, index, page, checked)).await,
+            None => Box::pin(checker.check_rows(page, checked)).await,
+        };
+        checker.connection.roll_back().await;
+        outcome
+    }
+
+    fn open(core: &Rc<Core>, source: Source<'a>, part: &'a Part) -> Result<Checker<'a>> {
+        let catalog = &source.basis().catalog;
+        // A hidden table is in no database, and has no stored SQL.
+        let own = catalog.schema(part.table.schema).map(|schema| schema.database);
+        let database = catalog.databases().find(|database| own.is_none_or(|own| own == database.id));
+        let startup = Startup {
+            user: "distdb".into(),
+            database: database.map(|database| database.name.clone()).unwrap_or_default(),
+            parameters: vec![("default_transaction_read_only".into(), "on".into())],
+            ..Startup::default()
+        };
+        let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
+        let mut state = StatementState::of_session(Rc::new(Routines::default()));
+        connection.set_definer(Some(catalog.owner(Object::Table(part.table.id))));
+        let context = Execution { connection: &mut connection, state: &mut state }.context(Vec::new());
+        Ok(Checker { source, catalog, part, context, connection, state })
+    }
+
+    async fn check_rows(&mut self, page: &Page, checked: &mut Checked) -> Result<()> {
+        let (table, mut rows) = (&*self.part.table, Vec::with_capacity(page.entries.len()));
+        let layout = Layout::new(table, &self.part.keyspace);
+        for (key, stored) in &page.entries {
+            match Row::decode(table, key, stored) {
+                Ok(row) => rows.extend(row),
+                Err(error) => {
+                    let message = format!("it cannot be decoded: {}", error.message());
+                    checked.add(key, FindingKind::BadRow, show_key(self.catalog, key), message);
+                }
+            }
+            self.connection.core.shard.env().yield_if_needed().await;
+        }
+        for row in rows.iter().filter(|_| table.primary_key.is_some()) {
+            let own = layout.row_key(&row.values, 0).unwrap_or_default();
+            if own.get(key::PREFIX_BYTES..) != row.key.get(key::PREFIX_BYTES..) {
+                let message = format!("it is stored under the key of {}", show_key(self.catalog, row.key));
+                row.report(table, FindingKind::BadRow, message, checked);
+            }
+        }
+        constraints::check(self, &rows, checked).await?;
+        for index in table.indexes.iter().filter(|index| index.is_readable()) {
+            let outcome = indexes::check_rows(self, index, &rows, checked).await;
+            unless_unchecked(outcome, &format!("index \"{}\"", index.name), checked)?;
+        }
+        Ok(())
+    }
+
+    /// Binds stored SQL with the catalog of the snapshot.
+    pub async fn bind<T>(&self, work: impl FnOnce(&BindContext<'_>) -> Result<T>) -> Result<T> {
+        let (connection, style) = (&self.connection, self.connection.style());
+        connection.preemptible().run(|| with_bind_context(connection, self.catalog, &style, work)).await
+    }
+
+    /// The values of expressions for each row, or the error that its data causes. `inputs` are the stored positions and types of
+    /// the columns that the expressions read.
+    pub async fn evaluate(
+        &mut self,
+        expressions: &[Expr],
+        inputs: &[(usize, DataType)],
+        rows: &[Row<'_>],
+    ) -> Result<Vec<Result<Vec<Value>>>> {
+        if expressions.is_empty() {
+            return Ok(rows.iter().map(|_| Ok(Vec::new())).collect());
+        }
+        let (mut results, mut pending) = (Vec::with_capacity(rows.len()), vec![rows]);
+        while let Some(rows) = pending.pop() {
+            let mut input = Batch::new(inputs.iter().map(|(_, data_type)| *data_type));
+            rows.iter().for_each(|row| input.push_row(inputs.iter().map(|(at, _)| row.values[*at].clone())));
+            let mut execution = Execution { connection: &mut self.connection, state: &mut self.state };
+            let outcome = execution.evaluate(|| expr::project(expressions, &input, &self.context)).await;
+            self.connection.notices.clear();
+            if outcome.is_err() {
+                self.connection.roll_back().await;
+            }
+            match outcome {
+                Ok(values) => results.extend((0..rows.len()).map(|row| Ok(values.row(row)))),
+                Err(error) if !is_of_class(&error, &["22", "23", "P0"]) => return Err(error),
+                Err(error) if rows.len() <= 1 => results.push(Err(error)),
+                Err(_) => pending.extend(rows.chunks(rows.len().div_ceil(2)).rev()),
+            }
+        }
+        Ok(results)
+    }
+}
+
+fn is_of_class(error: &Error, classes: &[&str]) -> bool {
+    classes.iter().any(|class| error.state().as_str().starts_with(class))
+}
+
+/// Stored SQL that cannot be bound or run, such as a function that writes, keeps only its own index or constraint from being
+/// checked. Other errors are those of the page.
+pub(super) fn unless_unchecked(outcome: Result<()>, what: &str, checked: &mut Checked) -> Result<()> {
+    match outcome {
+        Err(error) if !is_transient(&error) && !is_of_class(&error, &["08", "5", "72", "XX"]) => {
+            let message = format!("{what} was not checked: {}", error.message());
+            checked.faults.insert(Fault { at: Vec::new(), kind: FindingKind::Unchecked, key: None, message });
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}
