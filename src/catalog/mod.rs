@@ -33,6 +33,7 @@ mod salting;
 mod security;
 pub(crate) mod sequence;
 pub(crate) mod sequence_blocks;
+pub(crate) mod sequence_reset;
 mod statistics;
 mod stored;
 mod stored_sql;

@@ -6,9 +6,10 @@
 use super::{
     SYSTEM_STORAGE,
     sequence::{Sequence, SequenceOptions, SequenceValue},
+    sequence_reset::rank,
 };
 use crate::base::{
-    ids::{IndexId, NodeId, PartitionId},
+    ids::{IndexId, NodeId, PartitionId, TransactionId},
     key,
 };
 use serde::{Deserialize, Serialize};
@@ -39,16 +40,72 @@ pub struct Counter {
     pub value: SequenceValue,
     /// Grows with every write.
     pub version: u64,
-    /// Grows with every `setval`, which voids the blocks of earlier epochs.
+    /// Grows with every `setval` and ALTER SEQUENCE, which void the blocks of earlier epochs.
     pub epoch: u64,
     /// The nodes that have reserved a block in this epoch.
     pub holders: Vec<NodeId>,
+    /// The last block of each node that has not released it, the newest last. This field and the next ones are stored only with
+    /// the feature `integrity_checks`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocks: Vec<Held>,
+    /// Ranges of values, both ends included, that no new block may have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<(i64, i64)>,
+    /// The transaction that has altered the sequence and may still be open. It has the lock of the sequence's oid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub altered_by: Option<TransactionId>,
+}
+
+/// A block as the counter knows it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Held {
+    pub node: NodeId,
+    /// Of the counter that reserved it.
+    pub generation: u64,
+    pub epoch: u64,
+    pub first: i64,
+    pub last: i64,
+}
+
+impl Held {
+    /// Its least and its greatest value.
+    pub fn range(&self) -> (i64, i64) {
+        (self.first.min(self.last), self.first.max(self.last))
+    }
 }
 
 impl Counter {
     /// That of a sequence without a row.
     pub fn initial(sequence: &Sequence) -> Counter {
-        Counter { value: sequence.initial, version: 0, epoch: 0, holders: Vec::new() }
+        let (holders, blocks, skipped) = Default::default();
+        Counter { value: sequence.initial, version: 0, epoch: 0, holders, blocks, skipped, altered_by: None }
+    }
+
+    /// Records which values a node has just reserved.
+    pub fn record(&mut self, node: NodeId, generation: u64, block: &mut Block) {
+        self.blocks.retain(|held| held.node != node);
+        self.blocks.push(Held {
+            node,
+            generation,
+            epoch: block.epoch,
+            first: block.value.last_value,
+            last: block.last(),
+        });
+        block.is_recorded = true;
+    }
+
+    /// The first value after `value` that is not skipped, and how many values from there on are not.
+    fn free_run(&mut self, options: &SequenceOptions, value: SequenceValue) -> Option<(i64, i64)> {
+        let (mut first, step) = (options.after(value)?, i128::from(options.increment).abs());
+        while let Some(place) = self.skipped.iter().position(|(low, high)| (low..=high).contains(&&first)) {
+            let (low, high) = self.skipped.remove(place);
+            let within = (rank(options, low).max(rank(options, high)) - rank(options, first)) / step;
+            let last_value = (i128::from(first) + within * i128::from(options.increment)) as i64;
+            first = options.after(SequenceValue { last_value, is_called: true })?;
+        }
+        let starts = self.skipped.iter().map(|&(low, high)| rank(options, low).min(rank(options, high)));
+        let gap = starts.map(|start| start - rank(options, first)).filter(|gap| *gap > 0).min();
+        Some((first, gap.and_then(|gap| i64::try_from((gap - 1) / step + 1).ok()).unwrap_or(i64::MAX)))
     }
 
     /// What the keys of all counters begin with.
@@ -83,9 +140,39 @@ pub struct Block {
     pub reserved_at: Duration,
     /// When the counter was last known to have this epoch.
     pub checked_at: Duration,
+    /// When that was last tried in vain for a multi-leader table.
+    pub unreachable_at: Option<Duration>,
+    /// It is in [`Counter::blocks`], so no other node gets its values even after its lease.
+    pub is_recorded: bool,
+}
+
+/// What a block must be to give a value.
+#[derive(Clone, Copy, Debug)]
+pub enum Validity {
+    /// On the only node, anything.
+    Any,
+    /// Within its lease at this time.
+    Leased(Duration),
+    /// Or its node has recently failed to renew the lease.
+    LeasedOrCutOff(Duration),
 }
 
 impl Block {
+    /// Its last value.
+    pub fn last(&self) -> i64 {
+        (i128::from(self.value.last_value) + i128::from(self.left) * i128::from(self.options.increment)) as i64
+    }
+
+    fn is_valid(&self, validity: Validity) -> bool {
+        match validity {
+            Validity::Any => true,
+            Validity::Leased(now) => now < self.checked_at + LEASE,
+            Validity::LeasedOrCutOff(now) => {
+                now < self.checked_at.max(self.unreachable_at.filter(|_| self.is_recorded).unwrap_or_default()) + LEASE
+            }
+        }
+    }
+
     /// The block after `previous`, which is this node's last, with its first value given out. It moves the counter to its end.
     /// `None` if the sequence has no value left.
     pub fn reserve(
@@ -96,16 +183,17 @@ impl Block {
     ) -> Option<Block> {
         // If no other node has reserved since, the rest of the last block is not lost.
         let own = previous.filter(|block| block.version == counter.version);
-        let first = options.after(own.map_or(counter.value, |block| block.value))?;
+        let (first, free) = counter.free_run(&options, own.map_or(counter.value, |block| block.value))?;
         let quick = previous.filter(|block| now.saturating_sub(block.reserved_at) < QUICK);
         let wanted = quick.map_or(BLOCK_MIN, |block| block.size.saturating_mul(2).clamp(BLOCK_MIN, BLOCK_MAX));
         let steps = |last: i64| (i128::from(last) - i128::from(first)) / i128::from(options.increment);
         let share = steps(options.last_of(first, i64::MAX)) / BLOCK_PART;
-        let last = options.last_of(first, wanted.min(share as i64).max(options.cache));
+        let last = options.last_of(first, wanted.min(share as i64).max(options.cache).min(free));
         (counter.value, counter.version) = (SequenceValue { last_value: last, is_called: true }, counter.version + 1);
         let (value, left) = (SequenceValue { last_value: first, is_called: true }, steps(last) as i64);
-        let (version, epoch) = (counter.version, counter.epoch);
-        Some(Block { options, value, left, size: left + 1, version, epoch, reserved_at: now, checked_at: now })
+        let (size, version, epoch, reserved_at, checked_at) = (left + 1, counter.version, counter.epoch, now, now);
+        let (unreachable_at, is_recorded) = (None, false);
+        Some(Block { options, value, left, size, version, epoch, reserved_at, checked_at, unreachable_at, is_recorded })
     }
 }
 
@@ -133,14 +221,11 @@ impl SequenceBlocks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next value of the node's block. With a time, the block's lease must not have run out.
-    pub fn take(&self, sequence: &Sequence, now: Option<Duration>) -> Option<i64> {
+    /// The next value of the node's block.
+    pub fn take(&self, sequence: &Sequence, validity: Validity) -> Option<i64> {
         let mut entries = self.entries();
         let block = entries.get_mut(&sequence.counter()).filter(|entry| !entry.is_claimed)?.block.as_mut()?;
-        if block.left == 0
-            || block.options != sequence.options
-            || now.is_some_and(|now| now >= block.checked_at + LEASE)
-        {
+        if block.left == 0 || block.options != sequence.options || !block.is_valid(validity) {
             return None;
         }
         (block.value.last_value, block.left) = (block.value.last_value + block.options.increment, block.left - 1);
@@ -152,18 +237,34 @@ impl SequenceBlocks {
         self.entries().get(&id)?.block
     }
 
+    /// The same, unless a task has the claim.
+    pub fn unclaimed(&self, id: CounterId) -> Option<Block> {
+        self.entries().get(&id).filter(|entry| !entry.is_claimed)?.block
+    }
+
     /// `None` while another task has the claim. No value is given out until it is dropped.
     pub fn claim(&self, id: CounterId) -> Option<Claim<'_>> {
         let was_claimed = std::mem::replace(&mut self.entries().entry(id).or_default().is_claimed, true);
         (!was_claimed).then(|| Claim { blocks: self, id })
     }
 
-    /// Voids the blocks of epochs before this one.
-    pub fn void(&self, id: CounterId, epoch: u64) {
-        if let Some(entry) = self.entries().get_mut(&id) {
-            entry.epoch = entry.epoch.max(epoch);
-            entry.block.take_if(|block| block.epoch < epoch);
+    /// Changes the node's block, if it is still that of this version of the counter.
+    pub fn update(&self, id: CounterId, version: u64, change: impl FnOnce(&mut Block)) {
+        let mut entries = self.entries();
+        if let Some(block) = entries.get_mut(&id).and_then(|entry| entry.block.as_mut())
+            && block.version == version
+        {
+            change(block);
         }
+    }
+
+    /// Voids the blocks of epochs before this one. Gives the last value that the node has given out of them, if it knows that.
+    pub fn void(&self, id: CounterId, epoch: u64) -> Option<i64> {
+        let mut entries = self.entries();
+        let entry = entries.get_mut(&id)?;
+        entry.epoch = entry.epoch.max(epoch);
+        // With a reservation under way, the counter may know a later block than this one.
+        entry.block.take_if(|block| block.epoch < epoch).filter(|_| !entry.is_claimed).map(|it| it.value.last_value)
     }
 
     /// Forgets the blocks of sequences that are gone.
@@ -204,7 +305,7 @@ mod tests {
     }
 
     fn next(node: &SequenceBlocks, sequence: &Sequence, counter: &mut Counter) -> Option<i64> {
-        node.take(sequence, None).or_else(|| {
+        node.take(sequence, Validity::Any).or_else(|| {
             let block = Block::reserve(counter, node.get(sequence.counter()), sequence.options, Duration::ZERO)?;
             assert!(node.claim(sequence.counter()).unwrap().install(block));
             Some(block.value.last_value)
@@ -234,11 +335,26 @@ mod tests {
         let (sequence, node) = (sequence(1, 1, i64::MAX), SequenceBlocks::default());
         let mut counter = Counter::initial(&sequence);
         assert_eq!(next(&node, &sequence, &mut counter), Some(1));
-        assert_eq!(node.take(&sequence, Some(LEASE / 2)), Some(2));
-        assert_eq!(node.take(&sequence, Some(LEASE)), None);
+        assert_eq!(node.take(&sequence, Validity::Leased(LEASE / 2)), Some(2));
+        assert_eq!(node.take(&sequence, Validity::Leased(LEASE)), None);
         let late = node.get(sequence.counter()).unwrap();
         node.void(sequence.counter(), 1);
-        assert_eq!(node.take(&sequence, None), None);
+        assert_eq!(node.take(&sequence, Validity::Any), None);
         assert!(!node.claim(sequence.counter()).unwrap().install(late));
+    }
+
+    #[test]
+    fn skipped_values_are_in_no_block() {
+        for (increment, skipped) in
+            [(1, vec![(5, 9), (8, 70), (90, 90)]), (7, vec![(3, 4), (20, 60)]), (-3, vec![(150, 190)])]
+        {
+            let (sequence, node) = (sequence(increment, 1, 200), SequenceBlocks::default());
+            let sequence = Sequence { options: SequenceOptions { cache: 20, ..sequence.options }, ..sequence };
+            let mut counter = Counter { skipped: skipped.clone(), ..Counter::initial(&sequence) };
+            let given = Vec::from_iter(std::iter::from_fn(|| next(&node, &sequence, &mut counter)));
+            let all = (0..200).map(|step| sequence.options.start + step * increment);
+            let is_free = |value: &i64| skipped.iter().all(|(low, high)| value < low || value > high);
+            assert_eq!(given, Vec::from_iter(all.filter(|value| (1..=200).contains(value)).filter(is_free)));
+        }
     }
 }

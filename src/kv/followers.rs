@@ -6,11 +6,18 @@
 
 use super::Kv;
 use crate::{
-    base::{ids::TabletId, session::SessionToken, sqlstate::SqlState, time::Timestamp},
+    base::{
+        ids::{KeyspaceId, TabletId},
+        join::try_join_all,
+        position::Intervals,
+        session::SessionToken,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
     catalog::{Keyspace, ReplicationMode},
     error::{Error, Result},
-    rpc::calls,
-    txn::ReadView,
+    rpc::{Router, calls},
+    txn::{ReadView, Span, Wanted},
 };
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
@@ -99,4 +106,32 @@ pub async fn check_epochs(kv: &Kv, keyspace: &Keyspace, session: &RefCell<Sessio
 /// Records that a session reads or writes such a table at its leaders.
 pub fn note_leader_use(keyspace: &Keyspace, session: &RefCell<SessionToken>) {
     keyspace.tablets().for_each(|(tablet, _)| session.borrow_mut().note_leader_use(tablet));
+}
+
+/// Waits until the commits in flight have ended, and all followers in sync have the leader's log. Only a forced failover can then
+/// lose any of it.
+pub async fn await_followers(router: &Router, tablet: TabletId) -> Result<()> {
+    // An empty page of a partition move, whose reply waits for just that.
+    let span = Span { keyspace: KeyspaceId::default(), positions: Intervals::default() };
+    let wanted = Wanted { span, since: Timestamp::MIN, from: Vec::new(), until: Some(Vec::new()) };
+    router.call(tablet, calls::ReadPage { wanted }).await.map(drop)
+}
+
+/// Precedes a read that a write to another tablet will rely on: afterwards only a forced failover can change what the snapshot
+/// shows of a table that [has followers](has_followers).
+pub async fn secure_snapshot(kv: &Kv, keyspace: &Keyspace, snapshot: Timestamp) -> Result<()> {
+    let router = kv.router();
+    let secure = async |tablet: TabletId| {
+        let epoch = || router.topology().leadership(tablet).map(|state| state.epoch);
+        loop {
+            let before = epoch();
+            // After this read the leader begins no commit that the snapshot would see. A successor has to be told again.
+            router.call(tablet, calls::GetMany { view: ReadView::at(snapshot), keys: Vec::new() }).await?;
+            await_followers(router, tablet).await?;
+            if epoch() == before {
+                return Ok::<(), Error>(());
+            }
+        }
+    };
+    try_join_all(keyspace.tablets().map(|(tablet, _)| Box::pin(secure(tablet))).collect()).await.map(drop)
 }

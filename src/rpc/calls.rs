@@ -263,6 +263,8 @@ family! {
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
     /// Makes the node drop its values of a sequence, if it has reserved them before this epoch.
     58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
+    /// [`VoidSequenceBlock`] that replies with the last value which the node has given out of the block, if it knows that.
+    227 ReleaseSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> Option<i64>, idempotent;
     /// Those of the storages of temporary tables that no session of the node has.
     59 FindUnusedStorages { storages: Vec<StorageId> } -> Vec<StorageId>, idempotent;
     /// Forgets these operations.

@@ -334,6 +334,9 @@ impl Shard {
                 self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch);
                 CoreReply::VoidSequenceBlock(())
             }
+            CoreRequest::ReleaseSequenceBlock(call) => CoreReply::ReleaseSequenceBlock(
+                self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch),
+            ),
             CoreRequest::FindUnusedStorages(mut call) => {
                 call.storages.retain(|storage| !self.temporary_storages().is_in_use(*storage));
                 CoreReply::FindUnusedStorages(call.storages)

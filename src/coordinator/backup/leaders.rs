@@ -1,28 +1,17 @@
 //! Keeps a failover of a leader-follower tablet from tearing a backup, or from losing rows that a restore has written.
 
 use crate::{
-    base::{
-        ids::{KeyspaceId, TabletId},
-        position::Intervals,
-        time::Timestamp,
-    },
+    base::{ids::TabletId, time::Timestamp},
     cluster::{Mode, Topology},
     error::Result,
     rpc::{Router, calls},
-    txn::{ReadView, Span, Wanted},
+    txn::ReadView,
 };
+
+pub(super) use crate::kv::followers::await_followers;
 
 pub(super) fn has_followers(topology: &Topology, tablet: TabletId) -> bool {
     topology.pool_of(tablet).mode == Mode::Leader
-}
-
-/// Waits until the commits in flight have ended, and all followers in sync have the leader's log. Only a forced failover can then
-/// lose any of it.
-pub(super) async fn await_followers(router: &Router, tablet: TabletId) -> Result<()> {
-    // An empty page of a partition move, whose reply waits for just that.
-    let span = Span { keyspace: KeyspaceId::default(), positions: Intervals::default() };
-    let wanted = Wanted { span, since: Timestamp::MIN, from: Vec::new(), until: Some(Vec::new()) };
-    router.call(tablet, calls::ReadPage { wanted }).await.map(drop)
 }
 
 /// A tablet whose followers have all that a snapshot sees.

@@ -81,6 +81,9 @@ pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, v
         access::check_type_usage(execution, &before)?;
         temporary::follow_others(execution, &before)?;
     }
+    if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
+        Box::pin(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
+    }
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;

@@ -29,6 +29,7 @@ pub mod plan;
 pub mod point;
 pub mod read_ahead;
 pub mod sample;
+pub(crate) mod sequence_changes;
 pub(crate) mod sequences;
 pub(crate) mod short;
 pub(crate) mod stages;

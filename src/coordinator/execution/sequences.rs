@@ -1,124 +1,186 @@
-//! The values of sequences: reserving blocks, `setval` and reading. `catalog/sequence_blocks.rs` describes the scheme.
+//! The values of sequences: reserving blocks, and reading. `catalog/sequence_blocks.rs` describes the scheme.
 //!
 //! Each change of a counter is a transaction of its own on the system tablet, so it outlasts a rollback of the statement. The
 //! values of temporary sequences are only in the memory of their session.
 
 use crate::{
     base::{
-        ids::{NodeId, Seat, ShardId},
-        join::join_all,
+        features::Feature,
+        ids::{Seat, ShardId, TableId},
         key,
+        lock_mode::LockMode,
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
     catalog::{
         Catalog,
         sequence::{Sequence, SequenceValue},
-        sequence_blocks::{Block, Claim, Counter, CounterId, LEASE, SequenceBlocks},
+        sequence_blocks::{Block, Counter, CounterId, SequenceBlocks, Validity},
         system_tablet,
     },
-    coordinator::state::{cancel::Cancel, shared::Core},
+    coordinator::state::{cancel::Cancel, connection::Connection, shared::Core},
     error::{Effect, Error, Result},
-    kv::{Transaction, WriteBatch},
+    kv::{LockTarget, Transaction, WriteBatch},
     rpc::calls,
     shard::Shard,
+    txn::stale_snapshot,
 };
-use futures_lite::future;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// Between two looks at a block that another task is replacing, and between two tries of a counter's transaction.
 const PAUSE: Duration = Duration::from_millis(1);
 /// For how long a counter is tried while others change it or its tablet has no leader.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
-/// Allows for clocks that run at different speeds.
-const LEASE_MARGIN: Duration = Duration::from_millis(200);
+/// How long a value for a multi-leader table waits for the renewal of a lease.
+const RENEWAL_WAIT: Duration = Duration::from_millis(500);
 /// One new counter in so many looks for the rows of dropped sequences, and reads at most so many rows.
 const SWEEP_INTERVAL: u64 = 64;
 const SWEEP_ROWS_MAX: u32 = 100_000;
 
-fn blocks(shard: &Shard) -> &SequenceBlocks {
+pub(super) fn blocks(shard: &Shard) -> &SequenceBlocks {
     shard.sequencer().shared().sequence_blocks()
 }
 
-/// The next value, if the node's block has one.
-pub fn take_value(core: &Core, sequence: &Sequence) -> Option<i64> {
-    blocks(&core.shard).take(sequence, core.shard.router().has_other_nodes().then(|| core.shard.env().now()))
+/// The next value, if the node's block has one. `is_for_multi` says that the statement uses only multi-leader tables.
+pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Option<i64> {
+    let validity = match core.shard.router().has_other_nodes() {
+        false => Validity::Any,
+        true if is_for_multi => Validity::LeasedOrCutOff(core.shard.env().now()),
+        true => Validity::Leased(core.shard.env().now()),
+    };
+    blocks(&core.shard).take(sequence, validity)
 }
 
-/// The next value. It reserves a block if necessary.
-pub async fn next_value(core: &Core, cancel: &Cancel, sequence: &Sequence) -> Result<i64> {
-    let began = core.shard.env().now();
+/// What came of an attempt to get a block.
+enum Reserved {
+    /// The first value of a new block.
+    Value(i64),
+    /// The node's block is to be looked at again.
+    Nothing,
+    /// Another transaction has altered the sequence in this epoch.
+    Altered(u64),
+}
+
+/// The next value. It renews the lease or reserves a block if necessary, and waits for an ALTER SEQUENCE that is not committed.
+pub async fn next_value(connection: &Connection, mut sequence: Arc<Sequence>, is_for_multi: bool) -> Result<i64> {
+    let (core, cancel) = (&*connection.core, &*connection.cancel);
+    let (mut began, mut awaited) = (core.shard.env().now(), None);
     loop {
-        if let Some(value) = take_value(core, sequence) {
+        if let Some(value) = take_value(core, &sequence, is_for_multi) {
             return Ok(value);
         }
-        let outcome = match blocks(&core.shard).claim(sequence.counter()) {
-            Some(claim) => reserve(core, cancel, sequence, &claim).await,
-            None => pause(core, cancel).await.map(|()| None),
-        };
-        match outcome {
-            Ok(Some(value)) => return Ok(value),
-            Ok(None) => {}
-            Err(error) => before_retry(core, cancel, began, error).await?,
-        }
-    }
-}
-
-/// Gives the first value of a new block, or `None` after renewing the lease of a block that has values left.
-async fn reserve(core: &Core, cancel: &Cancel, sequence: &Sequence, claim: &Claim<'_>) -> Result<Option<i64>> {
-    let (now, previous) = (core.shard.env().now(), blocks(&core.shard).get(sequence.counter()));
-    let (transaction, mut counter) = cancel.race(read(&core.shard, sequence)).await?;
-    let is_usable = |block: &Block| block.left > 0 && block.options == sequence.options && block.epoch == counter.epoch;
-    if let Some(block) = previous.filter(is_usable) {
-        claim.install(Block { checked_at: now, ..block });
-        return Ok(None);
-    }
-    let block = Block::reserve(&mut counter, previous, sequence.options, now).ok_or_else(|| exhausted(sequence))?;
-    if !counter.holders.contains(&core.shard.router().node()) {
-        counter.holders.push(core.shard.router().node());
-    }
-    write(core, transaction, sequence, &counter).await?;
-    Ok(claim.install(block).then_some(block.value.last_value))
-}
-
-/// `setval`. When it returns, no node gives out a value of an earlier block.
-pub async fn set_value(core: &Core, cancel: &Cancel, sequence: &Sequence, value: SequenceValue) -> Result<()> {
-    let (id, began) = (sequence.counter(), core.shard.env().now());
-    // Also those of a try whose outcome is unknown.
-    let mut holders = Vec::new();
-    let epoch = loop {
-        let Some(_claim) = blocks(&core.shard).claim(id) else {
-            pause(core, cancel).await?;
-            continue;
-        };
         let attempt = async {
-            let (transaction, old) = cancel.race(read(&core.shard, sequence)).await?;
-            holders.extend(old.holders);
-            let counter = Counter { value, version: old.version + 1, epoch: old.epoch + 1, holders: Vec::new() };
-            write(core, transaction, sequence, &counter).await.map(|()| counter.epoch)
+            match cancel.race(renew(core, &sequence, is_for_multi)).await? {
+                true => Ok(Reserved::Nothing),
+                false => reserve(connection, &sequence, awaited).await,
+            }
         };
-        match attempt.await {
-            Ok(epoch) => {
-                blocks(&core.shard).void(id, epoch);
-                break epoch;
+        let outcome = attempt.await;
+        match outcome {
+            Ok(Reserved::Value(value)) => return Ok(value),
+            Ok(Reserved::Nothing) => {}
+            Ok(Reserved::Altered(epoch)) => {
+                (sequence, awaited) = await_alter(connection, &sequence, epoch).await?;
+                began = core.shard.env().now();
             }
             Err(error) => before_retry(core, cancel, began, error).await?,
         }
-    };
-    holders.retain(|node| *node != core.shard.router().node());
-    let voiding = join_all(holders.into_iter().map(|node| Box::pin(void_block(core, node, id, epoch))).collect());
-    cancel.race(async { Ok(voiding.await) }).await.map(drop)
+    }
 }
 
-/// Ends when a node has dropped its block, or the block's lease is over.
-async fn void_block(core: &Core, node: NodeId, (oid, generation): CounterId, epoch: u64) {
-    let asking = async {
-        let call = calls::VoidSequenceBlock { oid, generation, epoch };
-        if core.shard.router().call_seat(Seat { node, core: ShardId(0) }, call).await.is_err() {
-            future::pending::<()>().await;
-        }
+/// Renews the lease of a block that has values left. False if the node needs a new block.
+///
+/// It takes no claim, so that statements on multi-leader tables can go on while other statements wait for the system tablet.
+async fn renew(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Result<bool> {
+    let (shard, id, now) = (&core.shard, sequence.counter(), core.shard.env().now());
+    let records = shard.router().is_enabled(Feature::IntegrityChecks);
+    let is_usable = |block: &Block| block.left > 0 && block.options == sequence.options && block.is_recorded == records;
+    let Some(block) = blocks(shard).unclaimed(id).filter(is_usable) else { return Ok(false) };
+    let counter = if is_for_multi && block.is_recorded {
+        let wait = if reaches_majority(shard) { RENEWAL_WAIT } else { Duration::ZERO };
+        shard.env().timeout(wait, read(shard, sequence)).await.and_then(Result::ok)
+    } else {
+        Some(read(shard, sequence).await?)
     };
-    future::or(asking, core.shard.env().sleep(LEASE + LEASE_MARGIN)).await;
+    match counter {
+        None => blocks(shard).update(id, block.version, |block| block.unreachable_at = Some(now)),
+        Some((_, counter)) if counter.epoch == block.epoch => {
+            blocks(shard).update(id, block.version, |block| block.checked_at = block.checked_at.max(now));
+        }
+        Some(_) => blocks(shard).update(id, block.version, |block| block.left = 0),
+    }
+    Ok(true)
+}
+
+fn reaches_majority(shard: &Shard) -> bool {
+    let (router, topology) = (shard.router(), shard.router().topology());
+    let reached = topology.members.keys().filter(|node| router.is_reachable(Seat { node: **node, core: ShardId(0) }));
+    2 * reached.count() > topology.members.len()
+}
+
+/// Replaces a block that cannot be used. `awaited` is an epoch whose ALTER is known to have ended.
+async fn reserve(connection: &Connection, sequence: &Sequence, awaited: Option<u64>) -> Result<Reserved> {
+    let (core, cancel, id) = (&*connection.core, &*connection.cancel, sequence.counter());
+    let Some(claim) = blocks(&core.shard).claim(id) else {
+        return pause(core, cancel).await.map(|()| Reserved::Nothing);
+    };
+    let (now, previous, node) = (core.shard.env().now(), blocks(&core.shard).get(id), core.shard.router().node());
+    let records = core.shard.router().is_enabled(Feature::IntegrityChecks);
+    // Another task has just reserved one.
+    if previous.is_some_and(|it| it.left > 0 && it.options == sequence.options && it.is_recorded == records) {
+        return Ok(Reserved::Nothing);
+    }
+    let (transaction, mut counter) = cancel.race(read(&core.shard, sequence)).await?;
+    if is_altered_by_other(connection, &mut counter, awaited) {
+        return Ok(Reserved::Altered(counter.epoch));
+    }
+    let block = Block::reserve(&mut counter, previous, sequence.options, now);
+    let mut block = block.ok_or_else(|| exhausted(sequence))?;
+    if !counter.holders.contains(&node) {
+        counter.holders.push(node);
+    }
+    if records {
+        counter.record(node, sequence.generation, &mut block);
+    }
+    write(core, transaction, sequence, &counter).await?;
+    Ok(if claim.install(block) { Reserved::Value(block.value.last_value) } else { Reserved::Nothing })
+}
+
+/// Whether the session must wait for another transaction's ALTER SEQUENCE. The mark of one that was awaited is removed.
+pub(super) fn is_altered_by_other(connection: &Connection, counter: &mut Counter, awaited: Option<u64>) -> bool {
+    if awaited == Some(counter.epoch) {
+        counter.altered_by = None;
+    }
+    counter.altered_by.is_some_and(|by| connection.kv().is_none_or(|own| own.id() != by))
+}
+
+/// Waits until the transaction has ended that altered a sequence in an epoch. Gives the sequence as it is then, and the epoch
+/// unless the sequence has another counter now.
+pub(super) async fn await_alter(
+    connection: &Connection,
+    sequence: &Sequence,
+    epoch: u64,
+) -> Result<(Arc<Sequence>, Option<u64>)> {
+    let (shard, before) = (&connection.core.shard, connection.catalog());
+    // A transaction of its own takes the lock, so that it is released at once.
+    let mut waiter = Transaction::begin(shard.kv());
+    let _link = connection.kv().map(|open| shard.kv().link(open.id(), waiter.id()));
+    let (target, mode) = (LockTarget::Table(TableId(sequence.oid)), (LockMode::RowExclusive, true));
+    let locked = connection.cancel.race(waiter.lock_name(target, mode, connection.lock_timeout())).await;
+    waiter.rollback().await;
+    locked?;
+    connection.cancel.race(shard.control().refresh_catalog()).await?;
+    let catalog = connection.catalog();
+    let now = catalog.sequence(sequence.oid).cloned().ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", sequence.name))
+    })?;
+    // After TRUNCATE … RESTART IDENTITY an INSERT is planned again, and must not have used up the first value by then.
+    let storage = |catalog: &Catalog| Some(catalog.table(sequence.owned_by?.table)?.storage);
+    if storage(&before) != storage(&catalog) {
+        return Err(stale_snapshot().with_stale_catalog());
+    }
+    let awaited = (now.generation == sequence.generation).then_some(epoch);
+    Ok((now, awaited))
 }
 
 /// Where a sequence stands. No value beyond it was given out. It is exact on the node that has reserved the newest block.
@@ -133,11 +195,12 @@ pub async fn current_state(shard: &Shard, catalog: &Catalog, sequence: &Sequence
     }
     let (_, counter) = read(shard, sequence).await?;
     let own = blocks(shard).get(sequence.counter()).filter(|block| block.version == counter.version);
-    Ok(own.map_or((counter.value, 0), |block| (block.value, block.left)))
+    let (value, left) = own.map_or((counter.value, 0), |block| (block.value, block.left));
+    Ok((counter.furthest(&sequence.options, value), left))
 }
 
 /// The counter, and a transaction that fails if another has changed it since.
-async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counter)> {
+pub(super) async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counter)> {
     let mut transaction = Transaction::begin_current(shard.kv()).await?;
     let counter = match transaction.get(Counter::key(sequence.counter())).await? {
         Some(bytes) => rmp_serde::from_slice(&bytes)
@@ -147,7 +210,12 @@ async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counte
     Ok((transaction, counter))
 }
 
-async fn write(core: &Core, mut transaction: Transaction, sequence: &Sequence, counter: &Counter) -> Result<()> {
+pub(super) async fn write(
+    core: &Core,
+    mut transaction: Transaction,
+    sequence: &Sequence,
+    counter: &Counter,
+) -> Result<()> {
     let bytes = rmp_serde::to_vec_named(counter);
     let bytes = bytes.map_err(|cause| Error::internal("a sequence cannot be encoded").with_cause(cause))?;
     let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
@@ -186,7 +254,7 @@ pub async fn before_retry(core: &Core, cancel: &Cancel, began: Duration, error: 
     pause(core, cancel).await
 }
 
-async fn pause(core: &Core, cancel: &Cancel) -> Result<()> {
+pub(super) async fn pause(core: &Core, cancel: &Cancel) -> Result<()> {
     core.shard.env().sleep(PAUSE).await;
     cancel.check()
 }

@@ -51,7 +51,10 @@ pub struct Routines {
 impl Runtime for Routines {
     fn serve<'a>(&'a self, execution: &'a mut Execution<'_>, call: HostCall) -> Served<'a, Value> {
         match call {
-            HostCall::Sequence(call) => Box::pin(execution.connection.sequences.serve(execution.connection, call)),
+            HostCall::Sequence(call) => {
+                let is_for_multi = execution.state.multi_use == crate::sql::plan::MultiUse::Only;
+                Box::pin(execution.connection.sequences.serve(execution.connection, call, is_for_multi))
+            }
             HostCall::Subquery(number, context) => Box::pin(run_when_needed(execution, number, context)),
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),

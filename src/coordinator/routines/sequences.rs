@@ -7,7 +7,10 @@ use crate::{
         sequence::{Sequence, SequenceValue},
     },
     coordinator::{
-        execution::sequences::{current_state, exhausted, next_value, set_value, take_value},
+        execution::{
+            sequence_changes::set_value,
+            sequences::{current_state, exhausted, next_value, take_value},
+        },
         state::{connection::Connection, drawn::SessionSequences},
     },
     error::{Error, Result},
@@ -16,19 +19,19 @@ use crate::{
 use std::sync::Arc;
 
 impl SessionSequences {
-    /// Answers a call.
-    pub async fn serve(&self, connection: &Connection, call: SequenceCall) -> Result<Value> {
+    /// Answers a call. `is_for_multi` says that its statement uses only multi-leader tables.
+    pub async fn serve(&self, connection: &Connection, call: SequenceCall, is_for_multi: bool) -> Result<Value> {
         let (core, cancel) = (&*connection.core, &*connection.cancel);
         let to_read = [Privileges::USAGE, Privileges::SELECT];
         Ok(match call {
             SequenceCall::Next { oid, checks_privileges } => {
                 let any_of = if checks_privileges { &[Privileges::USAGE, Privileges::UPDATE][..] } else { &[] };
                 let sequence = find_writable(connection, oid, any_of, "nextval()")?;
-                let value = match take_value(core, &sequence) {
+                let value = match take_value(core, &sequence, is_for_multi) {
                     Some(value) => value,
                     None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
                     // Boxed: every value would have to have room for a transaction.
-                    None => Box::pin(next_value(core, cancel, &sequence)).await?,
+                    None => Box::pin(next_value(connection, sequence, is_for_multi)).await?,
                 };
                 self.remember((oid, value), true, || connection.catalog());
                 Value::Int8(value)
@@ -48,7 +51,7 @@ impl SessionSequences {
                 let new = SequenceValue { last_value: value, is_called };
                 match sequence.schema {
                     TEMPORARY_SCHEMA => connection.temporary.counters.set_value(&sequence, new),
-                    _ => Box::pin(set_value(core, cancel, &sequence, new)).await?,
+                    _ => Box::pin(set_value(connection, sequence, new)).await?,
                 }
                 if is_called {
                     self.remember((oid, value), false, || connection.catalog());

@@ -427,3 +427,30 @@ fn a_restart_and_the_removal_of_its_node_lose_nothing_of_a_leader() {
         assert_eq!(on(other, "SELECT * FROM system.divergent_ops").await, "SELECT 0");
     });
 }
+
+#[test]
+fn a_failover_leaves_no_child_without_its_parent() {
+    for (action, parent_mode) in [("NO ACTION", "'raft'"), ("CASCADE", "'leader', partitions = 3")] {
+        with_table_of(plan(1), move |Scenario { env, machines, .. }| async move {
+            let create = format!(
+                "CREATE TABLE parent (k int PRIMARY KEY) WITH (replication = {parent_mode});
+                CREATE TABLE t (k int PRIMARY KEY, v int REFERENCES parent ON DELETE {action}) WITH (replication = 'leader');
+                INSERT INTO parent VALUES (1), (2);
+                INSERT INTO t VALUES (1, 1), (2, 2)"
+            );
+            verify_tests::set_up(&machines.all[0], &create).await;
+            env.sleep(Duration::from_secs(5)).await;
+            let [old, next, _] = replicas_of(&machines, &machines.all[0], "t")[..] else { panic!("three replicas") };
+            assert_eq!(on(old, "DELETE FROM t WHERE k = 2").await, "DELETE 1");
+            assert_eq!(on(old, "DELETE FROM parent WHERE k = 2").await, "DELETE 1");
+            set_paused(old, true);
+            env.sleep(Duration::from_secs(1)).await;
+            assert_eq!(on(old, "DELETE FROM t WHERE k = 1").await, "DELETE 1");
+            assert_eq!(on(next, "DELETE FROM parent WHERE k = 1").await, "57P03");
+            machines.stop(old, false);
+            env.sleep(Duration::from_secs(15)).await;
+            assert_eq!(on(next, "SELECT t.k FROM t JOIN parent ON parent.k = t.v").await, "Int4(1)\nSELECT 1");
+            assert_eq!(on(next, "SELECT count(*) FROM t").await, "Int8(1)\nSELECT 1");
+        });
+    }
+}

@@ -74,6 +74,8 @@ mod scale_tests;
 #[cfg(test)]
 mod scan_tests;
 #[cfg(test)]
+mod sequence_tests;
+#[cfg(test)]
 mod serializable_tests;
 #[cfg(test)]
 mod snapshot_tests;

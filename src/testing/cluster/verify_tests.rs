@@ -1,1 +1,272 @@
+//! The checks of `distdb verify`: they find nothing while clients write, and each finds the damage that it is for.
 
+use super::{
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::with_table,
+    *,
+};
+use crate::{
+    base::{
+        time::Timestamp,
+        value::Value,
+        write::{Write, WriteKind},
+    },
+    catalog::Table,
+    coordinator::{Finding, FindingKind, VerifyScope},
+    kv::Transaction,
+    sql::modify::Layout,
+};
+use std::sync::Arc;
+
+/// The rows and the tag of statements in a new session, or their error.
+pub(super) async fn on(machine: &Machine, text: &str) -> String {
+    let (mut session, text) = (session(machine), text.to_owned());
+    let told = |error: crate::Error| format!("{} {}", error.state(), error.hint().unwrap_or_default());
+    let asking = async move { ask(&mut session, &text).await.unwrap_or_else(told) };
+    machine.door(0).expect("it serves").env.spawn(TaskClass::Query, asking).await.expect("it ends")
+}
+
+/// Runs statements that must succeed, one at a time.
+pub(super) async fn set_up(machine: &Machine, script: &str) {
+    for statement in script.split(";\n") {
+        let answer = on(machine, statement).await;
+        assert!(!answer.starts_with(|first: char| first.is_ascii_digit()), "{statement}: {answer}");
+    }
+}
+
+/// The findings of a whole run, sorted.
+async fn findings(machine: &Machine) -> Vec<String> {
+    let (found, _) = verify::run(machine.door(0).expect("it serves"), VerifyScope::default()).await.expect("it ends");
+    let line = |Finding { kind, table, key, message }: Finding| {
+        format!("{kind:?} {} {}: {message}", table.trim_start_matches("distdb.public."), key.unwrap_or_default())
+    };
+    let mut lines = Vec::from_iter(found.into_iter().map(line));
+    lines.sort();
+    lines
+}
+
+fn table_named(machine: &Machine, name: &str) -> Arc<Table> {
+    shard(machine).catalog().tables().find(|table| table.name == name).expect("it was created").clone()
+}
+
+/// The keys and values of a row of integers, and then of its index entries.
+fn stored(machine: &Machine, table: &str, row: &[Option<i32>]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let (catalog, table) = (shard(machine).catalog(), table_named(machine, table));
+    let layout = Layout::new(&table, catalog.keyspace(table.keyspace).expect("it has one"));
+    let values = Vec::from_iter(row.iter().map(|value| value.map_or(Value::Null, Value::Int4)));
+    let key = layout.row_key(&values, 0).unwrap();
+    let mut all = vec![(key.clone(), layout.encode(&values))];
+    let add = |key, kind| {
+        if let WriteKind::Insert(value) | WriteKind::Put(value) = kind {
+            all.push((key, value));
+        }
+    };
+    layout.index_entries(&key, &values, add).unwrap();
+    all
+}
+
+/// Commits writes that no statement would make.
+async fn write(machine: &Machine, writes: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+    let kv = shard(machine).kv().clone();
+    let writing = async move {
+        let write = |(key, value): (_, Option<_>)| Write { key, kind: value.map_or(WriteKind::Delete, WriteKind::Put) };
+        let mut transaction = Transaction::begin_current(&kv).await.unwrap();
+        transaction.write(Vec::new(), writes.into_iter().map(write).collect(), None).await.unwrap();
+        transaction.commit().await.unwrap();
+    };
+    machine.door(0).expect("it serves").env.spawn(TaskClass::Query, writing).await.expect("it ends");
+}
+
+/// Changes a key in the tree of one machine's replica, without its log.
+fn damage_replica(machine: &Machine, key: &[u8], value: Option<&[u8]>) {
+    let (shard, tablet) = (shard(machine), shard(machine).catalog().tablet_of_key(key).expect("a key of a table"));
+    let tree = shard.tablets().raft().and_then(|raft| raft.replica(tablet)?.lsm()).expect("it has a replica");
+    tree.apply([(key, value)], Timestamp(tree.newest_commit().0 + 1), tree.flushed());
+}
+
+#[test]
+fn each_kind_of_damage_is_found_and_reindex_repairs_indexes() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let node = &machines.all[0];
+        let script = "CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE, v int, c int NOT NULL CHECK (100 / c > 0));
+            CREATE INDEX by_v ON t (v) INCLUDE (c);
+            CREATE TABLE child (k int PRIMARY KEY, u int REFERENCES t (u), d int UNIQUE DEFERRABLE);
+            CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+            CREATE TABLE other (k int PRIMARY KEY, p positive);
+            INSERT INTO t SELECT i, i, i, 1 FROM generate_series(1, 20) i;
+            INSERT INTO child VALUES (1, 1, 1), (2, NULL, NULL), (3, NULL, NULL)";
+        set_up(node, script).await;
+        assert_eq!(findings(&machines.all[1]).await, [""; 0]);
+
+        let keys = |table, row: &[Option<i32>]| stored(node, table, row);
+        let of_t = |row: [i32; 4]| keys("t", &row.map(Some));
+        let put = |(key, value): (Vec<u8>, Vec<u8>)| (key, Some(value));
+        let mut writes = vec![
+            (of_t([2, 2, 2, 1]).remove(2).0, None),
+            put(of_t([3, 3, 33, 1]).remove(2)),
+            put(of_t([99, 99, 99, 1]).remove(1)),
+            put(of_t([4, 4, 4, 2]).remove(2)),
+            put(of_t([50, 5, 50, 1]).remove(0)),
+            put(of_t([50, 5, 50, 1]).remove(2)),
+            (keys("other", &[Some(2), None]).remove(0).0, Some(keys("other", &[Some(3), None]).remove(0).1)),
+        ];
+        let whole_rows = [
+            keys("t", &[Some(60), Some(60), Some(60), None]),
+            of_t([61, 61, 61, -1]),
+            of_t([62, 62, 62, 0]),
+            keys("child", &[Some(4), Some(77), Some(1)]),
+            keys("other", &[Some(1), Some(-1)]),
+        ];
+        writes.extend(whole_rows.into_iter().flatten().map(put));
+        write(node, writes).await;
+        let of_rows = [
+            "BadRow other row (k)=(3): it is stored under the key of row (2)",
+            "Check other row (k)=(1): value for domain positive violates check constraint \"positive_check\"",
+            "Check t row (k)=(61): it violates check constraint \"t_c_check\"",
+            "Check t row (k)=(62): check constraint \"t_c_check\" fails for it: division by zero",
+            "ForeignKey child row (k)=(4): it violates foreign key \"child_u_fkey\": (u)=(77) is not present in \"t\"",
+            "NotNull t row (k)=(60): NOT NULL column \"c\" is null",
+        ];
+        let of_indexes = [
+            "MissingEntry t row (k)=(2): its entry (2, 2) of index \"by_v\" is missing",
+            "StrayEntry t entry (33, 3) of index \"by_v\": it points to row (k)=(3), which has other values",
+            "StrayEntry t entry (99) of index \"t_u_key\": it points to row (99), which does not exist",
+            "Unique child row (k)=(1): row (k)=(4) has the same unique key in index \"child_d_key\"",
+            "Unique t row (k)=(50): row (k)=(5) has the same unique key, the entry (5) of index \"t_u_key\"",
+            "WrongEntry t row (k)=(4): its entry (4, 4) of index \"by_v\" has other INCLUDE values",
+        ];
+        let mut all = [of_rows, of_indexes].concat();
+        all.sort_unstable();
+        assert_eq!(findings(&machines.all[1]).await, all);
+
+        let refusal = |rows| format!("23505 Change or delete all but one of the rows with this key: {rows}.");
+        assert_eq!(on(node, "REINDEX TABLE t").await, refusal("(k)=(5), (k)=(50)"));
+        assert_eq!(on(node, "REINDEX TABLE child").await, refusal("(k)=(1), (k)=(4)"));
+        assert_eq!(on(node, "REINDEX INDEX CONCURRENTLY t_u_key").await, refusal("(k)=(5), (k)=(50)"));
+        let repair = "DROP INDEX t_u_key_ccnew;
+            DELETE FROM t WHERE k = 50;
+            UPDATE child SET d = 2 WHERE k = 1;
+            REINDEX TABLE t";
+        set_up(node, repair).await;
+        assert_eq!(findings(&machines.all[2]).await, of_rows);
+    });
+}
+
+#[test]
+fn a_replica_that_differs_is_found_in_every_mode() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let node = &machines.all[0];
+        for mode in ["raft", "leader", "multi"] {
+            let script = format!(
+                "CREATE TABLE {mode} (k int PRIMARY KEY, v int) WITH (replication = '{mode}');
+                CREATE INDEX ON {mode} (v);
+                INSERT INTO {mode} SELECT i, i FROM generate_series(1, 40) i"
+            );
+            set_up(node, &script).await;
+        }
+        env.sleep(BALANCED).await;
+        assert_eq!(findings(node).await, [""; 0]);
+
+        let mut expected = Vec::new();
+        for mode in ["raft", "leader"] {
+            for (k, exists, message) in [
+                (1, false, "the leader has it, but the replica on NODE does not"),
+                (2, true, "the replica on NODE has another value than the leader"),
+                (77, true, "the replica on NODE has it, but the leader does not"),
+            ] {
+                let (key, value) = stored(node, mode, &[Some(k), Some(0)]).remove(0);
+                let tablet = shard(node).catalog().tablet_of_key(&key).expect("a key of a table");
+                let follower = machines.all.iter().find(|it| shard(it).tablets().peek(tablet).is_none()).unwrap();
+                damage_replica(follower, &key, exists.then_some(&value[..]));
+                expected.push(format!("Replica {mode} row ({k}): {}", message.replace("NODE", &follower.name())));
+            }
+        }
+        let (second, name) = (&machines.all[1], machines.all[1].name());
+        let of_multi = |k, v| {
+            let hidden = table_named(node, "multi").columns.len() - 2;
+            stored(node, "multi", &[vec![Some(k), Some(v)], vec![None; hidden]].concat())
+        };
+        of_multi(1, 1).iter().for_each(|(key, _)| damage_replica(second, key, None));
+        damage_replica(second, &of_multi(2, 2)[1].0, None);
+        damage_replica(second, &of_multi(3, 0)[1].0, Some(&[]));
+        expected.extend([
+            format!("Replica multi row (1): the replica on {name} lacks a write that another replica has"),
+            format!("MissingEntry multi row (k)=(2): its entry (2, 2) of index \"multi_v_idx\" is missing on {name}"),
+            format!(
+                "StrayEntry multi entry (0, 3) of index \"multi_v_idx\": it points to row (k)=(3), which has other \
+                 values on {name}"
+            ),
+        ]);
+        let system = [&crate::catalog::SYSTEM_PREFIX[..4], &[0, 99, 0, 0, 7]].concat();
+        let tablet = crate::catalog::system_tablet(&shard(node).catalog());
+        let follower = machines.all.iter().find(|it| shard(it).tablets().peek(tablet).is_none()).unwrap();
+        damage_replica(follower, &system, Some(&[1]));
+        expected.push(format!(
+            "Replica the catalog key (catalog) 000000010063000007: the replica on {} has it, but the leader does not",
+            follower.name()
+        ));
+        expected.sort();
+        assert_eq!(findings(node).await, expected);
+    });
+}
+
+#[test]
+fn what_cannot_be_checked_is_said() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let node = &machines.all[0];
+        let script = "CREATE TABLE m (k int PRIMARY KEY) WITH (replication = 'multi');
+            INSERT INTO late VALUES (-1);
+            ALTER TABLE late ADD CONSTRAINT positive CHECK (k > 0) NOT VALID";
+        set_up(node, script).await;
+        machines.stop(&machines.all[2], false);
+        env.sleep(BALANCED).await;
+        let down = format!(
+            "Unchecked node {} : it does not answer, so its replicas were not compared",
+            machines.all[2].name()
+        );
+        assert_eq!(findings(node).await, ["Skipped late : constraint \"positive\" is NOT VALID", &down]);
+    });
+}
+
+#[test]
+fn writes_and_schema_changes_cause_no_findings() {
+    with_table(|scenario| async move {
+        let (Scenario { env, machines, .. }, is_over) = (&scenario, Rc::new(Cell::new(false)));
+        let script = "CREATE TABLE p (k int PRIMARY KEY, v int UNIQUE);
+            CREATE TABLE l (k int PRIMARY KEY, v int REFERENCES p ON DELETE CASCADE) WITH (replication = 'leader');
+            CREATE TABLE m (k int PRIMARY KEY, v int) WITH (replication = 'multi', write_quorum = 'one');
+            CREATE INDEX ON l (v);
+            CREATE INDEX ON m (v)";
+        set_up(&machines.all[0], script).await;
+        env.sleep(BALANCED).await;
+        let work = |number: u64| {
+            let (mut client, is_over) = (scenario.client(number), is_over.clone());
+            env.spawn(TaskClass::Query, async move {
+                while !is_over.get() {
+                    let (table, k, v) =
+                        (["p", "l", "m", "m"][number as usize % 4], client.random.below(8), client.random.below(12));
+                    let statement = match client.random.below(40) {
+                        0 if table == "p" => "REINDEX TABLE p".to_owned(),
+                        0..10 => format!("DELETE FROM {table} WHERE k = {k}"),
+                        _ => format!("INSERT INTO {table} VALUES ({k}, {v}) ON CONFLICT (k) DO UPDATE SET v = {v}"),
+                    };
+                    let _ = client.run(&statement).await;
+                }
+            })
+        };
+        let clients = Vec::from_iter((0..4).map(work));
+        let mut rows = 0;
+        for round in 0..12 {
+            let door = machines.all[round % 3].door(0).expect("it serves");
+            let (found, checked) = verify::run(door, VerifyScope::default()).await.expect("it ends");
+            assert!(found.iter().all(|it| it.kind == FindingKind::Skipped), "{found:#?}");
+            rows += checked;
+        }
+        is_over.set(true);
+        for client in clients {
+            client.await;
+        }
+        assert!(rows > 50 && scenario.trace.counted("statements done") > 100, "{rows} rows");
+    });
+}

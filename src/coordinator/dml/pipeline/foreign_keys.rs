@@ -355,6 +355,7 @@ async fn referenced_keys(
     batch: &Batch,
 ) -> Result<(Vec<bool>, Vec<Vec<u8>>)> {
     let mut lookup = reference.children(execution, pipeline, &batch.keys, &[]).await?;
+    super::failover::secure(execution, (&reference.child, &reference.parent), lookup.view).await?;
     let (mut has_children, mut children) = (vec![false; batch.keys.len()], Vec::new());
     while children.len() < batch.keys.len()
         && let Some(rows) = lookup.next(execution).await?
@@ -442,6 +443,7 @@ async fn change_children(
     let keys = (&batch.keys[..], reference.compared_types.clone());
     let mut lookup =
         Lookup::in_types(execution, pipeline, (&rules.table, &reference.child_positions), keys, &rules.live).await?;
+    super::failover::secure(execution, (&reference.child, &reference.parent), lookup.view).await?;
     while let Some(mut rows) = lookup.next(execution).await? {
         let defaults = match &defaults {
             Some(program) => {

@@ -17,6 +17,7 @@
 mod conflict;
 pub mod deferred;
 mod events;
+mod failover;
 mod foreign_keys;
 mod lookup;
 mod output;

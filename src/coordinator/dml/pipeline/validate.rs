@@ -45,6 +45,7 @@ pub async fn validate_foreign_key(execution: &mut Execution<'_>, table: TableId,
     let (layout, positions) = (reference.parent_layout()?, &reference.child_positions);
     let mut pipeline = Pipeline::without_statement(execution);
     let mut lookup = Lookup::start(execution, &mut pipeline, (&reference.child, &[]), &[Vec::new()], positions).await?;
+    super::failover::secure(execution, (&reference.parent, &reference.child), lookup.view).await?;
     let is_exempt = |values: &[Value]| match reference.key.match_full {
         true => values.iter().all(Value::is_null),
         false => values.iter().any(Value::is_null),

@@ -1,0 +1,121 @@
+//! Sequences in a cluster: `setval`, ALTER SEQUENCE, and a node that is cut off.
+
+use super::{
+    statement_tests::{BALANCED, ask, session},
+    tests::with_table,
+    verify_tests::{on, set_up},
+    *,
+};
+use futures_lite::future::zip;
+use std::collections::BTreeSet;
+
+/// The numbers in the first column of a statement's rows.
+async fn numbers(machine: &Machine, text: &str) -> Vec<i64> {
+    let answer = on(machine, text).await;
+    let number = |line: &str| line.split_once('(')?.1.strip_suffix(')')?.parse().ok();
+    let numbers = Vec::from_iter(answer.lines().filter_map(number));
+    assert!(!numbers.is_empty(), "{text}: {answer}");
+    numbers
+}
+
+async fn draw(machine: &Machine, sequence: &str, count: u32) -> Vec<i64> {
+    numbers(machine, &format!("SELECT nextval('{sequence}') FROM generate_series(1, {count})")).await
+}
+
+#[test]
+fn setval_that_goes_forward_repeats_no_value_of_another_node() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let [first, second, third] = &machines.all[..] else { panic!("three machines") };
+        for (name, options, sign) in [("up", "", 1), ("down", "INCREMENT -1", -1)] {
+            set_up(first, &format!("CREATE SEQUENCE {name} {options}")).await;
+            let mut given =
+                [draw(first, name, 1).await, draw(second, name, 40).await, draw(third, name, 2).await].concat();
+            for _ in 0..3 {
+                let last = numbers(first, &format!("SELECT setval('{name}', nextval('{name}') + 4 * {sign})")).await[0];
+                given.extend((0..5).map(|back| last - back * sign));
+            }
+            let position = numbers(third, &format!("SELECT last_value FROM {name}")).await[0];
+            assert!(given.iter().all(|value| value * sign <= position * sign), "{position}");
+            for machine in [first, second, third] {
+                given.extend(draw(machine, name, 50).await);
+            }
+            assert_eq!(BTreeSet::from_iter(&given).len(), given.len(), "{given:?}");
+            // Going back is honoured exactly.
+            set_up(second, &format!("SELECT setval('{name}', {sign}, false)")).await;
+            assert_eq!(draw(first, name, 300).await, Vec::from_iter((1..=300).map(|value| value * sign)));
+        }
+    });
+}
+
+#[test]
+fn nextval_waits_for_an_uncommitted_alter() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (first, second) = (&machines.all[0], &machines.all[1]);
+        set_up(first, "CREATE TABLE t (id serial PRIMARY KEY)").await;
+        let (next, insert) = ("SELECT nextval('t_id_seq')", "INSERT INTO t DEFAULT VALUES RETURNING id");
+        let mut altering = session(first);
+        for (machine, alter, end, waiting, expected) in [
+            (second, "ALTER SEQUENCE t_id_seq RESTART WITH 20", "ROLLBACK", next, 2),
+            (second, "ALTER SEQUENCE t_id_seq RESTART WITH 3", "COMMIT", next, 3),
+            (first, "ALTER SEQUENCE t_id_seq INCREMENT 10; SELECT nextval('t_id_seq')", "COMMIT", next, 24),
+            (second, "TRUNCATE t RESTART IDENTITY", "COMMIT", insert, 1),
+        ] {
+            draw(machine, "t_id_seq", 1).await;
+            ask(&mut altering, &format!("BEGIN; {alter}")).await.unwrap();
+            assert!(on(machine, &format!("SET lock_timeout = 100; {next}")).await.starts_with("55P03"), "{alter}");
+            let ending = async {
+                env.sleep(Duration::from_secs(1)).await;
+                ask(&mut altering, end).await.unwrap();
+            };
+            let (values, ()) = zip(numbers(machine, waiting), ending).await;
+            assert_eq!(values, [expected], "{alter}");
+        }
+
+        // The waiter's transaction holds what the other one needs next.
+        let mut drawing = session(second);
+        ask(&mut drawing, "BEGIN; INSERT INTO late VALUES (1)").await.unwrap();
+        ask(&mut altering, "BEGIN; ALTER SEQUENCE t_id_seq RESTART").await.unwrap();
+        let (drawn, written) = zip(ask(&mut drawing, next), ask(&mut altering, "INSERT INTO late VALUES (1)")).await;
+        let errors = Vec::from_iter([drawn, written].into_iter().filter_map(|it| Some(it.err()?.state())));
+        assert_eq!(errors, [SqlState::DEADLOCK_DETECTED]);
+    });
+}
+
+#[test]
+fn a_node_that_is_cut_off_keeps_its_block_for_multi_leader_tables() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let [first, second, alone] = &machines.all[..] else { panic!("three machines") };
+        let options = "replication = 'multi', write_quorum = 'one', read_quorum = 'one'";
+        set_up(first, &format!("CREATE TABLE m (id serial PRIMARY KEY, v int) WITH ({options})")).await;
+        env.sleep(BALANCED).await;
+        assert_eq!(draw(first, "m_id_seq", 1).await, [1]);
+        let insert = "INSERT INTO m (v) VALUES (0) RETURNING id";
+        assert_eq!(numbers(alone, insert).await, [34]);
+        for other in [first, second] {
+            machines.simulation.cut(alone.address, other.address);
+            machines.simulation.cut(other.address, alone.address);
+        }
+        env.sleep(Duration::from_secs(10)).await;
+        let (refused, inserted) = zip(on(alone, "SELECT nextval('m_id_seq')"), async {
+            env.sleep(Duration::from_secs(1)).await;
+            numbers(alone, insert).await
+        })
+        .await;
+        assert!(!refused.contains("SELECT 1") && inserted == [35], "{refused} {inserted:?}");
+
+        let others = Vec::from_iter((1..34).chain(67..74));
+        for reset in ["SELECT setval('m_id_seq', 1, false)", "ALTER SEQUENCE m_id_seq RESTART"].repeat(2) {
+            set_up(second, reset).await;
+            assert_eq!(draw(first, "m_id_seq", 40).await, others, "{reset}");
+        }
+        assert_eq!(numbers(alone, insert).await, [36]);
+
+        machines.simulation.mend_all();
+        env.sleep(BALANCED).await;
+        assert!(numbers(alone, insert).await[0] > 73, "it has given its block up");
+        set_up(second, "ALTER SEQUENCE m_id_seq RESTART").await;
+        assert_eq!(draw(first, "m_id_seq", 80).await, Vec::from_iter(1..=80));
+    });
+}
