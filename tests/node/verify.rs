@@ -1,1 +1,69 @@
-//! x
+//! `distdb verify` against real nodes: its report and its exit status. The simulator has a control for each check.
+
+use crate::{
+    backup::{distdb, done, refused},
+    cluster::{Plan, ask, start_all},
+    harness::{Folder, Node},
+};
+
+/// The exit status and the report.
+fn verify(node: &Node, flags: &[&str]) -> (Option<i32>, String) {
+    let port = node.http_port.to_string();
+    let output = distdb(&[&["verify", "--http-port", port.as_str()], flags].concat());
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn faults_are_named_and_reindex_repairs_an_index() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let (mut client, port) = (node.connect(), node.http_port.to_string());
+    // The index's function is not as immutable as it claims.
+    let schema = "
+        CREATE TABLE shift (amount int);
+        INSERT INTO shift VALUES (0);
+        CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+            'BEGIN RETURN CASE $1 WHEN 700 THEN $1 + (SELECT amount FROM shift) ELSE $1 END; END';
+        CREATE TABLE item (id int PRIMARY KEY, size int);
+        CREATE INDEX by_size ON item (shifted(size));
+        INSERT INTO item SELECT i, i FROM generate_series(1, 1200) i;
+        CREATE TABLE part (item int REFERENCES item, name text)";
+    client.batch_execute(schema).unwrap();
+    client.batch_execute("CREATE DATABASE other").unwrap();
+    let report = done(&["verify", "--http-port", &port, "--table", "item"]);
+    assert_eq!(report, "checked 1 table with 1200 rows and 1200 index entries\nno faults found\n");
+
+    client.batch_execute("UPDATE shift SET amount = 5000").unwrap();
+    client.batch_execute("SET session_replication_role = replica; INSERT INTO part VALUES (0, 'lid')").unwrap();
+    let (status, report) = verify(&node, &[]);
+    for line in [
+        "missing entry: distdb.public.item: row (id)=(700): its entry (5700, 700) of index \"by_size\" is missing",
+        "stray entry: distdb.public.item: entry (700, 700) of index \"by_size\": it points to row (id)=(700)",
+        "foreign key: distdb.public.part: row (item, name)=(0, lid): it violates foreign key \"part_item_fkey\"",
+        "3 faults found",
+    ] {
+        assert!(status == Some(1) && report.contains(line), "{line} is missing in\n{report}");
+    }
+    assert_eq!(verify(&node, &["--database", "other"]).0, Some(0));
+    assert!(refused(&["verify", "--http-port", &port, "--table", "none"]).contains("does not exist"));
+
+    client.batch_execute("DELETE FROM part; REINDEX INDEX by_size").unwrap();
+    assert!(done(&["verify", "--http-port", &port]).ends_with("no faults found\n"));
+}
+
+#[test]
+fn a_run_without_one_node_of_a_cluster_is_incomplete() {
+    let plan = Plan::new();
+    let mut nodes = start_all(&plan);
+    let mut client = nodes[0].connect();
+    for statement in [
+        "CREATE TABLE IF NOT EXISTS t (k int PRIMARY KEY, v int UNIQUE)",
+        "INSERT INTO t SELECT i, i FROM generate_series(1, 100) i ON CONFLICT DO NOTHING",
+    ] {
+        ask(&mut client, |client| client.batch_execute(statement));
+    }
+    nodes.pop().unwrap().kill();
+    ask(&mut client, |client| client.batch_execute("SELECT count(*) FROM t; SELECT count(v) FROM t WHERE v > 0"));
+    let (status, report) = verify(&nodes[0], &["--table", "t"]);
+    assert!(status == Some(3) && report.contains("unchecked: node ") && report.contains("no faults found;"), "{report}");
+}
