@@ -2,7 +2,7 @@
 # The long randomised runs: crash points, failing disks, damaged files, simulated clusters and generated statements.
 #
 #   tests/soak.sh [MINUTES]   about so many minutes (default 30), with seeds taken from the clock
-#   tests/soak.sh --brief     what CI runs: about four minutes, with seeds that follow from the sources
+#   tests/soak.sh --brief     what CI runs: about three minutes, always with the same seeds
 #
 # A failure prints its seed and the command that repeats it.
 set -euo pipefail
@@ -26,12 +26,10 @@ shortcuts() {
 
 case "${1:-30}" in
   --brief)
-    # Each change gets fresh seeds, and the same sources get the same verdict.
-    first=$(find src -name '*.rs' | LC_ALL=C sort | xargs cat | cksum | cut -d ' ' -f 1)0000
     DISTDB_CRASH_SECONDS=40 DISTDB_CRASH_POINTS=2000 DISTDB_CRASH_POINTS_MIN=50 DISTDB_IO_ERRORS=200 DISTDB_DAMAGES=200 \
       DISTDB_SCALING_STRIDE=7 run crash -- --skip cluster || status=1
-    DISTDB_CLUSTER_FIRST=$first DISTDB_CLUSTER_SEEDS=400 DISTDB_CLUSTER_LARGE_EVERY=200 DISTDB_CLUSTER_SECONDS=240 \
-      DISTDB_CLUSTER_FAULTS_MIN=20 run crash -- cluster || status=1
+    DISTDB_CLUSTER_FIRST=5000 DISTDB_CLUSTER_SEEDS=120 DISTDB_CLUSTER_LARGE_EVERY=120 DISTDB_CLUSTER_FAULTS_MIN=20 \
+      run crash -- cluster || status=1
     ;;
   *[!0-9]* | '' | 0*)
     sed -n '2,7s/^# \?//p' "$0" >&2

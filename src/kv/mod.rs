@@ -27,7 +27,7 @@ pub use locks::{Link, SessionId};
 pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
-    AfterLock,    CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
+    AfterLock, CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
     is_conflict,
 };
 

@@ -65,5 +65,8 @@ fn a_run_without_one_node_of_a_cluster_is_incomplete() {
     nodes.pop().unwrap().kill();
     ask(&mut client, |client| client.batch_execute("SELECT count(*) FROM t; SELECT count(v) FROM t WHERE v > 0"));
     let (status, report) = verify(&nodes[0], &["--table", "t"]);
-    assert!(status == Some(3) && report.contains("unchecked: node ") && report.contains("no faults found;"), "{report}");
+    assert!(
+        status == Some(3) && report.contains("unchecked: node ") && report.contains("no faults found;"),
+        "{report}"
+    );
 }

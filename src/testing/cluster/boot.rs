@@ -59,6 +59,7 @@ pub struct Boot {
     /// See [`Plan::grows_without_flush`](super::Plan::grows_without_flush).
     pub grows_without_flush: bool,
     pub sleep_ticks: u32,
+    pub limits: super::Limits,
     pub adjust: Adjust,
     pub trace: Trace,
     pub part: Rc<Cell<Part>>,
@@ -150,6 +151,7 @@ impl Boot {
             if let Some(replication) = &mut options.replication {
                 Arc::make_mut(&mut replication.raft).sleep_ticks = self.sleep_ticks;
             }
+            self.limits.apply(&mut options);
             (self.adjust)(&mut options);
             let (env, boot) = (self.node.env(), self.clone());
             envs.push(env.clone());

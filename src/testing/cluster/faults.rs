@@ -146,7 +146,7 @@ pub struct Nemesis<'a> {
 
 impl Nemesis<'_> {
     /// Does so many things, one after the other; in the end all is well again, but for a machine that may stay off.
-    pub async fn strike(mut self, times: u64, away: Option<NodeId>) {
+    pub async fn strike(mut self, times: u64, long_partition: Option<Duration>, away: Option<NodeId>) {
         self.set_network();
         for _ in 0..times {
             self.pass(500).await;
@@ -162,7 +162,20 @@ impl Nemesis<'_> {
                 self.machines.simulation.mend_all();
             }
         }
+        if let Some(time) = long_partition {
+            self.cut_off_for(time).await;
+        }
         self.heal(away);
+    }
+
+    async fn cut_off_for(&mut self, time: Duration) {
+        let there: Vec<&Machine> = self.machines.all.iter().filter(|machine| machine.takes_part()).collect();
+        let victim = there[self.random.below(there.len() as u64) as usize];
+        self.machines.trace.count("long partitions", 1);
+        self.machines.trace.note(format!("FAULT n{}: cut off for {time:?}", victim.id));
+        self.machines.simulation.mend_all();
+        self.cut(Fault::CutOff, victim);
+        self.env.sleep(time).await;
     }
 
     /// Lets up to so many milliseconds pass.

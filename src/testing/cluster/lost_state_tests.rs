@@ -71,3 +71,11 @@ fn what_calls_expect_protects_it_when_the_tablet_has_forgotten() {
 fn the_tablet_protects_it_when_calls_state_nothing() {
     assert_eq!(torn(|options| forgetful(&mut options.transactions, Some(Broken::IgnoresExpected))), (0, 0));
 }
+
+/// The plans are those of the soak, with nothing chosen for this fault.
+#[test]
+fn random_runs_find_a_tablet_that_trusts_its_memory() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsMemory);
+    let plan = |seed| Plan { adjust, ..Plan::of(Plan::SMALL_FROM + seed) };
+    super::tests::found(plan, &["committed in part", "misses its own entries", "do not add up"]);
+}

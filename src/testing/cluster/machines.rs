@@ -71,6 +71,7 @@ pub struct Machines {
     sync_latency: Duration,
     sleep_ticks: u32,
     settings: Settings,
+    limits: super::Limits,
     adjust: Adjust,
 }
 
@@ -152,7 +153,8 @@ impl Machines {
             cores,
             sync_latency,
             sleep_ticks,
-            settings,
+            settings: plan.limits.settings(settings),
+            limits: plan.limits,
             adjust,
         }
     }
@@ -215,6 +217,7 @@ impl Machines {
             settings: self.settings,
             grows_without_flush: self.grows_without_flush,
             sleep_ticks: self.sleep_ticks,
+            limits: self.limits,
             adjust: self.adjust,
             trace: self.trace.clone(),
             part: machine.part.clone(),

@@ -37,6 +37,7 @@ mod key_value_tests;
 mod late_write_tests;
 #[cfg(test)]
 mod leader_tests;
+mod limits;
 mod linearizable;
 #[cfg(test)]
 mod load_tests;
@@ -96,6 +97,7 @@ mod verify_tests;
 mod workload;
 
 pub use faults::Fault;
+pub use limits::Limits;
 pub use machines::Adjust;
 pub use members::Errand;
 pub use restarts::Restart;
@@ -153,6 +155,8 @@ pub struct Plan {
     pub multi_clients: u64,
     /// Further clients, which run serializable transactions.
     pub serializable_clients: u64,
+    /// Further clients, which keep transactions open for seconds.
+    pub ledger_clients: u64,
     /// If set, further clients delete parents and insert their children.
     pub families: Option<Enforcement>,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
@@ -166,6 +170,8 @@ pub struct Plan {
     pub haste: u32,
     /// From when on the system tablet has no majority, until all heals.
     pub outage_after: Option<Duration>,
+    /// After the faults, one node is cut off from the others for so long while its clients go on.
+    pub long_partition: Option<Duration>,
     /// What is done to the cluster's nodes meanwhile, in any order.
     pub errands: Vec<Errand>,
     /// The machine that stays off when the others have healed: first they must do without it.
@@ -173,6 +179,7 @@ pub struct Plan {
     /// Groups that had nothing to do for so long sleep.
     pub sleep_ticks: u32,
     pub settings: Settings,
+    pub limits: Limits,
     /// Leaves rules out, for controls.
     pub adjust: Adjust,
     /// What nodes log from this level on stands in the trace.
@@ -210,20 +217,39 @@ impl Plan {
             multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
             serializable_clients: if seed >= 1000 && Random::new(seed, 60).one_in(5) { 3 } else { 0 },
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
+            ledger_clients: 0,
             sync_latency,
             drift_micros: 10_000,
             faults,
             kinds,
             outage_after: Plan::outage_after(seed),
+            long_partition: None,
             errands,
             away,
             sleep_ticks,
             settings,
+            limits: Limits::default(),
             haste,
             adjust,
             log,
         };
-        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing()
+        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing().at_limits()
+    }
+
+    /// Every third run has tiny limits and long transactions, but for the lowest seeds. Half of these have a partition that outlasts
+    /// the time-outs, and a node to rebuild the missing replicas on.
+    fn at_limits(self) -> Plan {
+        let mut random = Random::new(self.seed, 70);
+        if self.seed < 1000 || !random.one_in(3) {
+            return self;
+        }
+        let plan = Plan { limits: Limits::draw(&mut random), ledger_clients: 3, ..self };
+        if random.one_in(2) {
+            return plan;
+        }
+        let seconds = [5, 15, 15, 35][random.below(4) as usize];
+        let multi_clients = if random.one_in(2) { 3 } else { plan.multi_clients };
+        Plan { long_partition: Some(Duration::from_secs(seconds)), nodes: plan.nodes.max(4), multi_clients, ..plan }
     }
 
     /// Every fourth run begins with a single node, but for the lowest seeds. No node can stay away or lose the system tablet's
@@ -414,6 +440,9 @@ impl Scenario {
         if self.plan.serializable_clients > 0 {
             workload::shifts::check(client, &self.trace).await;
         }
+        if self.plan.ledger_clients > 0 {
+            workload.check_ledgers(client).await;
+        }
         if self.plan.families.is_some() {
             workload.check_families(client).await;
         }
@@ -431,6 +460,9 @@ impl Scenario {
         }
         if self.plan.serializable_clients > 0 {
             setup.extend(workload::shifts::setup(tables));
+        }
+        if self.plan.ledger_clients > 0 {
+            setup.extend(workload::ledgers::setup(tables));
         }
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
@@ -454,6 +486,9 @@ impl Scenario {
         }
         let shift = |number| self.env.spawn(TaskClass::Query, workload.clone().work_shifts(self.client(190 + number)));
         tasks.extend((0..self.plan.serializable_clients).map(shift));
+        let ledger =
+            |number| self.env.spawn(TaskClass::Query, workload.clone().keep_ledgers(self.client(160 + number)));
+        tasks.extend((0..self.plan.ledger_clients).map(ledger));
         Some(tasks)
     }
 
@@ -462,7 +497,8 @@ impl Scenario {
         let Scenario { env, machines, plan, .. } = self;
         let outage = |after| env.spawn(TaskClass::Query, outage::keep_up(env.clone(), machines.clone(), after));
         let (outage, random) = (plan.outage_after.map(outage), Random::new(plan.seed, 2));
-        Nemesis { env, machines, random, faults: plan.kinds, haste: plan.haste }.strike(plan.faults, plan.away).await;
+        let nemesis = Nemesis { env, machines, random, faults: plan.kinds, haste: plan.haste };
+        nemesis.strike(plan.faults, plan.long_partition, plan.away).await;
         if let Some(outage) = outage {
             outage.cancel().await;
             outage::set(machines, false);

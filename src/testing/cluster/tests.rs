@@ -32,6 +32,9 @@ pub(super) fn plan(seed: u64) -> Plan {
         drift_micros: 0,
         away: None,
         settings: Settings::default(),
+        limits: Limits::default(),
+        long_partition: None,
+        ledger_clients: 0,
         ..Plan::of(seed)
     }
 }

@@ -8,6 +8,7 @@
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
+//! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //! - `late`, in the same runs: writes to one replica, which are kept or listed however long its node is cut off.
@@ -21,6 +22,7 @@ mod events;
 mod families;
 mod generations;
 mod late;
+pub(crate) mod ledgers;
 mod lists;
 mod multi;
 mod real_time;
@@ -97,6 +99,7 @@ pub struct Workload {
     events: events::Events,
     families: families::Families,
     generations: generations::Generations,
+    ledgers: ledgers::Ledgers,
     multi: multi::Multi,
     late: late::Late,
     real_time: real_time::RealTime,
@@ -116,6 +119,7 @@ impl Workload {
             events: Default::default(),
             families: Default::default(),
             generations: Default::default(),
+            ledgers: Default::default(),
             multi: Default::default(),
             late: Default::default(),
             real_time: Default::default(),
@@ -212,6 +216,19 @@ impl Workload {
             self.env.sleep(Duration::from_millis(1 + client.random.below(60))).await;
             shifts::step(self.next(), &mut client, &self.trace).await;
         }
+    }
+
+    /// The life of a client that keeps transactions open for seconds.
+    pub async fn keep_ledgers(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(200))).await;
+            self.ledgers.step(self.next(), &mut client, &self.trace).await;
+        }
+    }
+
+    /// Compares the tables of those transactions with what their clients were told.
+    pub async fn check_ledgers(&self, client: &mut Client) {
+        self.ledgers.check(client, &self.trace).await;
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.

@@ -227,7 +227,8 @@ pub async fn divergence(shard: Shard) -> Option<String> {
 fn unsalvaged(shard: &Shard) -> Option<String> {
     let salvage = shard.tablets().multi().salvage();
     let is_due = salvage.has_evicted() || !salvage.pending_search(&shard.catalog()).is_empty();
-    (is_due && shard.tablets().raft().is_some()).then(|| format!("n{} has not saved its late writes", shard.router().node()))
+    (is_due && shard.tablets().raft().is_some())
+        .then(|| format!("n{} has not saved its late writes", shard.router().node()))
 }
 
 /// Waits until all replicas are equal, and have neither an op log, tombstones nor late writes left.
@@ -239,7 +240,13 @@ pub async fn await_convergence(client: &mut Client, machines: &Machines, trace: 
         let kept = statuses
             .find(|it| it.needs_sync || it.op_log + it.tombstones > 0)
             .map(|it| format!("a replica keeps {it:?}"))
-            .or_else(|| machines.all.iter().flat_map(|machine| machine.doors()).find_map(|door| unsalvaged(door.coordinator.shard())));
+            .or_else(|| {
+                machines
+                    .all
+                    .iter()
+                    .flat_map(|machine| machine.doors())
+                    .find_map(|door| unsalvaged(door.coordinator.shard()))
+            });
         let left = match client.any_door() {
             Some(door) => {
                 door.env.spawn(TaskClass::Query, divergence(door.coordinator.shard().clone())).await.flatten().or(kept)
