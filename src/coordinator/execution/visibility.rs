@@ -64,10 +64,11 @@ fn replace_snapshot(connection: &mut Connection, with: Option<(Rc<Snapshot>, Mad
     let open = connection.transaction.as_mut().filter(|open| open.kv.level() == Level::ReadCommitted)?;
     open.has_queried |= open.kv.snapshot().is_some();
     let (snapshot, made) = with.unzip();
+    let made = made.unwrap_or_else(|| open.made.clone());
     Some(Box::new(SavedSnapshot {
         transaction: open.kv.id(),
         snapshot: open.kv.replace_snapshot((snapshot, ReadSet::default())),
-        made: made.map_or(open.made, |made| std::mem::replace(&mut open.made, made)),
+        made: std::mem::replace(&mut open.made, made),
         lags: connection.lags,
     }))
 }
@@ -126,7 +127,7 @@ impl QueryVisibility {
         QueryVisibility {
             transaction: open.map(|open| open.kv.id()),
             command: execution.state.visibility.command,
-            made: open.map(|open| open.made).unwrap_or_default(),
+            made: open.map(|open| open.made.clone()).unwrap_or_default(),
         }
     }
 
@@ -140,7 +141,8 @@ impl QueryVisibility {
         let snapshot = snapshot.filter(|snapshot| is_own && !is_current(snapshot)).cloned();
         Interrupted {
             command: std::mem::replace(&mut execution.state.visibility.command, self.command.filter(|_| is_own)),
-            snapshot: snapshot.and_then(|snapshot| replace_snapshot(execution.connection, Some((snapshot, self.made)))),
+            snapshot: snapshot
+                .and_then(|snapshot| replace_snapshot(execution.connection, Some((snapshot, self.made.clone())))),
         }
     }
 }
