@@ -82,7 +82,6 @@ impl Trace {
     }
 
     /// How often something has happened so far.
-    #[cfg(test)]
     pub fn counted(&self, what: &str) -> u64 {
         self.0.counts.borrow().get(what).copied().unwrap_or(0)
     }
