@@ -15,7 +15,7 @@ use std::{
 
 /// More than a node has neighbours.
 const PEERS_MAX: usize = 8;
-/// How long a write waits for the first comparison after a start, and how often it looks.
+/// How long a write waits for the first comparison after a start or a partition, and how often it looks.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(3);
 const FIRST_WAIT_PAUSE: Duration = Duration::from_millis(10);
 
@@ -47,10 +47,12 @@ impl PeerClocks {
 
     /// Waits until then, so that a node which starts with a wrong clock does not take itself for cut off.
     pub async fn settled(&self, env: &Env) {
-        let until = env.recently() + FIRST_WAIT_MAX;
-        while self.is_pending.load(Ordering::Acquire) && env.now() < until {
-            env.sleep(FIRST_WAIT_PAUSE).await;
-        }
+        wait_while(env, || self.is_pending.load(Ordering::Acquire)).await;
+    }
+
+    /// Waits until a peer has answered. After a partition, a write may reach its quorum before the next ping is sent.
+    pub async fn compared(&self, env: &Env) {
+        wait_while(env, || self.count.load(Ordering::Acquire) == 0).await;
     }
 
     /// How far this node's wall clock is ahead of its peers', in microseconds. More than half of them are at least this far
@@ -68,9 +70,11 @@ impl PeerClocks {
         self.offset_micros(env).filter(|offset| u128::from(offset.unsigned_abs()) > CLOCK_OFFSET_MAX.as_micros())
     }
 
-    /// This node's wall time in microseconds, or that of its peers while its own is far from theirs.
+    /// This node's wall time in microseconds, or that of its peers while its own is far from theirs. Of two nodes either may be
+    /// wrong, and the earlier time counts: a step into the future cannot be undone.
     pub fn agreed_micros(&self, env: &Env) -> i64 {
-        env.wall_micros().saturating_sub(self.skew_micros(env).unwrap_or(0))
+        let skew = self.skew_micros(env).filter(|skew| *skew > 0 || self.count.load(Ordering::Acquire) > 1);
+        env.wall_micros().saturating_sub(skew.unwrap_or(0))
     }
 
     /// Fails with 57P03 while this node's clock is too far from its peers' to stamp writes.
@@ -82,5 +86,12 @@ impl PeerClocks {
         Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
             .with_detail("The node refuses writes to multi-leader tables while the difference is more than a minute.")
             .with_hint("Correct the clock, and run NTP on all nodes. Until then, write multi-leader tables through another node."))
+    }
+}
+
+async fn wait_while(env: &Env, condition: impl Fn() -> bool) {
+    let until = env.recently() + FIRST_WAIT_MAX;
+    while condition() && env.now() < until {
+        env.sleep(FIRST_WAIT_PAUSE).await;
     }
 }

@@ -296,7 +296,9 @@ impl<'a> Batch<'a> {
     fn follow(&self, stamp: Timestamp) -> Result<()> {
         if self.replica.is_ahead(stamp) {
             let error = unavailable("the session token or context is ahead of this replica's clock");
-            return Err(error.with_hint("Check the clocks of all nodes: they must be within a minute of each other."));
+            return Err(error.with_hint(
+                "Check the clocks of all nodes: they must be within a minute of each other. RESET distdb.session drops the token.",
+            ));
         }
         self.replica.host.sequencer.observe(stamp);
         Ok(())

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{NodeId, StorageId},
         merge,
         modes::{Conflict, Links},
@@ -283,13 +284,17 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
     if replica.host.is_paused.get() && NodeId(coordinator) != replica.name.0 {
         return Err(paused());
     }
-    replica.host.node_sequencer.peer_clocks().settled(replica.env()).await;
+    let clocks = replica.host.node_sequencer.peer_clocks();
+    clocks.settled(replica.env()).await;
     let mut quorum = Quorum::of(replica, &request);
     if !is_sloppy && !quorum.is_met(|peer| quorum.is_live(peer)) {
         return Err(quorum.too_few(|peer| quorum.is_live(peer)));
     }
     if quorum.wanted > 1 && !request.follows_read && !replica.host.controls.stamps_alone {
         request.after = request.after.max(order::latest_of_quorum(replica, &request).await?.0);
+    }
+    if quorum.wanted > 1 && quorum.layout.topology.is_enabled(Feature::IntegrityChecks) {
+        clocks.compared(replica.env()).await;
     }
     let mut outcome = replica.queue.submit(Work::Mutate(request)).await?;
     let operation = outcome.operations.pop().ok_or_else(|| Error::internal("a write has made no operation"))?;

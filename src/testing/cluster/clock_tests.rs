@@ -97,11 +97,54 @@ fn a_write_that_is_stamped_without_its_quorum_loses() {
     write_after_a_faster_clock(STAMPS_ALONE, false);
 }
 
+/// The plans are those of the soak that have multi-leader tables, with nothing chosen for this fault.
 #[test]
-fn stamping_without_the_quorum_is_caught_under_clock_jumps() {
-    let kinds = &[Fault::ClockJumps, Fault::CutInPart];
-    let broken = |seed| Plan { adjust: STAMPS_ALONE, kinds, clients: 0, multi_clients: 1, ..plan(seed) };
-    found(broken, &["a later write has lost"]);
+fn random_runs_find_writes_that_are_stamped_without_their_quorum() {
+    let plans = (Plan::SMALL_FROM..).map(Plan::of).filter(|plan| plan.multi_clients > 0);
+    let plans = Vec::from_iter(plans.take(40));
+    found(|number| Plan { adjust: STAMPS_ALONE, ..plans[number as usize].clone() }, &["a later write has lost"]);
+}
+
+#[test]
+fn a_node_with_a_wrong_clock_stamps_nothing_for_a_quorum_when_its_partition_ends() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let (wrong, other) = (&machines.all[0], &machines.all[1]);
+        run_on(other, &[CREATE]).await;
+        // The partitions end at different times between two pings.
+        for millis in [0, 170, 340] {
+            pass(&env, 5).await;
+            cut(&machines, 0, &[1, 2]);
+            env.sleep(Duration::from_millis(4000 + millis)).await;
+            shift_clock(wrong, 8 * HOUR);
+            machines.simulation.mend_all();
+            // A write may succeed meanwhile, with another replica as its origin.
+            let (mut own, write) = (session(wrong), upsert("wrong"));
+            while !ask(&mut own, &write).await.is_err_and(|error| error.message().contains("seconds ahead")) {
+                env.sleep(Duration::from_millis(5)).await;
+            }
+            shift_clock(wrong, 0);
+        }
+        pass(&env, 5).await;
+        assert_eq!(clock_troubles(wrong), [""; 0]);
+    });
+}
+
+#[test]
+fn a_node_does_not_follow_the_clock_of_its_only_peer_into_the_future() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let [wrong, right, last] = [0, 1, 2].map(|number| &machines.all[number]);
+        run_on(right, &[CREATE]).await;
+        pass(&env, 5).await;
+        machines.stop(last, false);
+        shift_clock(wrong, 8 * HOUR);
+        pass(&env, 15).await;
+        // A scan moves the session's token up to the node's time.
+        let mut own = session(right);
+        ask(&mut own, "SELECT count(*) FROM t").await.unwrap();
+        shift_clock(wrong, 0);
+        pass(&env, 5).await;
+        ask(&mut own, &upsert("right")).await.unwrap();
+    });
 }
 
 #[test]

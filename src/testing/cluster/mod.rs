@@ -373,6 +373,11 @@ impl Scenario {
             // Set back at the first restart: the cluster's time must go on from the timestamps, not from the wall clock.
             self.machines.all[0].set_clock(WallClock { ahead_micros: 600_000_000, gains_micros: 0 });
         }
+        // Multi-leader writes are stamped by wall clocks, so these differ from the start, but for the lowest seeds.
+        let mut skews = Random::new(self.plan.seed, 41);
+        for machine in self.machines.all.iter().filter(|_| self.plan.multi_clients > 0 && self.plan.seed >= 1000) {
+            machine.set_clock(WallClock { ahead_micros: skews.below(4_000_000) as i64 - 2_000_000, gains_micros: 0 });
+        }
         for machine in &self.machines.all {
             if let Err(error) = self.machines.start(machine) {
                 return self.trace.violation(format!("n{} cannot be started: {error:?}", machine.id));
