@@ -39,7 +39,8 @@ fn faults_are_named_and_reindex_repairs_an_index() {
     for line in [
         "missing entry: distdb.public.item: row (id)=(700): its entry (5700, 700) of index \"by_size\" is missing",
         "stray entry: distdb.public.item: entry (700, 700) of index \"by_size\": it points to row (id)=(700)",
-        "foreign key: distdb.public.part: row (item, name)=(0, lid): it violates foreign key \"part_item_fkey\"",
+        "foreign key: distdb.public.part: row (item, name)=(0, lid) with ctid '",
+        "': it violates foreign key \"part_item_fkey\"",
         "3 faults found",
     ] {
         assert!(status == Some(1) && report.contains(line), "{line} is missing in\n{report}");
@@ -49,6 +50,40 @@ fn faults_are_named_and_reindex_repairs_an_index() {
 
     client.batch_execute("DELETE FROM part; REINDEX INDEX by_size").unwrap();
     assert!(done(&["verify", "--http-port", &port]).ends_with("no faults found\n"));
+}
+
+#[test]
+fn a_failed_index_build_names_the_rows_that_prevent_it() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let schema = "
+        CREATE TABLE item (id int PRIMARY KEY, gone int, size int, name text);
+        ALTER TABLE item DROP gone;
+        INSERT INTO item SELECT i, i - 150, repeat('x', (i = 77)::int * 40000) FROM generate_series(1, 300) i;
+        CREATE FUNCTION checked(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+            'BEGIN IF $1 = 9 THEN RAISE ''no nines''; END IF; RETURN $1; END';
+        CREATE TABLE twin (size int);
+        INSERT INTO twin VALUES (1), (1), (2)";
+    client.batch_execute(schema).unwrap();
+    let mut hint = |statement: &str| {
+        let error = client.batch_execute(statement).unwrap_err();
+        error.as_db_error().unwrap().hint().unwrap_or_default().to_owned()
+    };
+    for (statement, row) in [
+        ("CREATE INDEX ON item ((100 / size))", "row (id)=(150) "),
+        ("CREATE INDEX ON item (name)", "row (id)=(77) "),
+        ("CREATE INDEX CONCURRENTLY by_checked ON item (checked(size))", "row (id)=(159) "),
+        ("REINDEX INDEX by_checked", "row (id)=(159) "),
+    ] {
+        let hint = hint(statement);
+        assert!(hint.contains(row), "{statement}: {hint}");
+    }
+    let twins = hint("CREATE UNIQUE INDEX ON twin (size)");
+    let ctid = twins.split('\'').nth(1).unwrap();
+    client.batch_execute(&format!("DELETE FROM twin WHERE ctid = '{ctid}'")).unwrap();
+    client.batch_execute("CREATE UNIQUE INDEX ON twin (size)").unwrap();
+    assert_eq!(client.query("SELECT FROM twin", &[]).unwrap().len(), 2);
 }
 
 #[test]

@@ -118,7 +118,11 @@ impl Job {
         let rows = cancel.race(transaction.get_many(view, keys.to_vec(), |_| Ok(()))).await?;
         let mut entries = BTreeMap::new();
         for rows in rows.chunks(ROWS_AT_ONCE) {
-            for (key, value) in self.entries(execution, rows).await? {
+            let made = match self.entries(execution, rows).await {
+                Ok(made) => made,
+                Err(error) => return Err(explain(execution, &self.table, self.index().id, error).await),
+            };
+            for (key, value) in made {
                 if entries.insert(key.clone(), value).is_some() {
                     return Err(self.duplicated(execution, &key).await);
                 }

@@ -7,12 +7,13 @@ use super::{
     source::{Page, Source},
 };
 use crate::{
-    base::{ids::PartitionId, key, value::Value, write::WriteKind},
+    base::{ids::PartitionId, key, limits::KEY_BYTES_MAX, sqlstate::SqlState, value::Value, write::WriteKind},
     catalog::{Index, IndexColumn, Table},
     coordinator::ddl::fill::with_only_index,
     error::Result,
     rpc::calls::KeyValue,
     sql::{bind::new_values::index_values, expr::Expr, modify::Layout},
+    tablet::multi::long_entry_marker,
 };
 use std::collections::BTreeMap;
 
@@ -29,6 +30,11 @@ impl Entries {
         Ok(Entries { expressions: checker.bind(|context| index_values(&table, context)).await?, table })
     }
 
+    /// What a multi-leader replica stores instead of an entry that is too long.
+    fn marker(&self, row: &Row<'_>) -> Vec<u8> {
+        long_entry_marker(self.table.storage, self.table.indexes[0].id, row.key)
+    }
+
     /// For each row its entry, `None` if it does not meet the predicate, or the reason why it can have none.
     async fn of(&self, checker: &mut Checker<'_>, rows: &[Row<'_>]) -> Result<Vec<Result<Option<KeyValue>>>> {
         let (layout, mut entries) = (Layout::new(&self.table, &checker.part.keyspace), Vec::with_capacity(rows.len()));
@@ -37,10 +43,14 @@ impl Entries {
             for (row, computed) in rows.iter().zip(checker.evaluate(&self.expressions, &inputs, rows).await?) {
                 entries.push(computed.and_then(|computed| {
                     let values: Vec<Value> = row.values.iter().cloned().chain(computed).collect();
-                    Ok(match layout.entry(&self.table.indexes[0], row.key, &values)? {
-                        Some((key, WriteKind::Insert(value) | WriteKind::Put(value))) => Some((key, value)),
-                        _ => None,
-                    })
+                    match layout.entry(&self.table.indexes[0], row.key, &values) {
+                        Ok(Some((key, WriteKind::Insert(value) | WriteKind::Put(value)))) => Ok(Some((key, value))),
+                        Ok(_) => Ok(None),
+                        Err(error) if self.table.is_multi() && error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {
+                            Ok(Some((self.marker(row), row.key.to_vec())))
+                        }
+                        Err(error) => Err(error),
+                    }
                 }));
             }
             checker.source.basis().router.env().yield_if_needed().await;
@@ -89,7 +99,10 @@ pub(super) async fn check_rows(
     let pointed_to = |place: usize, value: Vec<u8>| row_key(checker, index, (keys[place], &value));
     let found = source.get(&keys, |place, value| (value == expected[place].1.1, pointed_to(place, value))).await?;
     for ((row, (entry, _)), found) in expected.iter().zip(found) {
-        let shown = || show_key(checker.catalog, entry);
+        let shown = || match *entry == entries.marker(row) {
+            true => format!("long entry of index \"{}\"", index.name),
+            false => show_key(checker.catalog, entry),
+        };
         let (kind, message) = match found {
             Some((true, _)) => continue,
             Some((false, Some(other))) if other == row.key => {
@@ -190,7 +203,9 @@ async fn check_pointers<'p>(
     }
     let is_deferrable = entries.table.indexes[0].deferral.is_deferrable();
     for ((row, entry), own) in rows.iter().zip(of_rows).zip(entries.of(checker, &rows).await?) {
-        if !matches!(own, Ok(Some((own, _))) if own == entry) {
+        // A scan computes a long entry from its row, so it cannot be stray.
+        let is_long = |own: &[u8]| table.is_multi() && entry.len() > KEY_BYTES_MAX && own == entries.marker(row);
+        if !matches!(own, Ok(Some((own, _))) if own == entry || is_long(&own)) {
             let message = format!("it points to {}, which has other values", row.show(table));
             strays.push((entry, (row.key, Some(row.stored)), message));
         } else if is_deferrable {

@@ -59,7 +59,7 @@ impl<'p> Row<'p> {
     }
 
     pub fn show(&self, table: &Table) -> String {
-        format!("row {}", show_row(table, &self.values))
+        format!("row {}", show_row(table, self.key, &self.values))
     }
 
     pub fn report(&self, table: &Table, kind: FindingKind, message: String, checked: &mut Checked) {

@@ -34,7 +34,7 @@ fn prefix(storage: StorageId, index: IndexId) -> Vec<u8> {
 }
 
 /// The key of the marker of a row. Its value is the row's key.
-pub(super) fn marker(storage: StorageId, index: IndexId, key: &[u8]) -> Vec<u8> {
+pub fn marker(storage: StorageId, index: IndexId, key: &[u8]) -> Vec<u8> {
     [&prefix(storage, index)[..], &xxh3_128(key).to_be_bytes()].concat()
 }
 

@@ -42,6 +42,7 @@ mod salvage;
 mod state;
 mod writer;
 
+pub use long_entries::marker as long_entry_marker;
 pub use repair::records_of;
 pub use salvage::{Salvage, StoredReplica};
 

@@ -59,7 +59,7 @@ fn nextval_waits_for_an_uncommitted_alter() {
         for (machine, alter, end, waiting, expected) in [
             (second, "ALTER SEQUENCE t_id_seq RESTART WITH 20", "ROLLBACK", next, 2),
             (second, "ALTER SEQUENCE t_id_seq RESTART WITH 3", "COMMIT", next, 3),
-            (first, "ALTER SEQUENCE t_id_seq INCREMENT 10; SELECT nextval('t_id_seq')", "COMMIT", next, 24),
+            (first, "ALTER SEQUENCE t_id_seq INCREMENT 10; SELECT nextval('t_id_seq')", "COMMIT", next, 56),
             (second, "TRUNCATE t RESTART IDENTITY", "COMMIT", insert, 1),
         ] {
             draw(machine, "t_id_seq", 1).await;

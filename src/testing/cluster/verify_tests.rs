@@ -15,6 +15,7 @@ use crate::{
     coordinator::{Finding, FindingKind, VerifyScope},
     kv::Transaction,
     sql::modify::Layout,
+    tablet::multi::long_entry_marker,
 };
 use std::sync::Arc;
 
@@ -79,7 +80,12 @@ async fn write(machine: &Machine, writes: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
 
 /// Changes a key in the tree of one machine's replica, without its log.
 fn damage_replica(machine: &Machine, key: &[u8], value: Option<&[u8]>) {
-    let (shard, tablet) = (shard(machine), shard(machine).catalog().tablet_of_key(key).expect("a key of a table"));
+    damage_tablet(machine, key, key, value);
+}
+
+/// The same for any key in the tablet of a row.
+fn damage_tablet(machine: &Machine, row: &[u8], key: &[u8], value: Option<&[u8]>) {
+    let (shard, tablet) = (shard(machine), shard(machine).catalog().tablet_of_key(row).expect("a key of a table"));
     let tree = shard.tablets().raft().and_then(|raft| raft.replica(tablet)?.lsm()).expect("it has a replica");
     tree.apply([(key, value)], Timestamp(tree.newest_commit().0 + 1), tree.flushed());
 }
@@ -190,6 +196,9 @@ fn a_replica_that_differs_is_found_in_every_mode() {
         of_multi(1, 1).iter().for_each(|(key, _)| damage_replica(second, key, None));
         damage_replica(second, &of_multi(2, 2)[1].0, None);
         damage_replica(second, &of_multi(3, 0)[1].0, Some(&[]));
+        // A replica reads at the time of its last commit, which must follow the damage.
+        set_up(second, "INSERT INTO multi SELECT i, i FROM generate_series(101, 160) i").await;
+        env.sleep(Duration::from_secs(1)).await;
         expected.extend([
             format!("Replica multi row (1): the replica on {name} lacks a write that another replica has"),
             format!("MissingEntry multi row (k)=(2): its entry (2, 2) of index \"multi_v_idx\" is missing on {name}"),
@@ -208,6 +217,31 @@ fn a_replica_that_differs_is_found_in_every_mode() {
         ));
         expected.sort();
         assert_eq!(findings(node).await, expected);
+    });
+}
+
+#[test]
+fn a_multi_leader_row_may_have_an_entry_that_is_too_long_for_a_key() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let (node, second) = (&machines.all[0], &machines.all[1]);
+        let script = "CREATE TABLE m (k int PRIMARY KEY, v text) WITH (replication = 'multi', partitions = 1);
+            INSERT INTO m VALUES (1, 'a'), (2, repeat('x', 40000));
+            CREATE INDEX by_v ON m (v)";
+        set_up(node, script).await;
+        env.sleep(BALANCED).await;
+        assert_eq!(findings(node).await, [""; 0]);
+
+        let (catalog, table) = (shard(node).catalog(), table_named(node, "m"));
+        let layout = Layout::new(&table, catalog.keyspace(table.keyspace).expect("it has one"));
+        let mut values = vec![Value::Null; table.columns.len()];
+        values[0] = Value::Int4(2);
+        let key = layout.row_key(&values, 0).unwrap();
+        damage_tablet(second, &key, &long_entry_marker(table.storage, table.indexes[0].id, &key), None);
+        let missing =
+            format!("MissingEntry m row (k)=(2): its long entry of index \"by_v\" is missing on {}", second.name());
+        assert_eq!(findings(node).await, [missing]);
+        set_up(node, "REINDEX INDEX by_v").await;
+        assert_eq!(findings(node).await, [""; 0]);
     });
 }
 
