@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The long randomised runs: crash points, failing disks, damaged files, simulated clusters and generated statements.
+# The long randomised runs: crash points, failing disks, damaged files, simulated clusters, generated statements and writes.
 #
 #   tests/soak.sh [MINUTES]   about so many minutes (default 30), with seeds taken from the clock
 #   tests/soak.sh --brief     what CI runs: about three minutes, always with the same seeds
@@ -24,6 +24,18 @@ shortcuts() {
   done
 }
 
+# writes SEED COUNT: so many scripts of random writes against PostgreSQL on one node, and as many others on three.
+writes() (
+  source tests/servers.sh
+  compare() {
+    "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" --writes "$2" || status=1
+    stop_nodes
+  }
+  python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
+    start_nodes 1 start --data-dir "$work/data" --memory 1GiB && compare "$1" "$2" &&
+    start_nodes 3 demo --dir "$work/cluster" && compare $(($1 + $2)) "$2" && exit $status
+)
+
 case "${1:-30}" in
   --brief)
     DISTDB_CRASH_SECONDS=40 DISTDB_CRASH_POINTS=2000 DISTDB_CRASH_POINTS_MIN=50 DISTDB_IO_ERRORS=200 DISTDB_DAMAGES=200 \
@@ -42,6 +54,7 @@ case "${1:-30}" in
     DISTDB_CLUSTER_SECONDS=$((minutes * 24)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
     shortcuts $((now * 10000)) $((minutes * 10)) || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
+    writes $((now * 10000)) $((minutes * 3)) || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests || status=1
     ;;

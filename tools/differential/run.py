@@ -21,19 +21,18 @@ from writes.script import parse
 from writes.server import Server
 
 
-def create_database(address: str) -> str:
-    """Returns the options that connect to it."""
-    host, _, port = address.rpartition(':')
-    options = f'host={host} port={port} user=postgres dbname='
-    with psycopg.connect(options + 'postgres', autocommit=True) as server:
+def create_database(addresses: str) -> list[str]:
+    """Returns the options that connect to it, for each address."""
+    nodes = [f'host={host} port={port} user=postgres dbname=' for host, _, port in (it.rpartition(':') for it in addresses.split(','))]
+    with psycopg.connect(nodes[0] + 'postgres', autocommit=True) as server:
         server.execute('DROP DATABASE IF EXISTS differential')
         server.execute('CREATE DATABASE differential')
-    return options + 'differential'
+    return [options + 'differential' for options in nodes]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument('distdb', metavar='DISTDB_HOST:PORT')
+    parser.add_argument('distdb', metavar='DISTDB_HOST:PORT[,...]', help='the connections of a script take these nodes in turn')
     parser.add_argument('postgres', metavar='POSTGRES_HOST:PORT')
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument('--queries', type=int, default=1000, help='how many queries (default 1000)')
@@ -51,7 +50,7 @@ def main() -> int:
         parser.error(str(error))
     distdb, postgres = create_database(arguments.distdb), create_database(arguments.postgres)
     if arguments.writes is None and not files:
-        passed, failed = check_queries(connect(distdb), connect(postgres), arguments.seed, arguments.queries)
+        passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries)
     else:
         seeds = range(arguments.seed, arguments.seed + (arguments.writes or 0))
         scripts = files or ((f'seed {seed}', Generator(seed, arguments.skip).script()) for seed in seeds)

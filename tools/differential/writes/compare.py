@@ -3,7 +3,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from .history import Event, record
-from .indexes import check_indexes
+from .integrity import check_constraints, check_indexes
 from .oracle import Oracle, Undecided
 from .schedules import check_aborts
 from .script import Script
@@ -32,6 +32,7 @@ def compare(distdb: Server, postgres: Server, script: Script) -> Verdict:
         except Undecided as undecided:
             verdict.undecided = undecided
             verdict.counts['rounds undecided'] += 1
+        check_constraints(distdb.observer)
         verdict.counts['indexes read'] += check_indexes(distdb.observer)
     except Difference as difference:
         verdict.difference = difference

@@ -41,6 +41,10 @@ CONTROLS = [
         setup: CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 + 1'
         setup: CREATE INDEX ON t (shifted(n))
         setup: CREATE OR REPLACE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT nullif($1, 0)'"""),
+    ('a child without a parent', 'constraint', """
+        setup: CREATE TABLE child (id int REFERENCES t)
+        setup: ALTER TABLE child DISABLE TRIGGER ALL
+        setup: INSERT INTO child VALUES (3)"""),
     ('a snapshot that moves after a lock, which is legal', None, """
         round: repeatable read
         A: BEGIN /*distdb: ISOLATION LEVEL READ COMMITTED*/

@@ -39,8 +39,12 @@ class Generator:
 
     def transaction(self, level: str) -> list[str]:
         if self.dice.chance(0.15 if self.statements.is_concurrent else 0.5):
-            return [self.statement(level)]
+            is_batch = not self.statements.is_concurrent and self.dice.chance(0.1)
+            return [self.statements.batches() if is_batch else self.statement(level)]
         body = [self.statement(level) for _ in range(self.dice.randint(1, 3))]
+        if self.dice.chance(0.1):
+            body.insert(self.dice.randrange(len(body)), f'DECLARE c CURSOR FOR {self.statements.query()}')
+            body.append('FETCH ALL c')
         # A serial order cannot explain an error that a row outside the snapshot has caused, so there an error ends all.
         if self.dice.chance(0.3) and not (level == SERIALIZABLE and self.statements.is_concurrent):
             place = self.dice.randrange(len(body))
@@ -53,5 +57,6 @@ class Generator:
         make = self.statements
         is_current = level == READ_COMMITTED or not make.is_concurrent
         return make.one_of(
-            (24, make.write), (5, make.read), (2, make.call), (5 if make.is_concurrent else 1, lambda: make.lock(is_current)),
+            (24, make.write), (5, make.read), (2, make.call), (2, make.copy),
+            (5 if make.is_concurrent else 1, lambda: make.lock(is_current)),
             (4, lambda: make.block(is_current)), (1 if make.is_concurrent else 4, lambda: make.definition(is_current)))

@@ -50,11 +50,14 @@ class Recorder:
         self.skipping: set[str] = set()
 
     def run(self) -> list[Event]:
-        while self.pending:
+        while self.pending or self.waiting:
             step = next((it for it in self.pending if not self.waiting or it.session != self.waiting.step.session), None)
             if step is None:
                 assert self.waiting
-                raise self.server.sessions[self.waiting.step.session].hang()
+                # The session that it waited for has ended, but its locks may be released a moment later.
+                event, self.waiting = self.waiting, None
+                self.end(event)
+                continue
             self.pending.remove(step)
             if self.applies(step):
                 self.advance(step)

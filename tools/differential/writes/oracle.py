@@ -99,6 +99,8 @@ class Oracle:
             return Undecided('foreign keys in distdb see rows that are newer than the snapshot')
         if event.outcome.sqlstate == '55006' and not expected.sqlstate:
             return Undecided('distdb keeps a check pending for every row with a deferred unique key, which prevents DDL')
+        if expected.sqlstate == '55006' and any(it.outcome.tag == 'DECLARE CURSOR' for it in event.transaction):
+            return Undecided('distdb lets a transaction redefine a table that its own cursor reads')
         kind = f'{event.outcome.sqlstate or "success"} instead of {expected.sqlstate or "success"}'
         return Difference(kind if event.outcome.sqlstate or expected.sqlstate else 'result', f'{event}, PostgreSQL: {expected}')
 
@@ -122,7 +124,7 @@ class Oracle:
             event = self.latest[int(pid)]
             so_far = event.transaction[:event.transaction.index(event) + 1]
             return not any(it.step.sql.startswith('ROLLBACK') for it in so_far) and any(
-                re.match(rf'(INSERT INTO|UPDATE|DELETE FROM) {table} ', it.step.sql) and re.search(r' [1-9]', it.outcome.tag)
+                re.match(rf'(INSERT INTO|UPDATE|DELETE FROM|COPY) {table} ', it.step.sql) and re.search(r' [1-9]', it.outcome.tag)
                 for it in so_far)
 
         pairs = self.postgres.observer.rows(

@@ -48,8 +48,11 @@ def starts(events: list[Event], event: Event) -> list[int]:
 
 
 def may_move_snapshot(event: Event) -> bool:
-    """A query may do so only if it locks rows or calls a routine. COMMIT may, for its deferred triggers."""
+    """A query may do so only if it locks rows or calls a routine. COMMIT may, for its deferred triggers. An open cursor forbids it."""
     sql = event.step.sql
+    so_far = event.transaction[:event.transaction.index(event) + 1]
+    if sql != 'COMMIT' and any(it.outcome.tag == 'DECLARE CURSOR' for it in so_far):
+        return False
     if sql.startswith('SELECT'):
         return ' FOR ' in sql or bool(set(re.findall(r'(\w+)\(', sql)) - {'count', 'sum', 'current_setting'})
     return sql == 'COMMIT' or not event.is_control()

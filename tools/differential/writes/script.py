@@ -6,7 +6,8 @@
     B: UPDATE t SET n = n + 1
 
 A round sets the isolation level of all sessions, and commits at its end whatever is still open. Only the named server runs
-the text in a comment that begins with `distdb:` or `postgres:`. A script stays valid when any of its lines are left out.
+the text in a comment that begins with `distdb:` or `postgres:`. `COPY … FROM STDIN` takes its lines from a comment
+such as `/*data: 1,2;3,4*/`. A script stays valid when any of its lines are left out.
 """
 import re
 from dataclasses import dataclass, field
@@ -57,6 +58,10 @@ def parse(lines: list[str]) -> Script:
         else:
             raise ValueError(f'expected `setup: SQL` lines, then `round: LEVEL` and `A: SQL` lines, but found: {line}')
     return script
+
+
+def copy_data(sql: str) -> str:
+    return ''.join(f'{line}\n' for data in re.findall(r'/\*data: (.*?)\*/', sql) for line in data.split(';'))
 
 
 def text_for(server: str, sql: str) -> str:

@@ -1,4 +1,5 @@
 """Sessions on one server that start a statement, and then tell whether it has finished or waits for a lock."""
+import itertools
 import select
 import time
 from dataclasses import dataclass, field
@@ -6,7 +7,7 @@ from dataclasses import dataclass, field
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus, TransactionStatus
 
-from .script import SESSIONS, text_for
+from .script import SESSIONS, copy_data, text_for
 
 # A statement that neither ends nor waits for another session within this time hangs.
 HANG_SECONDS = 120
@@ -59,6 +60,9 @@ class Session:
     def start(self, sql: str) -> None:
         self.sql, self.is_running = sql, True
         self.connection.pgconn.send_query(text_for(self.server, sql).encode())
+        self.flush()
+
+    def flush(self) -> None:
         while self.connection.pgconn.flush():
             select.select([], [self.connection.pgconn.socket], [])
 
@@ -69,10 +73,14 @@ class Session:
                 if not select.select([wire.socket], [], [], max(0, deadline - time.monotonic()))[0]:
                     return False
                 wire.consume_input()
-            elif result := wire.get_result():
-                self.outcome = outcome_of(result)
-            else:
+            elif not (result := wire.get_result()):
                 self.is_running = False
+            elif result.status == ExecStatus.COPY_IN:
+                wire.put_copy_data(copy_data(self.sql).encode())
+                wire.put_copy_end()
+                self.flush()
+            else:
+                self.outcome = outcome_of(result)
         return True
 
     def finish(self) -> Outcome:
@@ -114,9 +122,9 @@ def outcome_of(result: psycopg.pq.abc.PGresult) -> Outcome:
 
 
 class Server:
-    def __init__(self, name: str, options: str) -> None:
-        self.name, self.options = name, options
-        self.observer = Session(name, options)
+    def __init__(self, name: str, nodes: list[str]) -> None:
+        self.name, self.nodes = name, nodes
+        self.observer = Session(name, nodes[-1])
         self.sessions: dict[str, Session] = {}
 
     def reset(self, setup: list[str]) -> list[Outcome]:
@@ -127,7 +135,7 @@ class Server:
             if session.is_in_transaction():
                 session.run('ROLLBACK')
             session.connection.close()
-        self.sessions = {name: Session(self.name, self.options) for name in SESSIONS}
+        self.sessions = {name: Session(self.name, node) for name, node in zip(SESSIONS, itertools.cycle(self.nodes))}
         self.observer.rows('DROP SCHEMA IF EXISTS public CASCADE; CREATE SCHEMA public')
         return [self.observer.run(sql) for sql in setup]
 
@@ -142,7 +150,7 @@ class Server:
 
         The server says whether a statement waits. The pauses only set how often it is asked.
         """
-        pause, deadline = 0.005, time.monotonic() + HANG_SECONDS
+        pause, deadline = 0.02, time.monotonic() + HANG_SECONDS
         while not session.finishes_within(pause):
             pids = {int(pid) for pid, in self.observer.rows(f'SELECT unnest(pg_blocking_pids({session.pid}))')}
             # A transaction that has ended may still be releasing its locks.

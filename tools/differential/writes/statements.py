@@ -136,12 +136,21 @@ class Statements:
     def write(self) -> str:
         return (self.usual_write if self.dice.chance(0.6) else self.any_write())(self.table())
 
+    def copy(self) -> str:
+        table = self.table()
+        count = 1 if table.is_ordered and self.is_concurrent else self.dice.randint(1, 3)
+        lines = [self.row(self.new_key(), str(self.small())).strip('()').replace(' ', '') for _ in range(count)]
+        return f"COPY {table.name} (id, a, b, u, r) FROM STDIN (FORMAT csv, NULL 'NULL') /*data: {';'.join(lines)}*/"
+
     def read(self) -> str:
+        return self.one_of((5, self.query), (1, lambda: "SELECT concat(current_setting('app.calls', true))"))
+
+    def query(self) -> str:
         name = self.table().name
         return self.dice.pick(
             f'SELECT id, a, b, u, r FROM {name} WHERE id = {self.key()}', f'SELECT id, a, b FROM {name} WHERE {self.several()}',
             f'SELECT count(*), sum(a) FROM {self.dice.pick("", "", "low_")}{name}', 'SELECT id, n FROM totals',
-            f'SELECT id FROM {name} WHERE u = {self.key()}', "SELECT concat(current_setting('app.calls', true))")
+            f'SELECT id FROM {name} WHERE u = {self.key()}')
 
     def call(self) -> str:
         name = self.table().name
@@ -157,14 +166,24 @@ class Statements:
             (1, lambda: 'SELECT pg_advisory_xact_lock(1)'),
             (1, lambda: f'LOCK TABLE {name} IN {self.dice.pick("SHARE", "SHARE ROW EXCLUSIVE", "EXCLUSIVE")} MODE'))
 
+    def nested_write(self) -> str:
+        changes = [self.insert, self.upsert, self.update, self.delete, self.change_several]
+        return self.dice.choice(changes)(self.table()).partition(' RETURNING ')[0]
+
+    def batches(self) -> str:
+        """A DO block that ends transactions."""
+        return f'DO $$BEGIN {self.nested_write()}; {self.dice.pick("COMMIT", "COMMIT", "ROLLBACK")}; {self.nested_write()}; END$$'
+
     def block(self, may_rewrite: bool) -> str:
         """A DO block of several statements."""
-        changes = [self.insert, self.upsert, self.update, self.delete, self.change_several]
-
         def part() -> str:
             name = self.table().name
             return self.one_of(
-                (5, lambda: self.dice.choice(changes)(self.table()).partition(' RETURNING ')[0]),
+                (5, self.nested_write),
+                (1, lambda: f"BEGIN {self.nested_write()}; RAISE 'undone'; "
+                            'EXCEPTION WHEN integrity_constraint_violation OR raise_exception THEN NULL; END'),
+                (1, lambda: f'FOR x IN SELECT id FROM {name} WHERE id <= 3 ORDER BY id LOOP '
+                            f'UPDATE {name} SET b = b + 1 WHERE id = x + 1; END LOOP'),
                 (2, lambda: f"INSERT INTO journal SELECT 'block', count(*), sum(a) FROM {name}"),
                 (1, lambda: f'PERFORM FROM {name} WHERE id = {self.key()} FOR UPDATE'),
                 (1, lambda: f'SELECT note(id) INTO x FROM (SELECT id FROM {name} ORDER BY id) s'),
