@@ -60,17 +60,18 @@ impl Registry {
 
     /// Sets what a read of these tablets expects. The view may come from a call to another tablet.
     #[inline]
-    pub(super) fn mark_view(&self, view: &mut ReadView, tablets: impl IntoIterator<Item = TabletId>) {
+    pub(super) fn mark_view(&self, view: &mut ReadView, tablets: impl IntoIterator<Item = TabletId>, may_expect: bool) {
         if let Some(transaction) = view.transaction {
-            view.expected = self.expected(transaction, tablets);
+            view.expected = if may_expect { self.expected(transaction, tablets) } else { Expected::Nothing };
         }
     }
 
-    /// Sets what a call to a tablet expects.
-    pub(super) fn mark(&self, request: &mut Request, tablet: TabletId) {
+    /// Sets what a call to a tablet expects. `may_expect` is false while some node cannot read that.
+    pub(super) fn mark(&self, request: &mut Request, tablet: TabletId, may_expect: bool) {
+        let mark_read = |view: &mut ReadView| self.mark_view(view, [tablet], may_expect);
         let mark_write = |transaction, expected: &mut Expected| {
             // A fragment that writes to other tablets sets it by itself.
-            if *expected == Expected::Nothing {
+            if may_expect && *expected == Expected::Nothing {
                 *expected = self.expected(transaction, [tablet]);
             }
         };
@@ -79,21 +80,24 @@ impl Registry {
                 TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::Load(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::LockKeys(call) => mark_write(call.transaction, &mut call.expected),
-                TabletRequest::Get(call) => self.mark_view(&mut call.view, [tablet]),
-                TabletRequest::GetVouched(call) => self.mark_view(&mut call.view, [tablet]),
-                TabletRequest::GetMany(call) => self.mark_view(&mut call.view, [tablet]),
-                TabletRequest::GetVersion(call) => self.mark_view(&mut call.view, [tablet]),
-                TabletRequest::ScanRange(call) => self.mark_view(&mut call.view, [tablet]),
-                TabletRequest::ScanVersions(call) => self.mark_view(&mut call.view, [tablet]),
+                TabletRequest::Get(call) => mark_read(&mut call.view),
+                TabletRequest::GetVouched(call) => mark_read(&mut call.view),
+                TabletRequest::GetMany(call) => mark_read(&mut call.view),
+                TabletRequest::GetVersion(call) => mark_read(&mut call.view),
+                TabletRequest::ScanRange(call) => mark_read(&mut call.view),
+                TabletRequest::ScanVersions(call) => mark_read(&mut call.view),
                 _ => {}
             },
             Request::Fragment(call) => match call {
-                FragmentCall::ChangeRow(call) => self.mark_view(&mut call.change.view, [tablet]),
-                FragmentCall::ChangeRowVouched(call) => self.mark_view(&mut call.change.view, [tablet]),
+                FragmentCall::ChangeRow(call) => mark_read(&mut call.change.view),
+                FragmentCall::ChangeRowVouched(call) => mark_read(&mut call.change.view),
                 FragmentCall::ReadShort(call) => {
-                    self.mark_view(&mut call.request.view, call.others.iter().map(|part| part.0).chain([tablet]));
+                    let tablets = call.others.iter().map(|part| part.0).chain([tablet]);
+                    self.mark_view(&mut call.request.view, tablets, may_expect);
                 }
-                FragmentCall::ScanFirst(call) => self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0)),
+                FragmentCall::ScanFirst(call) => {
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                }
                 FragmentCall::ValidateReads(_) | FragmentCall::ValidateCommit(_) => {}
             },
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => {}

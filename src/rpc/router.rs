@@ -125,23 +125,22 @@ impl Router {
         Ok(reply)
     }
 
-    /// Wraps a call, and states in it what its transaction has left on the tablet.
+    /// Wraps a call, and states in it what its transaction has left on the tablet, once all nodes can read that.
     fn request_for<C: Call<Family: Routed>>(&self, tablet: TabletId, call: C) -> Request {
         let mut request = Request::of(call);
-        self.0.registry.mark(&mut request, tablet);
+        self.0.registry.mark(&mut request, tablet, self.is_enabled(Feature::IntegrityChecks));
         request
     }
 
     /// The same for the view of a fragment.
     pub(crate) fn set_expected(&self, view: &mut ReadView, tablet: TabletId) {
-        self.0.registry.mark_view(view, [tablet]);
+        self.0.registry.mark_view(view, [tablet], self.is_enabled(Feature::IntegrityChecks));
     }
 
-    /// Notes that a tablet has acknowledged a write or a lock. Until all nodes can read what calls expect, nothing is noted.
+    /// Notes that a tablet has acknowledged a write or a lock. It does so during a rolling upgrade too, so that a transaction
+    /// which outlasts the upgrade states what it has left with leaders of the older build.
     pub fn note_open(&self, transaction: TransactionId, tablet: TabletId) {
-        if self.is_enabled(Feature::IntegrityChecks) {
-            self.0.registry.note_open(transaction, tablet);
-        }
+        self.0.registry.note_open(transaction, tablet);
     }
 
     /// What a call may state if the caller knows by itself whether the transaction is open on the tablet.

@@ -119,6 +119,12 @@ impl Transactions {
         self.abort(transaction);
     }
 
+    /// The same for a transaction that has lost something other than writes or row locks, and need not be open here.
+    pub(super) fn refuse(&self, transaction: TransactionId) {
+        self.0.state.borrow_mut().aborted.roll_back(transaction, ALL);
+        self.abort(transaction);
+    }
+
     /// Fails with 40001 if a call expects its transaction to be open here, and it is not.
     #[inline]
     pub fn check_expected(&self, transaction: TransactionId, expected: Expected) -> Result<(), Failure> {

@@ -434,10 +434,12 @@ impl Transactions {
         own.for_each(|fence| fence.since = Duration::ZERO);
     }
 
-    /// Takes the fences of an orphaned transaction away, unless it has released the abandoned ones itself and gone on.
+    /// Takes the fences of an orphaned transaction away, unless it has released the abandoned ones itself and gone on. The
+    /// transaction is refused from then on: its writes name no table version, so a schema change would not wait for them.
     pub fn unfence_abandoned(&self, transaction: TransactionId) {
         let is_abandoned = |fence: &Fence| fence.owner == transaction && fence.is_abandoned;
         if self.0.state.borrow().fences.standing.values().any(is_abandoned) {
+            self.refuse(transaction);
             self.unfence(transaction, None);
         }
     }

@@ -1,15 +1,18 @@
 //! What a leader has dropped or given up may cause an error, but never a success.
 
 use super::{
-    Expected, Failure, Journal, ReadView, Sequencer, Transactions,
+    Expected, Failure, Journal, Ownership, ReadView, Sequencer, Span, Transactions,
     follower_tests::{lead, put, replica, replica_with, simulate, user_key},
 };
 use crate::{
     base::{
-        ids::{TableId, TransactionId},
+        ids::{IndexId, PartitionId, StorageId, TableId, TabletId, TransactionId},
+        key,
+        limits::PARTICIPANTS_MAX,
         time::Timestamp,
         write::{Write, WriteKind},
     },
+    catalog::SQL_KEYSPACE,
     env::Env,
     storage::lsm::Direction,
 };
@@ -108,5 +111,62 @@ fn a_table_lock_does_not_count_once_the_leader_has_begun_to_release_it() {
         leader.fence(leader.ask(table, id).unwrap(), true).await.unwrap();
         leader.unfence_abandoned(id);
         assert_eq!(states().await, ["ok"; 2]);
+    });
+}
+
+#[test]
+fn a_transaction_is_refused_once_the_leader_has_released_its_table_lock() {
+    simulate(async |env: Env| {
+        let leader = leader(&env).await;
+        let (table, id) = (TableId(7), TransactionId(leader.draw().0));
+        leader.fence(leader.ask(table, id).unwrap(), false).await.unwrap();
+        assert_eq!(leader.abandon(|_, _| true), [id]);
+        // The owner's node is back before the leader has asked the system tablet.
+        write(&leader, id, "early", 1).await.unwrap();
+        leader.unfence_abandoned(id);
+        for _ in 0..=leader.options().aborts_remembered_max {
+            leader.abort(TransactionId(leader.draw().0));
+        }
+        assert_eq!(state(write(&leader, id, "late", 1).await), "40001");
+        assert_eq!(state(leader.commit(id).await), "40001");
+    });
+}
+
+/// Spills a row without a snapshot, as COPY does under READ COMMITTED, and commits. With `is_moved` the tablet gives all its
+/// positions away in between.
+async fn commit_without_snapshot(env: &Env, is_moved: bool) -> String {
+    let leader = leader(env).await;
+    let (id, catalog) = (TransactionId(leader.draw().0), leader.catalog());
+    // Temporary rows lie in the default keyspace, and need no table in the catalog.
+    let key = [&key::prefix(StorageId::FIRST_TEMPORARY, IndexId::PRIMARY, PartitionId(0))[..], b"row"].concat();
+    let writer = leader.begin(id, 1, Timestamp::MAX, None).unwrap();
+    leader.write(&writer, vec![Write { key, kind: WriteKind::Insert(vec![1; LARGE]) }], &[]).await.unwrap();
+    assert_eq!(leader.statistics().buffered_bytes, 0);
+
+    let mut ownership = Ownership::default();
+    ownership.prepare(TabletId(0), SQL_KEYSPACE, &catalog, Timestamp::MIN);
+    if is_moved {
+        let positions = catalog.keyspace(SQL_KEYSPACE).unwrap().owned_by(TabletId(0));
+        ownership.give(&Span { keyspace: SQL_KEYSPACE, positions });
+    }
+    leader.commit_blind(vec![ownership.to_write().unwrap()]).await.unwrap();
+    state(leader.commit(id).await)
+}
+
+#[test]
+fn a_writer_without_a_snapshot_does_not_commit_rows_whose_partition_has_moved() {
+    simulate(async |env: Env| assert_eq!(commit_without_snapshot(&env, false).await, "ok"));
+    simulate(async |env: Env| assert_eq!(commit_without_snapshot(&env, true).await, "40001"));
+}
+
+#[test]
+fn a_prepare_that_recovery_could_not_read_is_refused() {
+    simulate(async |env: Env| {
+        let leader = leader(&env).await;
+        for (count, expected) in [(PARTICIPANTS_MAX + 1, "54000"), (PARTICIPANTS_MAX, "ok")] {
+            let id = TransactionId(leader.draw().0);
+            write(&leader, id, "row", 1).await.unwrap();
+            assert_eq!(state(leader.prepare(id, (0..count as u32).map(TabletId).collect()).await), expected);
+        }
     });
 }

@@ -196,7 +196,17 @@ impl Transactions {
         Ok(self.check_places_of(writes.iter().map(|write| write.key.as_slice()), snapshot)?.is_some())
     }
 
-    /// The same for all that a transaction has written, when it commits or prepares. It cannot wait then.
+    /// The time from which [`Transactions::check_places`] looks for moves, for a transaction that opens at `snapshot`. A writer
+    /// without a snapshot, such as COPY, must notice the moves from now on too: its spilled rows would stay behind.
+    #[inline]
+    pub(super) fn ownership_checked_from(&self, snapshot: Timestamp) -> Timestamp {
+        if snapshot != Timestamp::MAX {
+            return snapshot;
+        }
+        self.ownership_now().map_or(Timestamp::MIN, |ownership| ownership.committed_at())
+    }
+
+    /// Checks the positions of all that a transaction has written, when it commits or prepares. It cannot wait then.
     pub(super) fn check_places(&self, open: &Open) -> Result<(), Failure> {
         let Some(ownership) = self.ownership_now() else { return Ok(()) };
         // The positions of spilled keys are not known any more, only their storages.

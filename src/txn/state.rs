@@ -40,7 +40,7 @@ use std::{
 pub struct Open {
     /// That of the running statement: it may move from one to the next.
     pub snapshot: Timestamp,
-    /// That of the first statement that wrote here.
+    /// That of the first statement that wrote here, or the time of the ownership row if that statement had none.
     pub first_snapshot: Timestamp,
     /// Statements before this one are over: what is still under way for them was rolled back and has no effect any more.
     pub first_alive: u32,

@@ -28,6 +28,8 @@ use super::{
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
+        limits::PARTICIPANTS_MAX,
+        sqlstate::SqlState,
         time::Timestamp,
     },
     error::Error,
@@ -90,6 +92,11 @@ impl Transactions {
         transaction: TransactionId,
         participants: Vec<TabletId>,
     ) -> Result<(Timestamp, LogPosition), Failure> {
+        // Neither a follower nor recovery would accept the record.
+        if participants.len() > PARTICIPANTS_MAX {
+            let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction writes to too many partitions");
+            return Err(error.with_hint("Split the work over several transactions.").into());
+        }
         self.0.journal.check_followers()?;
         self.check_prepare(transaction)?;
         self.check_clock()?;

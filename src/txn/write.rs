@@ -106,7 +106,8 @@ impl Transactions {
                     return Err(taken_over());
                 }
                 let first_alive = state.aborted.take_rolled_back(transaction).map_or(0, |last| last + 1);
-                place.insert(Open { first_alive, ..Open::new(snapshot, &self.0.no_versions, now) })
+                let first_snapshot = self.ownership_checked_from(snapshot);
+                place.insert(Open { first_alive, first_snapshot, ..Open::new(snapshot, &self.0.no_versions, now) })
             }
         };
         if statement < open.first_alive {

@@ -7,11 +7,12 @@ use super::{
 };
 use crate::{
     base::{
-        features::{Build, Feature},
+        features::{Build, Feature, Features},
         ids::TabletId,
     },
     cluster::{Change, Mode, Topology, jobs},
     config::{NodeAddress, NodeConfig},
+    txn::Broken,
 };
 use std::{net::IpAddr, sync::Arc};
 
@@ -118,6 +119,39 @@ fn features_are_enabled_when_the_last_node_is_upgraded() {
         third.build.take();
         assert!(refusal(&scenario, third, Duration::from_secs(1)).await.contains("is too old"));
         fill(&scenario, first, 20).await;
+    });
+}
+
+#[test]
+fn a_transaction_that_outlasts_an_upgrade_expects_what_it_wrote_before() {
+    // As a leader of the older build does once its list is full.
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsAborts);
+    with_machines_of(Plan { adjust, ..plan(1) }, |scenario| async move {
+        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::IntegrityChecks);
+        let [old, _, upgraded] = &machines.all[..] else { panic!("three nodes") };
+        old.build.borrow_mut().features = Features::supported().without(Features(1 << feature as u32));
+        scenario.begin_with_table().await;
+        env.sleep(BALANCED).await;
+        insist(&scenario, upgraded, "CREATE TABLE t (k INT PRIMARY KEY)").await;
+        let mut sessions = [(); 12].map(|()| session(upgraded));
+        for (key, session) in (1..).zip(&mut sessions) {
+            ask(session, &format!("BEGIN; INSERT INTO t VALUES ({key})")).await.unwrap();
+        }
+        assert!(!shard(upgraded).router().is_enabled(feature));
+        for door in machines.all.iter().flat_map(Machine::doors) {
+            for tablet in door.coordinator.shard().tablets().led() {
+                tablet.transactions.abandon(|_, _| true);
+            }
+        }
+
+        old.build.replace(Build::current());
+        restart(&scenario, old).await;
+        until(&scenario, "enabling", || shard(upgraded).router().is_enabled(feature)).await;
+        env.sleep(BALANCED).await;
+        for (key, session) in (1..).zip(&mut sessions) {
+            let read = ask(session, &format!("SELECT k FROM t WHERE k = {key}")).await;
+            assert_eq!(read.map_err(|error| error.state()), Err(SqlState::SERIALIZATION_FAILURE), "key {key}");
+        }
     });
 }
 
