@@ -93,6 +93,21 @@ impl Listing {
         decode_key(cursor)?;
         Ok(Listing { start: successor(cursor).max(self.start), ..self })
     }
+
+    /// Whether encoded key columns are within its bounds.
+    pub(super) fn covers(&self, columns: &[u8]) -> bool {
+        self.start.as_slice() <= columns && self.end.as_deref().is_none_or(|end| columns < end)
+    }
+
+    /// Whether a record within its bounds counts.
+    pub(super) fn takes(&self, record: &Record) -> bool {
+        !self.skips_clustered || record.key().clustering.is_empty()
+    }
+
+    /// How many records it skips or returns at most.
+    pub(super) fn records_max(&self) -> usize {
+        self.offset.saturating_add(self.limit)
+    }
 }
 
 /// Reads one namespace at the timestamp of an open snapshot.
@@ -118,7 +133,7 @@ impl Reader<'_> {
             let records;
             (records, start) = self.next_records(listing, &from, wanted).await?;
             for (columns, record) in records {
-                if listing.skips_clustered && !record.key().clustering.is_empty() {
+                if !listing.takes(&record) {
                     continue;
                 }
                 if to_skip > 0 {

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        key::PREFIX_BYTES,
         merge::{self, Mutation},
         modes::Conflict,
         sqlstate::SqlState,
@@ -19,8 +20,9 @@ use crate::{
         Kv,
         quorum::{Consistency, partly_written},
     },
+    tablet::multi::records_of,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 /// A write that waits for its transaction's commit.
 pub(super) struct DeferredWrite {
@@ -36,7 +38,7 @@ pub(super) struct DeferredWrite {
 impl DeferredWrite {
     /// The memory that it takes in the buffer.
     pub fn bytes(&self) -> usize {
-        self.mutation.key.len() + self.mutation.change.bytes() + size_of::<DeferredWrite>()
+        2 * self.mutation.key.len() + self.mutation.change.bytes() + size_of::<DeferredWrite>()
     }
 }
 
@@ -44,42 +46,52 @@ impl DeferredWrite {
 struct Run {
     table: Arc<Table>,
     options: RecordOptions,
-    mutations: Vec<Mutation>,
+    /// By their numbers in the transaction.
+    mutations: BTreeMap<usize, Mutation>,
 }
 
 /// In the order in which they were made.
 #[derive(Default)]
-pub(super) struct DeferredWrites(Vec<Run>);
+pub(super) struct DeferredWrites {
+    runs: Vec<Run>,
+    /// For each user key its mutations, oldest first: the place of the run, and the number of the mutation.
+    by_key: BTreeMap<Vec<u8>, Vec<(usize, usize)>>,
+    count: usize,
+}
 
 impl DeferredWrites {
     pub fn push(&mut self, write: DeferredWrite) {
         let DeferredWrite { table, mut mutation, consistency, seen, replaces_versions } = write;
+        let places = self.by_key.entry(mutation.key.clone()).or_default();
         // No context can name a version that has no stamp yet.
-        for run in self.0.iter_mut().filter(|run| replaces_versions && run.table.id == table.id) {
-            for earlier in Vec::from_iter(run.mutations.extract_if(.., |earlier| earlier.key == mutation.key)) {
-                earlier.change.context().inspect(|context| mutation.change.replace_also(context));
+        if replaces_versions {
+            for (run, number) in std::mem::take(places) {
+                let earlier = self.runs[run].mutations.remove(&number);
+                if let Some(context) = earlier.as_ref().and_then(|earlier| earlier.change.context()) {
+                    mutation.change.replace_also(context);
+                }
             }
         }
         let continues = |run: &mut Run| Arc::ptr_eq(&run.table, &table) && run.options.consistency == consistency;
         let options = RecordOptions { consistency, ..RecordOptions::default() };
-        let mut run = self.0.pop_if(continues).unwrap_or(Run { table, options, mutations: Vec::new() });
+        let mut run = self.runs.pop_if(continues).unwrap_or(Run { table, options, mutations: BTreeMap::new() });
         run.options.session.get_mut().observe(seen);
-        run.mutations.push(mutation);
-        self.0.push(run);
+        run.mutations.insert(self.count, mutation);
+        places.push((self.runs.len(), self.count));
+        self.runs.push(run);
+        self.count += 1;
     }
 
-    fn of_table<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Mutation> {
-        self.0.iter().filter(|run| run.table.storage == table.storage).flat_map(|run| &run.mutations)
-    }
-
-    /// The user keys of a namespace that have writes.
-    pub fn keys<'a>(&'a self, table: &'a Table) -> BTreeSet<&'a [u8]> {
-        self.of_table(table).map(|mutation| mutation.key.as_slice()).collect()
+    /// The user keys of a namespace that have writes, by their encoded key columns.
+    pub fn keys(&self, table: &Table) -> BTreeMap<&[u8], &[u8]> {
+        let keys = records_of(table.storage);
+        let range = self.by_key.range::<[u8], _>((Bound::Included(&keys.start[..]), Bound::Excluded(&keys.end[..])));
+        range.map(|(stored, _)| (&stored[PREFIX_BYTES..], stored.as_slice())).collect()
     }
 
     /// Whether a user key has writes.
-    pub fn has_key(&self, table: &Table, stored: &[u8]) -> bool {
-        self.of_table(table).any(|mutation| mutation.key == stored)
+    pub fn has_key(&self, stored: &[u8]) -> bool {
+        self.by_key.contains_key(stored)
     }
 
     /// What the replicas would have of a user key if its writes were sent now.
@@ -92,8 +104,8 @@ impl DeferredWrites {
         let known = record.as_deref().map(merge::context).transpose()?.unwrap_or_default();
         let now = Timestamp::from_millis(kv.router().tablets().multi().now().millis());
         let stamp = Timestamp(now.0 | (u64::from(kv.router().node().0) % Timestamp::NODES_MAX));
-        for mutation in self.of_table(table).filter(|mutation| mutation.key == stored) {
-            record = Some(mutation.change.apply(record.as_deref(), stamp)?);
+        for (run, number) in self.by_key.get(stored).into_iter().flatten() {
+            record = Some(self.runs[*run].mutations[number].change.apply(record.as_deref(), stamp)?);
         }
         let Some(record) = record else { return Ok(None) };
         let mut found = MultiRecords { kv, namespace, options }.decode(stored, &record)?;
@@ -107,22 +119,26 @@ impl DeferredWrites {
     /// Fails before the commit if it is known that the writes would fail after it: with 40001 or 57P03.
     pub fn check(&self, kv: &Kv) -> Result<()> {
         let catalog = kv.router().catalog();
-        for Run { table, options, mutations } in &self.0 {
+        for Run { table, options, mutations } in &self.runs {
             if catalog.table(table.id).is_none_or(|current| current.version != table.version) {
                 let message = format!("namespace \"{}\" was changed during the transaction", table.name);
                 return Err(
                     Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
                 );
             }
-            mutations.iter().try_for_each(|mutation| options.quorums(kv, table).check_key_writable(&mutation.key))?;
+            mutations.values().try_for_each(|mutation| options.quorums(kv, table).check_key_writable(&mutation.key))?;
         }
         Ok(())
     }
 
     /// Sends them after the commit.
     pub async fn send(self, kv: &Kv) -> Result<()> {
-        for Run { table, options, mutations } in self.0 {
-            options.quorums(kv, &table).write(mutations, false).await.map_err(partly_written)?;
+        for Run { table, options, mutations } in self.runs {
+            options
+                .quorums(kv, &table)
+                .write(mutations.into_values().collect(), false)
+                .await
+                .map_err(partly_written)?;
         }
         Ok(())
     }

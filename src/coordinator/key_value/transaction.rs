@@ -178,7 +178,7 @@ impl RecordTransaction {
     async fn get_multi(&self, name: &str, key: RecordKey<'_>) -> Result<Option<Record>> {
         let (records, namespace) = (Records(&self.coordinator), Records(&self.coordinator).namespace(name).await?);
         let stored = namespace.stored_key(key)?;
-        match self.deferred.has_key(&namespace.table, &stored) {
+        match self.deferred.has_key(&stored) {
             true => self.deferred.record(self.kv(), &namespace, &stored).await,
             false => records.get(name, key, &RecordOptions::default()).await,
         }
@@ -186,10 +186,16 @@ impl RecordTransaction {
 
     async fn list_multi(&self, name: &str, listing: &Listing) -> Result<Page> {
         let (records, namespace) = (Records(&self.coordinator), Records(&self.coordinator).namespace(name).await?);
-        let mut own = Accesses::new();
-        for stored in self.deferred.keys(&namespace.table) {
-            let write = Some(self.deferred.record(self.kv(), &namespace, stored).await?);
-            own.insert(stored[PREFIX_BYTES..].to_vec(), Access { is_locked: false, write });
+        let (mut own, mut listed) = (Accesses::new(), 0);
+        let written = self.deferred.keys(&namespace.table);
+        for (columns, stored) in written.into_iter().filter(|(columns, _)| listing.covers(columns)) {
+            // Each may cost a quorum read, and the page ends before the others.
+            if listed > listing.records_max() {
+                break;
+            }
+            let record = self.deferred.record(self.kv(), &namespace, stored).await?;
+            listed += usize::from(record.as_ref().is_some_and(|record| listing.takes(record)));
+            own.insert(columns.to_vec(), Access { is_locked: false, write: Some(record) });
             self.kv().router().env().yield_if_needed().await;
         }
         let list = async |reader: Reader<'_>| Reader { own: Some(&own), ..reader }.list(listing).await;

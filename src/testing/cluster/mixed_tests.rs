@@ -143,6 +143,33 @@ fn a_mixed_key_value_transaction_sees_its_own_writes() {
 }
 
 #[test]
+fn the_pages_of_a_mixed_key_value_transaction_have_its_writes() {
+    with_table_of(plan(1), |Scenario { machines, .. }| async move {
+        let create = "CREATE TABLE kv.notes (partition_key TEXT, clustering_key TEXT, value TEXT, \
+                      PRIMARY KEY (partition_key, clustering_key)) WITH (replication = 'multi', conflict = 'vector')";
+        let fill = "INSERT INTO kv.notes SELECT k, '', 'stored' FROM unnest('{a,c,e,h}'::text[]) k";
+        run_on(&machines.all[0], &[create, fill]).await;
+        let coordinator = machines.all[0].door(0).expect("it serves").coordinator;
+        let (records, options) = (coordinator.records(), RecordOptions::default());
+        let transaction = records.begin(TransactionOptions::default().with_mixed(true)).await.unwrap();
+        for (keys, value) in [(b"bdfg", Some(&b"own"[..])), (b"adhx", None)] {
+            for partition in keys.chunks(1) {
+                let (key, change) =
+                    (RecordKey { partition, clustering: b"" }, RecordChange::Write { value, context: None });
+                records.change_in(&transaction, "notes", key, change, &options).await.unwrap();
+            }
+        }
+        let (mut listed, mut next) = (Vec::new(), Some(Listing::new(1).unwrap()));
+        while let Some(listing) = next {
+            let page = transaction.list("notes", listing).await.unwrap();
+            listed.extend(page.records.iter().map(|record| record.key().partition[0]));
+            next = page.next.map(|cursor| Listing::new(1).unwrap().after(&cursor).unwrap());
+        }
+        assert_eq!(listed, b"bcefg");
+    });
+}
+
+#[test]
 fn not_null_covers_the_writes_of_open_transactions() {
     for plan in plans() {
         with_table_of(plan, |Scenario { machines, .. }| async move {
