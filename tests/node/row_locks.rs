@@ -9,7 +9,7 @@ use crate::{
 };
 use postgres::Client;
 use std::{
-    io::Write,
+    io::{Read, Write},
     panic::{AssertUnwindSafe, catch_unwind},
     thread::{scope, spawn},
     time::Instant,
@@ -21,7 +21,11 @@ const TABLES: &str = "DROP TABLE IF EXISTS child, t, other;
     CREATE OR REPLACE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         IF NEW.v < 0 THEN RAISE 'negative'; END IF;
         IF TG_OP = 'DELETE' AND OLD.v > 0 THEN RETURN OLD; END IF;
-        RETURN NEW; END $$";
+        RETURN NEW; END $$;
+    CREATE OR REPLACE FUNCTION checked(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+        IF n < 0 THEN RAISE 'negative' USING ERRCODE = 'NEG01'; END IF;
+        RETURN n; END $$;
+    CREATE OR REPLACE FUNCTION stable_next(n int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN n + 1; END'";
 const CHILD: &str = "CREATE TABLE child (u int REFERENCES t (u) ON DELETE CASCADE)";
 const GUARD: &str = "CREATE TRIGGER guard BEFORE UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION guard()";
 const DEFERRABLE: &str =
@@ -59,6 +63,18 @@ const UPSERTS: &[Meeting] = &[
         held: "UPDATE t SET v = 10 WHERE k = 1",
         waiting: "INSERT INTO t VALUES (1, 1, 0) ON CONFLICT (k) DO UPDATE SET v = t.v - 4",
         result: (FIRST_ROW, "6"),
+        ..MEETING
+    },
+    Meeting {
+        held: "UPDATE t SET v = 10 WHERE k = 1",
+        waiting: "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET v = checked(t.v - 4)",
+        result: (FIRST_ROW, "6"),
+        ..MEETING
+    },
+    Meeting {
+        held: "UPDATE t SET v = 10 WHERE k = 1",
+        waiting: "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET v = t.v / 2 RETURNING 1 / v",
+        result: (FIRST_ROW, "5"),
         ..MEETING
     },
     Meeting {
@@ -141,12 +157,27 @@ const TRIGGERS: &[Meeting] = &[
     },
 ];
 
-const ROUTINES: &[Meeting] = &[Meeting {
-    held: "UPDATE t SET v = 10 WHERE k = 1",
-    waiting: "DO $$ BEGIN CREATE TABLE other (k int); INSERT INTO other VALUES (1); UPDATE t SET v = v + 1; END $$",
-    result: ("SELECT sum(v) + (SELECT count(*) FROM other) FROM t", "23"),
-    ..MEETING
-}];
+/// The second transaction has changed the catalog when it meets the conflict.
+const DEFINITIONS: &[Meeting] = &[
+    Meeting {
+        held: "UPDATE t SET v = 10 WHERE k = 1",
+        waiting: "DO $$ BEGIN CREATE TABLE other (k int); INSERT INTO other VALUES (1); UPDATE t SET v = v + 1; END $$",
+        result: ("SELECT sum(v) + (SELECT count(*) FROM other) FROM t", "23"),
+        ..MEETING
+    },
+    Meeting {
+        held: "UPDATE t SET v = 10 WHERE k = 1",
+        waiting: "CREATE TABLE other AS SELECT * FROM t FOR UPDATE",
+        result: ("SELECT sum(v) FROM other", "10"),
+        ..MEETING
+    },
+    Meeting {
+        held: "UPDATE t SET v = 10 WHERE k = 1",
+        waiting: "DO $$ BEGIN CREATE TABLE child (k int); CREATE TABLE other AS SELECT * FROM t FOR SHARE; END $$",
+        result: ("SELECT sum(v) + (SELECT count(*) FROM child) FROM other", "10"),
+        ..MEETING
+    },
+];
 
 /// The second transaction waits for the first row, and must not hold later ones meanwhile.
 const fn in_order(setup: &'static str, waiting: &'static str) -> Meeting {
@@ -157,6 +188,12 @@ const fn in_order(setup: &'static str, waiting: &'static str) -> Meeting {
 const ORDERS: &[Meeting] = &[
     in_order("", "UPDATE t SET v = v + 1"),
     in_order(GUARD, "UPDATE t SET v = v + 1"),
+    in_order(GUARD, "UPDATE t SET v = v + 1 FROM generate_series(1, 12) n WHERE k = n"),
+    in_order(GUARD, "MERGE INTO t USING generate_series(1, 12) n ON k = n WHEN MATCHED THEN UPDATE SET v = v + 1"),
+    in_order("", "UPDATE t SET v = checked(v + 1)"),
+    in_order("", "UPDATE t SET v = stable_next(v)"),
+    in_order("", "UPDATE t SET v = v + 1 RETURNING checked(v)"),
+    in_order("", "SELECT FROM t FOR UPDATE; UPDATE t SET v = v + 1"),
     in_order("", "EXPLAIN ANALYZE UPDATE t SET v = v + 1"),
     in_order("", "UPDATE t SET v = v + 1 WHERE k IN (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12)"),
     in_order("ALTER TABLE t ADD CHECK (v >= 0)", "UPDATE t SET v = v + 1"),
@@ -234,6 +271,35 @@ fn a_routine_locks_only_the_row_that_it_takes(nodes: &[Node]) {
     }
 }
 
+fn a_cursor_that_skips_locks_only_the_fetched_rows(nodes: &[Node]) {
+    let next = "SELECT k FROM t ORDER BY k FOR UPDATE SKIP LOCKED";
+    let function = format!(
+        "CREATE OR REPLACE FUNCTION by_loop(OUT n int) LANGUAGE plpgsql
+        AS 'BEGIN FOR n IN {next} LOOP RETURN; END LOOP; END'"
+    );
+    let [mut first, mut second] = sessions(nodes, &function);
+    assert_eq!(rows(&mut first, "BEGIN; SELECT by_loop()"), [["1"]]);
+    assert_eq!(rows(&mut second, &format!("BEGIN; DECLARE jobs CURSOR FOR {next}; FETCH jobs")), [["2"]]);
+    run(&mut first, "UPDATE t SET v = 1 WHERE k = 3; COMMIT");
+    assert_eq!(rows(&mut second, "FETCH jobs"), [["4"]]);
+    run(&mut second, "UPDATE t SET v = 2 WHERE CURRENT OF jobs; COMMIT");
+    assert_eq!(rows(&mut first, "SELECT k FROM t WHERE v = 2"), [["4"]]);
+}
+
+fn copy_of_a_locking_query_goes_on_after_a_wait(nodes: &[Node]) {
+    let copy = "COPY (SELECT v FROM t WHERE k < 3 ORDER BY k FOR UPDATE) TO STDOUT";
+    let [mut first, mut second] = sessions(nodes, "");
+    run(&mut first, "BEGIN; UPDATE t SET v = 10 WHERE k = 2");
+    let running = spawn(move || {
+        let mut text = String::new();
+        second.copy_out(copy).unwrap().read_to_string(&mut text).unwrap();
+        text
+    });
+    await_waiter(nodes, || running.is_finished(), copy);
+    run(&mut first, "COMMIT");
+    assert_eq!(running.join().unwrap(), "0\n10\n");
+}
+
 fn a_procedure_goes_on_after_a_commit(nodes: &[Node]) {
     let batches =
         "DO $$ BEGIN FOR n IN 0..2 LOOP UPDATE t SET v = v + 1 WHERE (k - 1) / 4 = n; COMMIT; END LOOP; END $$";
@@ -259,6 +325,7 @@ fn copy_goes_on_after_a_wait(nodes: &[Node]) {
         ("", trigger, "t", "20,20,0", ""),
         ("", trigger, "t", "20,20,-1", "P0001"),
         (CHILD, delete, "child", "1", "23503"),
+        (CHILD, "ALTER TABLE t ADD w int", "child", "1", ""),
     ] {
         let [mut first, mut second] = sessions(nodes, setup);
         run(&mut first, &format!("BEGIN; {held}"));
@@ -300,11 +367,13 @@ fn a_key_whose_absence_was_read_is_a_serialization_failure(nodes: &[Node]) {
 
 fn check_all(nodes: &[Node], tries: usize) {
     let check = |part: &dyn Fn()| assert!((0..tries).any(|_| catch_unwind(AssertUnwindSafe(part)).is_ok()));
-    for meeting in [UPSERTS, KEYS, TRIGGERS, ROUTINES, ORDERS].into_iter().flatten() {
+    for meeting in [UPSERTS, KEYS, TRIGGERS, DEFINITIONS, ORDERS].into_iter().flatten() {
         check(&|| meet(nodes, meeting));
     }
     check(&|| other_statements_do_not_wait(nodes));
     check(&|| a_routine_locks_only_the_row_that_it_takes(nodes));
+    check(&|| a_cursor_that_skips_locks_only_the_fetched_rows(nodes));
+    check(&|| copy_of_a_locking_query_goes_on_after_a_wait(nodes));
     check(&|| a_procedure_goes_on_after_a_commit(nodes));
     check(&|| copy_goes_on_after_a_wait(nodes));
     check(&|| equal_updates_do_not_deadlock(nodes));

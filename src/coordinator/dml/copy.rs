@@ -5,7 +5,7 @@
 //! of others come first. TO: a query whose batches are written in the format asked for.
 
 use super::{
-    copy_lock::ignores_snapshot,
+    copy_lock::{ignores_snapshot, is_locking_copy},
     copy_rows::{ParsedRows, RowWriter},
     multi::Inserter,
     pipeline::bind,
@@ -25,6 +25,7 @@ use crate::{
         execution::{
             Execution,
             gather::Query,
+            kept::Kept,
             point::point_read,
             subplans::statement_context,
             write::{end_load, fail_load, layout, loader_for, send_packs},
@@ -85,6 +86,8 @@ pub struct CopyIn {
 /// A COPY TO that is under way.
 pub struct CopyOut {
     query: Query,
+    /// All rows of a query that locks them.
+    locked: Option<Kept>,
     writer: Writer,
     /// The order of the stream's columns in the batches; `None` as they are.
     order: Option<Vec<usize>>,
@@ -154,7 +157,17 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
             let columns = statement.fields.iter().map(|field| (field.name.clone(), field.data_type)).collect();
             match &statement.body {
                 sql::plan::Body::Query(node) => {
-                    start_copy_out(execution, node, None, columns, &copy.options, context).await
+                    let mut stream = start_copy_out(execution, node, None, columns, &copy.options, context).await?;
+                    if is_locking_copy(copy)
+                        && let CopyStream::Out(out) = &mut stream
+                    {
+                        let mut rows = Kept::counted(execution.connection.core.shard.scratch().budget());
+                        while let Some(batch) = execution.next_batch(&mut out.query).await? {
+                            rows.push(batch)?;
+                        }
+                        out.locked = Some(rows);
+                    }
+                    Ok(stream)
                 }
                 sql::plan::Body::PointRead(read) => {
                     let batch = point_read(execution, read, &context).await?;
@@ -323,7 +336,15 @@ async fn start_copy_out(
     let (names, types) = columns.into_iter().unzip();
     let writer = Writer::new(options.clone(), types, context.style());
     let query = execution.connection.preemptible().run(|| execution.query(node, context)).await?;
-    Ok(CopyStream::Out(Box::new(CopyOut { query, writer, order, names, state: OutState::Header, rows: 0 })))
+    Ok(CopyStream::Out(Box::new(CopyOut {
+        query,
+        locked: None,
+        writer,
+        order,
+        names,
+        state: OutState::Header,
+        rows: 0,
+    })))
 }
 
 pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> Result<Option<CopyRows>> {
@@ -335,7 +356,11 @@ pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> 
     if copy.state == OutState::Done {
         return Ok(None);
     }
-    match execution.next_batch(&mut copy.query).await? {
+    let next = match &mut copy.locked {
+        Some(rows) => rows.pop(),
+        None => execution.next_batch(&mut copy.query).await?,
+    };
+    match next {
         Some(batch) => {
             copy.query.check_room(execution.connection.core.shard.scratch().budget())?;
             copy.rows += batch.rows as u64;

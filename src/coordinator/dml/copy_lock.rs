@@ -1,5 +1,6 @@
 //! COPY FROM cannot run again, since the client sends its rows only once. So under READ COMMITTED it avoids the conflicts that other
 //! statements are retried for: it waits for schema changes before it takes any row, and its inserts are checked against no snapshot.
+//! A cursor that locks rows as they are fetched cannot run again either, and waits in the same way.
 
 use crate::{
     base::{features::Feature, value::Value},
@@ -8,6 +9,7 @@ use crate::{
         execution::{
             Execution,
             catch_up::current_plan,
+            locking::locks_of,
             plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
         },
         state::connection::Connection,
@@ -27,27 +29,50 @@ pub fn ignores_snapshot(connection: &Connection) -> bool {
         && connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
 }
 
-/// The table of a COPY FROM that has to hold it from the start.
-pub fn table_to_hold<'s>(statement: &'s Statement, connection: &Connection) -> Option<&'s Table> {
-    let Body::Utility(Utility::Copy(Copy { source: CopySource::Table { table, .. }, from: true, .. })) =
-        &statement.body
-    else {
-        return None;
-    };
-    (connection.settings.level() == Level::ReadCommitted && !table.is_multi()).then_some(&**table)
+/// Whether it is a COPY TO of a query that locks rows. It takes all locks before it sends a row, so that it can run again.
+pub fn is_locking_copy(copy: &Copy) -> bool {
+    let CopySource::Query(statement) = &copy.source else { return false };
+    matches!(&statement.body, Body::Query(plan) if !locks_of(plan).is_empty())
 }
 
-/// Waits for schema changes of that table and keeps later ones out. Returns a plan for the table as it is then.
-pub async fn hold_table(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<Arc<Statement>> {
-    for _ in 0..PLAN_TRIES_MAX {
-        let statement = current_plan(execution, plan, values).await?;
-        let Some(table) = table_to_hold(&statement, execution.connection) else { return Ok(statement) };
-        let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
-        match cancel.race(execution.transaction().use_table(table, timeout)).await {
-            Err(error) if error.is_stale_catalog() => execution.connection.refresh_catalog().await?,
-            used => return used.map(|()| statement),
+/// The tables that a statement has to hold from the start: that of a COPY FROM with those that it references, or those whose rows a
+/// cursor locks as they are fetched.
+fn tables_to_hold(statement: &Statement, connection: &Connection) -> Vec<Arc<Table>> {
+    let catalog = connection.catalog();
+    match &statement.body {
+        Body::Utility(Utility::Copy(Copy { source: CopySource::Table { table, .. }, from: true, .. })) => {
+            let parents = table.foreign_keys.iter().filter_map(|key| catalog.table(key.parent));
+            std::iter::once(table).chain(parents).filter(|table| !table.is_multi()).cloned().collect()
         }
-        execution.connection.open_transaction().kv.drop_snapshot();
+        Body::Query(plan) => {
+            locks_of(plan).into_iter().filter_map(|(table, _)| catalog.table(table).cloned()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether it is a COPY FROM that needs [`hold_tables`].
+pub fn holds_tables(statement: &Statement, connection: &Connection) -> bool {
+    matches!(&statement.body, Body::Utility(Utility::Copy(Copy { from: true, .. })))
+        && connection.settings.level() == Level::ReadCommitted
+}
+
+/// Waits for schema changes of those tables and keeps later ones out. Returns a plan for the tables as they are then.
+pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<Arc<Statement>> {
+    'plan: for _ in 0..PLAN_TRIES_MAX {
+        let statement = current_plan(execution, plan, values).await?;
+        let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+        for table in tables_to_hold(&statement, execution.connection) {
+            match cancel.race(execution.transaction().use_table(&table, timeout)).await {
+                Err(error) if error.is_stale_catalog() => {
+                    execution.connection.refresh_catalog().await?;
+                    execution.connection.open_transaction().kv.drop_snapshot();
+                    continue 'plan;
+                }
+                used => used?,
+            }
+        }
+        return Ok(statement);
     }
     Err(catalog_keeps_changing())
 }

@@ -1,9 +1,10 @@
 //! Serves the host calls for row locks, advisory locks and notifications.
 
-use super::{Execution, catch_up::before_nested_reads};
+use super::{Execution, catch_up::before_nested_reads, nested::locks_rows};
 use crate::{
     base::{
         batch::Column,
+        ids::TableId,
         limits::IDENTIFIER_BYTES_MAX,
         lock_mode::{LockMode, LockWait, RowLockMode},
         row,
@@ -13,11 +14,12 @@ use crate::{
     catalog::Table,
     coordinator::state::{connection::Connection, notifications::Action},
     error::{Error, Result},
-    kv::{AdvisoryKey, KeyState},
+    kv::{AdvisoryKey, KeyState, Level},
     rpc::calls::Notification,
     sql::{
-        expr::functions::locks::{Advisory, TransactionCall},
+        expr::functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
         modify::unique_positions,
+        plan::{Body, Node, Statement, expressions::walk},
     },
     txn::ReadView,
 };
@@ -75,6 +77,29 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             Value::Record(execution.connection.listening.channels().map(Value::text).collect())
         }
     })
+}
+
+/// The tables whose rows a query locks, each with whether it has SKIP LOCKED.
+pub fn locks_of(plan: &Node) -> Vec<(TableId, bool)> {
+    let (mut locks, mut pending) = (Vec::new(), vec![plan]);
+    while let Some(node) = pending.pop() {
+        if let Node::Filter { predicate, .. } = node {
+            walk(predicate, &mut |part| locks.extend(locked_table(part).map(|table| (table, skips_locked(part)))));
+        }
+        pending.extend(node.inputs());
+    }
+    locks
+}
+
+/// Whether a cursor locks each row only when it is fetched, and leaves the others to other workers. That takes a query that never
+/// has to run again: under READ COMMITTED, SKIP LOCKED also skips the rows that have changed.
+pub fn locks_on_fetch(statement: &Statement, connection: &Connection) -> bool {
+    let Body::Query(plan) = &statement.body else { return false };
+    if connection.settings.level() != Level::ReadCommitted || !locks_rows(statement) || !statement.subplans.is_empty() {
+        return false;
+    }
+    let locks = locks_of(plan);
+    !locks.is_empty() && locks.iter().all(|(_, skips)| *skips)
 }
 
 /// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants

@@ -10,6 +10,7 @@ use super::{
     gather::Query,
     host::runtime,
     kept::Kept,
+    locking::locks_on_fetch,
     nested_retry::NestedRetry,
     plan::CachedPlan,
     point::point_read,
@@ -212,6 +213,20 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
                 inner.apply_effects().await?;
                 (0, ready, None)
+            }
+            // A schema change can make the first lock stale, and only here can the statement still run again.
+            Body::Query(_) if wanted == ALL_ROWS && locks_on_fetch(&statement, inner.connection) => {
+                let (rows, ready, mut query) = start(&mut inner, &statement, values).await?;
+                if let Some(running) = &mut query {
+                    match inner.next_batch(running).await? {
+                        None => query = None,
+                        first => running.put_back(first),
+                    }
+                }
+                if query.is_none() {
+                    inner.apply_effects().await?;
+                }
+                (rows, ready, query)
             }
             // Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
             Body::Query(_) if locks_rows(&statement) => {

@@ -54,6 +54,7 @@ impl NestedRetry {
         let connection = &mut *caller.connection;
         connection.notices.truncate(self.notices);
         self.start.restore(connection).await?;
+        self.start.undo_definitions(connection).await?;
         if error.is_stale_catalog() {
             connection.refresh_catalog().await?;
         }

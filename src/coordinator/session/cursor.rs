@@ -16,8 +16,10 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
+    coordinator::dml::copy_lock::hold_tables,
     coordinator::execution::{
-        catch_up::current_plan, kept::Kept, nested::locks_rows, point::point_read, subplans::statement_context,
+        catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, point::point_read,
+        subplans::statement_context,
     },
     error::{Error, Result},
     sql::{
@@ -119,12 +121,16 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
 async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec<Value>) -> Result<Run> {
     // With a transaction, a read of one row takes its snapshot too.
     session.connection.open_transaction();
-    if locks_rows(&prepared.plan().last()) {
+    let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
+    if locks_rows(&prepared.plan().last()) && !locks_later {
         Box::pin(session.start(prepared.clone(), values)).await?;
         return Ok(std::mem::replace(&mut session.run, Run::None));
     }
     session.connection.start_statement();
-    let statement = current_plan(&mut session.execution(), prepared.plan(), &values).await?;
+    let statement = match locks_later {
+        true => Box::pin(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?,
+        false => current_plan(&mut session.execution(), prepared.plan(), &values).await?,
+    };
     let context = statement_context(&mut session.execution(), &statement, values).await?;
     match &statement.body {
         Body::Query(node) => {
@@ -239,9 +245,14 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
         return Ok(Some(fetching.count(first)));
     }
     session.state.context = portal.context.clone();
+    let current = portal.current.clone();
     let (batch, run) = match portal.suspended.take() {
         Some(Run::Query(mut query)) => {
+            session.connection.cursor_rows.resume_recording(current.as_ref());
             let next = session.execution().next_batch(&mut query).await;
+            let rows = next.as_ref().ok().and_then(Option::as_ref).map_or(0, |batch| batch.rows);
+            let next = session.connection.cursor_rows.note_rows(rows).and(next);
+            session.connection.cursor_rows.end_recording();
             let next = next
                 .and_then(|batch| query.check_room(session.connection.core.shard.scratch().budget()).map(|()| batch));
             if let Some(portal) = session.portals.get_mut(&fetching.cursor) {

@@ -100,6 +100,9 @@ impl Retry {
         self.conflicts += u32::from(is_free);
         connection.cancel.check()?;
         self.start.restore(connection).await?;
+        if is_free && !self.is_autocommit {
+            self.start.undo_definitions(connection).await?;
+        }
         // A damaged leader interrupts every try until it has handed over.
         if is_interrupted(&error) && self.tries_left < CONFLICT_TRIES_MAX - 3 {
             connection.core.shard.env().sleep(INTERRUPTED_PAUSE).await;

@@ -20,7 +20,7 @@ use crate::{
         ddl::run_define_with,
         dml::{
             copy::{CopyIn, CopyOut, CopyStream, abort_copy, feed_copy, finish_copy, next_of_copy, start_copy},
-            copy_lock::{hold_table, table_to_hold},
+            copy_lock::{hold_tables, holds_tables, is_locking_copy},
             run_change,
         },
         execution::{
@@ -44,6 +44,7 @@ use crate::{
         access::Need,
         parse::Tree,
         plan::{Body, Explain, Statement},
+        utility::Utility,
     },
 };
 use std::rc::Rc;
@@ -99,10 +100,11 @@ impl Session {
         {
             self.state.ahead.clear();
         }
-        if table_to_hold(&statement, &self.connection).is_some() {
-            statement = Box::pin(hold_table(&mut self.execution(), prepared.plan(), &values)).await?;
+        if holds_tables(&statement, &self.connection) {
+            statement = Box::pin(hold_tables(&mut self.execution(), prepared.plan(), &values)).await?;
         }
         let mut retry = match &statement.body {
+            Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => Retry::of_change(&self.execution()),
             // Boxed: every statement would have to have room for what these need, also on the stack.
             Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
             Body::Explain(explain) if !explain.shape.analyze => {
@@ -170,6 +172,9 @@ impl Session {
         let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
         if let Body::Explain(explain) = &statement.body {
             return Box::pin(self.start_explain(explain, values, prepared)).await;
+        }
+        if let Body::Utility(Utility::Copy(copy)) = &statement.body {
+            return Box::pin(self.begin_copy(copy, values)).await;
         }
         let (tag, batches) = if let Body::Define(_) = &statement.body {
             (Box::pin(run_define_with(&mut self.execution(), prepared.plan(), &values)).await?, None)

@@ -2,13 +2,17 @@
 //! the statement's reads and writes (`kv/transaction/refresh.rs`).
 
 use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, settings::SettingValues};
-use crate::{error::Result, kv::Mark};
+use crate::{
+    error::Result,
+    kv::{CatalogChange, Level, Mark},
+};
 use std::rc::Rc;
 
 /// Cheap to make: its parts are shared with the session until a statement changes them.
 pub struct Checkpoint {
     /// Where the transaction stood.
     pub mark: Mark,
+    catalog: Option<Box<CatalogChange>>,
     settings: SettingValues,
     drawn: Rc<DrawnValues>,
     locks: SessionLocks,
@@ -24,6 +28,7 @@ impl Checkpoint {
         let open = connection.transaction.as_ref();
         Checkpoint {
             mark: connection.mark(),
+            catalog: connection.catalog_change().cloned().map(Box::new),
             settings: connection.settings.values(),
             drawn: connection.sequences.values(),
             locks: connection.advisory.session_locks(),
@@ -31,6 +36,17 @@ impl Checkpoint {
             deferred: open.map_or(0, |open| open.deferred.len()),
             audited: open.map_or(0, |open| open.audited.len()),
         }
+    }
+
+    /// Under READ COMMITTED, takes back the schema changes of a statement that has met a conflict. Otherwise it could not run again.
+    pub async fn undo_definitions(&self, connection: &mut Connection) -> Result<()> {
+        if let Some(open) = &mut connection.transaction
+            && open.kv.level() == Level::ReadCommitted
+            && open.kv.has_defined_since(self.mark)
+        {
+            Box::pin(open.kv.undo_definitions(self.mark, self.catalog.as_deref().cloned())).await?;
+        }
+        Ok(())
     }
 
     /// Returns to it. That waits for the advisory locks that the attempt has released, if another session holds them now.

@@ -122,6 +122,12 @@ impl CursorRows {
         }
     }
 
+    /// The query of a cursor goes on, and may lock the rows that it produces.
+    pub fn resume_recording(&mut self, row: Option<&Rc<CursorRow>>) {
+        self.last_locked.clear();
+        self.recording = row.filter(|row| row.has_locks).map_or_else(Weak::new, Rc::downgrade);
+    }
+
     /// The client's statement locks a row.
     pub fn note_lock(&mut self, table: TableId, key: &[u8]) {
         if self.recording.strong_count() > 0 {

@@ -270,6 +270,18 @@ impl Transaction {
         Ok(())
     }
 
+    /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
+    /// `before` is the transaction's copy of the catalog at the mark. Row locks stay for the next attempt.
+    pub async fn undo_definitions(&mut self, mark: Mark, before: Option<CatalogChange>) -> Result<()> {
+        let first = mark.next_statement();
+        self.undo_statements(first..=self.statement, true).await?;
+        self.savepoints.push(Savepoint { statement: first, catalog_change: before });
+        catalog_change::undo_to_savepoint(self).await;
+        self.savepoints.pop();
+        self.catalog_statement = first - 1;
+        Ok(())
+    }
+
     /// After a failed statement: releases what was written and locked since the last savepoint, or since the beginning, so that
     /// other transactions need not wait for the client. The caller must roll back before it goes on, wholly or to a savepoint.
     pub async fn release_after_failure(&mut self) {

@@ -16,12 +16,13 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::Need,
-        expr::{Expr, functions::locks::row_lock},
+        expr::{Comparison, Expr, functions::locks::row_lock},
         names,
         parse::locking::WEAKER_LOCK,
         plan::{
+            SortKey,
             coordinated::{Nesting, Operation},
-            expressions::{column, columns, move_columns},
+            expressions::{column, columns, is_free_of_columns, is_volatile, move_columns},
             logical::Logical,
         },
         utility::Utility,
@@ -97,6 +98,9 @@ impl Binder<'_> {
                 if keys.iter().any(|(_, (_, wait))| *wait == LockWait::SkipLocked) =>
             {
                 Logical::Limit { input: Box::new(input.filtered(conditions)), limit, offset }
+            }
+            plan if needs_lock_order(&plan, &keys) => {
+                in_key_order(plan, fields.len()..fields.len() + keys.len()).filtered(conditions)
             }
             plan => plan.filtered(conditions),
         };
@@ -252,6 +256,38 @@ fn position_of(expression: &Expr) -> Option<usize> {
 
 fn key_column(position: usize) -> Expr {
     column(position, DataType::of(TypeKind::Bytea))
+}
+
+/// Whether a query waits for several rows in whatever order the tablets send them, so that two equal queries could deadlock.
+fn needs_lock_order(plan: &Logical, keys: &[Key]) -> bool {
+    let is_ordered = |operator: &Logical| matches!(operator, Logical::Sort { .. } | Logical::Limit { .. });
+    keys.iter().any(|(_, (_, wait))| *wait == LockWait::Wait)
+        && !plan.operators().any(|(operator, _)| is_ordered(operator))
+        && !plan.any_expression(&is_volatile)
+        && !is_one_row(plan)
+}
+
+/// Whether a plan reads one table by its whole primary key.
+pub(super) fn is_one_row(mut plan: &Logical) -> bool {
+    while let Logical::Project { input, .. } = plan {
+        plan = input;
+    }
+    let Logical::Filter { input, predicate } = plan else { return false };
+    let Logical::Scan { table, columns: scanned, .. } = &**input else { return false };
+    let fixed_column = |part: &Expr| {
+        let Expr::Compare { operator: Comparison::Equal, left, right } = part else { return None };
+        let sides = [(&**left, &**right), (&**right, &**left)];
+        let (side, _) = sides.into_iter().find(|(_, other)| is_free_of_columns(other))?;
+        scanned.get(position_of(side)?).copied()
+    };
+    let fixed: Vec<usize> = predicate.iter().filter_map(fixed_column).collect();
+    table.primary_key.is_some() && table.key_positions().all(|position| fixed.contains(&position))
+}
+
+/// Sorts rows by the keys in these columns, which is the order in which changes wait for rows.
+pub(super) fn in_key_order(plan: Logical, positions: Range<usize>) -> Logical {
+    let key = |position: usize| SortKey { expression: key_column(position), descending: false, nulls_first: false };
+    Logical::Sort { input: Box::new(plan), keys: positions.map(key).collect() }
 }
 
 /// The same plan with the keys to lock behind its columns.

@@ -4,6 +4,7 @@ use super::{
     Binder, Bound, Returning,
     constraint::located,
     from::Source,
+    locking::{in_key_order, is_one_row},
     scope::{Clause, Scope},
     target::Target,
     write::ChangeParts,
@@ -44,12 +45,14 @@ impl Modification {
         self.condition.iter().chain(values).chain(self.returning.iter().flat_map(|returning| &returning.expressions))
     }
 
-    /// The query for the rows with their new values, the positions of those values, and RETURNING.
-    fn into_query(self, table: &Table) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
+    /// The query for the rows with their new values, the positions of those values, and RETURNING. With `is_sorted` the values
+    /// are computed in the order of the rows' keys.
+    fn into_query(self, table: &Table, is_sorted: bool) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
         let Modification { rows, condition, assignments, returning } = self;
         let plan = rows.filtered(condition);
         // The table's own columns and the key; the others are read for RETURNING only.
         let own = table.readable_columns().count() + 1;
+        let plan = if is_sorted && !is_one_row(&plan) { in_key_order(plan, own - 1..own) } else { plan };
         let kept = if returning.is_some() { plan.width() } else { own };
         let types = plan.types().into_iter().enumerate().take(kept);
         let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
@@ -182,11 +185,17 @@ impl Binder<'_> {
         let table = target.table.clone();
         if table.is_multi() {
             self.check_multi_leader(target)?;
-            let (input, updated, returning) = change.into_query(&table);
+            let (input, updated, returning) = change.into_query(&table, false);
             return Ok(Bound::ChangeFound { table, input, updated, returning });
         }
         if !self.fits_fragments(target, &change) {
-            let (input, updated, returning) = change.into_query(&table);
+            // Each row is then locked before the next is computed, and equal statements must wait in the same order.
+            let values = change.assignments.iter().flatten().map(|(_, value)| value);
+            let is_sorted = self.calls_in(values) == RoutineCalls::Volatile
+                && self.calls_in(change.condition.iter()) != RoutineCalls::Volatile
+                && self.calls_in_plan(&change.rows) != RoutineCalls::Volatile
+                && !target.has_instead_triggers();
+            let (input, updated, returning) = change.into_query(&table, is_sorted);
             let source = updated.map_or(ChangeSource::Delete, ChangeSource::Update);
             return self.pipelined(target, ChangeParts { source, input, on_conflict: None, returning });
         }

@@ -12,7 +12,7 @@ use super::{
     lookup::values_of,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true},
-    row_locks::{self, is_row, row_key},
+    row_locks::{self, is_row, may_come_from_old_values, row_key},
     rows::{Row, Stage, decode},
 };
 use crate::{
@@ -247,12 +247,6 @@ impl<'p> Upsert<'p> {
         }
         Ok(())
     }
-}
-
-/// Whether an update might succeed with the values that another transaction is giving the row.
-fn may_come_from_old_values(error: &Error) -> bool {
-    let is_about_values = matches!(error.state().as_str().get(..2), Some("22" | "23" | "P0"));
-    is_about_values && error.state() != SqlState::UNIQUE_VIOLATION
 }
 
 fn affected_twice() -> Error {

@@ -1,5 +1,6 @@
 //! The unsent writes of the pipeline, and the statement numbers under which it sends them.
 
+use super::row_locks::may_come_from_old_values;
 use crate::{
     base::{ids::TableId, sqlstate::SqlState, time::Timestamp, write::Write},
     catalog::Table,
@@ -154,6 +155,19 @@ impl Output {
             Some((_, Outlet::Many(loader))) => fail_load(execution, &loader.flight(), error).await,
             _ => error,
         }
+    }
+
+    /// The same for a statement that can run again. If the error may come from a row that another transaction is changing, as in
+    /// RETURNING or a view's check option, the unsent writes first wait for that transaction, and their conflict replaces the error.
+    pub async fn fail_unless_stale(&mut self, execution: &mut Execution<'_>, error: Error) -> Error {
+        if matches!(self.pending, Some((_, Outlet::Few(_))))
+            && may_come_from_old_values(&error)
+            && let Err(earlier) = self.flush(execution).await
+            && earlier.state() != SqlState::UNIQUE_VIOLATION
+        {
+            return earlier;
+        }
+        self.fail(execution, error).await
     }
 
     /// All writes of the transaction so far, over a snapshot that is no older than any at which they were made. Otherwise rows and

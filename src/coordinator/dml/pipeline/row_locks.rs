@@ -1,6 +1,6 @@
 //! The row locks that the pipeline takes before it decides something about a row, so that the decision is about its last version.
 
-use super::{Pipeline, lookup, rows::Stage};
+use super::{Pipeline, rows::Stage};
 use crate::{
     base::{
         batch::Batch,
@@ -8,17 +8,19 @@ use crate::{
         key,
         limits::ORDERED_LOCKS_MAX,
         lock_mode::{LockWait, RowLockMode},
+        sqlstate::SqlState,
+        value::Value,
     },
     catalog::{Table, trigger::TriggerEvent},
     coordinator::{
         dml::insert::InsertInput,
         execution::{Execution, locking::unrecorded_values, write::layout},
     },
-    error::Result,
+    error::{Error, Result},
     kv::{KeyState, ReadSet, is_conflict},
     sql::{
         modify::{Layout, unique_positions},
-        plan::{Node, expressions::needs_coordinator},
+        plan::{expressions::RoutineCalls, write::Change},
     },
     txn::ReadView,
 };
@@ -27,47 +29,49 @@ use std::collections::{BTreeSet, VecDeque};
 /// Memory of the rows that are read ahead in order to lock them.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 
-/// BEFORE triggers lock rows one at a time, in whatever order the tablets send them, so two equal statements could deadlock. For
-/// such a change this reads the first rows of the input, locks them by primary key, and returns them.
+/// A change with BEFORE triggers or routines locks its rows piece by piece, in whatever order the tablets send them, so two equal
+/// statements could deadlock. For such a change this reads the first rows of the input, locks them by primary key, and returns them.
+///
+/// A volatile routine in the input must see the earlier rows written, so its rows are not read ahead. The binder sorts them instead.
 pub async fn lock_first_rows(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
-    stages: &[Stage],
-    (plan, input): (&Node, &mut InsertInput<'_>),
+    (change, stages): (&Change, &[Stage]),
+    input: &mut InsertInput<'_>,
 ) -> Result<VecDeque<Batch>> {
     let (mut ahead, mut keys, mut bytes) = (VecDeque::new(), Vec::new(), 0);
-    let [stage] = stages else { return Ok(ahead) };
-    let Some(mode) = stage.triggers.lock_mode().filter(|_| is_plain_scan(plan)) else { return Ok(ahead) };
+    let calls_routines = change.input_calls != RoutineCalls::None || change.row_calls != RoutineCalls::None;
+    let mode = stages.iter().filter_map(|stage| stage.triggers.lock_ahead(calls_routines)).min();
+    let Some(mode) = mode.filter(|_| change.input_calls != RoutineCalls::Volatile) else { return Ok(ahead) };
     while keys.len() < ORDERED_LOCKS_MAX
         && bytes < AHEAD_BYTES_MAX
         && let Some(batch) = input.next_rows(execution, false).await?
     {
-        let column = batch.columns.get(stage.rules.live.len());
-        for row in 0..batch.rows {
-            keys.push(lookup::row_key(column.map(|column| column.value(row)))?);
+        // The rows that MERGE inserts have no key.
+        for value in batch.columns.get(change.rules.live.len()).into_iter().flat_map(|column| column.values()) {
+            if let Value::Bytea(key) = value {
+                keys.push(key.to_vec());
+            }
         }
         bytes += batch.bytes();
         ahead.push_back(batch);
     }
     keys.sort_by(|left, right| left.get(key::PREFIX_BYTES..).cmp(&right.get(key::PREFIX_BYTES..)));
+    keys.dedup();
     keys.truncate(ORDERED_LOCKS_MAX);
     if keys.len() > 1 {
-        Box::pin(lock(execution, pipeline, &stage.rules.table, &keys, mode)).await?;
+        Box::pin(lock(execution, pipeline, &change.rules.table, &keys, mode)).await?;
     }
     Ok(ahead)
 }
 
-/// Whether a plan only scans its table and calls no routine, so that reading ahead changes nothing.
-fn is_plain_scan(mut plan: &Node) -> bool {
-    loop {
-        plan = match plan {
-            Node::Scan(_) => return true,
-            Node::Gather(gather) => &gather.input,
-            Node::Filter { input, predicate } if !needs_coordinator(predicate) => input,
-            Node::Project { input, expressions } if !expressions.iter().any(needs_coordinator) => input,
-            _ => return false,
-        };
-    }
+/// Whether a statement might not have failed with the values that another transaction is giving its rows. Routines may raise any
+/// state, so this excludes the classes that describe the server, the transaction or the statement's text.
+pub fn may_come_from_old_values(error: &Error) -> bool {
+    const OTHER_CLASSES: [&str; 12] = ["08", "0A", "25", "27", "40", "42", "53", "54", "55", "57", "58", "XX"];
+    let state = error.state();
+    let is_other = OTHER_CLASSES.iter().any(|class| state.as_str().starts_with(*class));
+    !is_other && state != SqlState::UNIQUE_VIOLATION && state != SqlState::SNAPSHOT_TOO_OLD
 }
 
 /// The mode in which a change locks a row whose new values are not known yet. `assigned` are the stored positions that it sets.

@@ -68,7 +68,7 @@ pub async fn run_write(execution: &mut Execution<'_>, plan: &WritePlan, context:
         (pipeline.output.statement_origin(scope.view), execution.connection.core.shard.scratch().budget().hold(0));
     let mut run = Run { pipeline, scope, origin, changed: BTreeSet::new(), held };
     match run_parts(execution, &mut run, plan).await {
-        Err(error) => Err(Box::pin(run.pipeline.output.fail(execution, error)).await),
+        Err(error) => Err(Box::pin(run.pipeline.output.fail_unless_stale(execution, error)).await),
         done => done,
     }
 }
@@ -157,7 +157,7 @@ async fn run_change(
     let budget = execution.connection.core.shard.scratch().budget().clone();
     let mut reader = RowReader { change, seen: may_repeat_rows(plan).then(BTreeSet::new), held: budget.hold(0) };
     let (mut count, mut returned) = (0, Kept::counted(&budget));
-    let mut ahead = lock_first_rows(execution, pipeline, &stages, (plan, input)).await?;
+    let mut ahead = lock_first_rows(execution, pipeline, (change, &stages[..]), input).await?;
     while let Some(batch) = next_input(execution, pipeline, change, (&mut ahead, input)).await? {
         for (action, rows) in reader.rows(&batch)? {
             let stage = &stages[action];
@@ -278,7 +278,7 @@ fn may_repeat_rows(mut plan: &Node) -> bool {
         plan = match plan {
             Node::Scan(_) | Node::Values { .. } => return false,
             Node::Gather(gather) => &gather.input,
-            Node::Filter { input, .. } | Node::Project { input, .. } => input,
+            Node::Filter { input, .. } | Node::Project { input, .. } | Node::Sort { input, .. } => input,
             Node::HashJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
             | Node::MergeJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
             | Node::LoopJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. } => left,

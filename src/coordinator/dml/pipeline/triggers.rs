@@ -83,9 +83,10 @@ impl RowTriggers {
         triggers
     }
 
-    /// The mode in which rows are locked before their triggers fire, if they are.
-    pub fn lock_mode(&self) -> Option<RowLockMode> {
-        self.lock.filter(|_| self.has_before())
+    /// The mode in which the first old rows are locked ahead of their changes, if these are sent piece by piece.
+    pub fn lock_ahead(&self, calls_routines: bool) -> Option<RowLockMode> {
+        let mode = self.lock?;
+        if self.has_before() { Some(mode) } else { calls_routines.then_some(RowLockMode::NoKeyUpdate) }
     }
 
     pub fn has_before(&self) -> bool {

@@ -144,6 +144,13 @@ pub(crate) fn locked_table(expr: &Expr) -> Option<TableId> {
     function.entry().filter(|entry| entry.signature.name == LOCK_ROW).map(|_| TableId(*table as u32))
 }
 
+/// Whether such a call skips a row that it cannot lock.
+pub(crate) fn skips_locked(expr: &Expr) -> bool {
+    let Expr::Call { arguments, .. } = expr else { return false };
+    let Some(Expr::Literal { value: Value::Int8(wait), .. }) = arguments.get(3) else { return false };
+    *wait == LockWait::SkipLocked as i64
+}
+
 fn lock_row(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     // An outer join in a subquery has no row of the table here.
     if matches!(arguments.first(), Some(Value::Null)) {
