@@ -21,7 +21,7 @@ use crate::{
 };
 use std::time::Duration;
 
-const OUTCOMES: IndexId = IndexId(20);
+const OUTCOMES: IndexId = IndexId(24);
 /// For how long a row is tried while others change it or its tablet has no leader, and the pause between two tries.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -89,7 +89,8 @@ pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, v
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
     if execution.state.depth > 0 {
-        // The snapshot follows the table locks only after the client's statement.
+        Box::pin(execution.connection.renew_unused_snapshot()).await?;
+        // Any other snapshot follows the table locks only after the client's statement.
         Box::pin(execution.connection.check_own_indexes()).await?;
     }
     Ok(tag)

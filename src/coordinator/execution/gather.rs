@@ -29,7 +29,7 @@ use crate::{
         FragmentStream,
         scratch::{Scratch, ScratchFile},
     },
-    kv::{ReadSet, Recorder},
+    kv::{InnerReads, ReadSet},
     rpc::Reread,
     sql::{
         self,
@@ -82,7 +82,7 @@ pub struct Query {
     scanned: ScannedReplicas,
     clock: Option<Clock>,
     /// Gets the reads of the queries that this one starts.
-    recorder: Option<Recorder>,
+    recorder: Option<InnerReads>,
 }
 
 /// Where a source of the executor gets its batches.
@@ -213,12 +213,12 @@ impl Query {
             reads.give_up();
         }
         if self.feeds.iter().any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_))) {
-            self.recorder = Some(reads.recorder());
+            self.recorder = Some(reads.inner_reads());
         }
     }
 
     /// The same for a query that another one starts.
-    pub(super) fn record(&mut self, recorder: &Recorder) {
+    pub(super) fn record(&mut self, recorder: &InnerReads) {
         if !self.list_reads(&mut |tablet, read| recorder.add(tablet, read)) {
             recorder.give_up();
         }

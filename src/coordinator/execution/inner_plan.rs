@@ -10,7 +10,7 @@ use crate::{
     base::{batch::Batch, value::Value},
     coordinator::state::{replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
-    kv::Recorder,
+    kv::InnerReads,
     sql::{
         execute::{Clock, Measurements, SubplanMeasurements},
         expr::{Context, Expr, context::SpilledRows},
@@ -31,7 +31,7 @@ pub struct Parent {
     pub deadline: Option<Duration>,
     /// Set under EXPLAIN ANALYZE.
     pub clock: Option<Clock>,
-    pub recorder: Option<Recorder>,
+    pub recorder: Option<InnerReads>,
 }
 
 impl Parent {

@@ -56,7 +56,11 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             Value::Bool(is_granted)
         }
         TransactionCall::Lock { lock, is_for_session, waits } => {
-            Value::Bool(execution.connection.lock_advisory(named(lock), is_for_session, waits).await?)
+            let is_granted = execution.connection.lock_advisory(named(lock), is_for_session, waits).await?;
+            if is_granted && execution.state.depth > 0 {
+                Box::pin(execution.connection.renew_unused_snapshot()).await?;
+            }
+            Value::Bool(is_granted)
         }
         TransactionCall::Unlock(lock) => {
             let was_held = execution.connection.advisory.unlock(named(lock)).await;

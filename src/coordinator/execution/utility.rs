@@ -25,6 +25,9 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
                 execution.connection.lock_table_in(*table, *mode, wait).await?;
             }
             execution.connection.open_transaction().kv.rely_on_names();
+            if execution.state.depth > 0 {
+                Box::pin(execution.connection.renew_unused_snapshot()).await?;
+            }
         }
         Utility::Listen(channel) => execution.connection.on_commit(Action::Listen(channel.clone()))?,
         Utility::Unlisten(channel) => execution.connection.on_commit(Action::Unlisten(channel.clone()))?,

@@ -4,6 +4,9 @@
 //! lock, the snapshot moves forward if all that the transaction has read is unchanged (`kv/transaction/refresh.rs`). If only that
 //! statement's own reads have changed, it runs once more. `session/after_lock.rs` decides when either is allowed.
 //!
+//! Not every routine can run again: it may commit or change the schema. But a transaction that has read nothing has not used its
+//! snapshot yet, so it takes a new one as soon as a routine is granted an advisory lock or a table lock.
+//!
 //! If the snapshot stays, a locked table may have rows that it does not show. An index that the transaction builds has the entries
 //! of those rows, so its statements do not read that index.
 
@@ -80,6 +83,20 @@ impl Connection {
         if self.granted.is_pending && self.kv().is_some_and(|kv| kv.snapshot().is_some()) {
             self.granted.tables.entry(table).or_insert(false);
         }
+    }
+
+    /// Follows a routine's lock: replaces a snapshot at which nothing was read. The client's statement still ends with
+    /// [`Connection::follow_locks`].
+    pub async fn renew_unused_snapshot(&mut self) -> Result<()> {
+        if !self.granted.is_pending || !self.kv().is_some_and(|kv| kv.snapshot().is_some() && kv.has_read_nothing()) {
+            return Ok(());
+        }
+        let (made, cancel) = (self.made_by_now(), self.cancel.clone());
+        let open = self.open_transaction();
+        if cancel.race(open.kv.follow_lock(None, open.made == made)).await? == AfterLock::Moved {
+            open.made = made;
+        }
+        Ok(())
     }
 
     /// Moves the snapshot past the locks that were granted. Returns true if the client's statement must run again for that, which

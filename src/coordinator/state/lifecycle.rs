@@ -142,8 +142,17 @@ impl Connection {
             return Err(error);
         }
         let tightened = self.catalog_change().map(|change| Tightened::between(&change.base, &change.current));
-        let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
-        let committed = kv.commit().await;
+        let Some(SessionTransaction { kv, audited, actions, outcome, .. }) = self.transaction.take() else {
+            return Ok(());
+        };
+        let recorded = outcome.map(|_| kv.id().0);
+        let committed = kv.commit().await.map_err(|error| match recorded {
+            // In autocommit the client has not received the id.
+            Some(id) if error.effect() == Effect::Unknown => {
+                error.with_hint(format!("Ask for its outcome with SELECT txid_status({id}) before running it again."))
+            }
+            _ => error,
+        });
         self.note_commit(&committed);
         if committed.is_ok()
             && let Some(warning) = self.listening.commit(actions).await

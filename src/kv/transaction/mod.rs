@@ -11,6 +11,7 @@
 mod by_core;
 mod catalog_change;
 mod commit;
+mod inner_reads;
 mod load;
 mod lock;
 mod one_round;
@@ -27,6 +28,7 @@ mod write;
 
 pub use catalog_change::CatalogChange;
 pub(super) use commit::{Forgettable, outcome_unknown};
+pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
 pub use refresh::{AfterLock, Mark, ReadSet};

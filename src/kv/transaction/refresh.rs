@@ -24,7 +24,7 @@
 //! many who change one row, each would be overtaken by the others.
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
-use super::{Recorder, Transaction, all};
+use super::{InnerReads, Recorder, Transaction, all};
 use crate::{
     base::{
         ids::{StorageId, TabletId},
@@ -48,6 +48,8 @@ use std::{
 #[derive(Default)]
 pub struct ReadSet {
     list: Vec<(TabletId, Reread)>,
+    /// One for each query that starts further reads while it runs.
+    inner: Vec<InnerReads>,
     /// More was read than is remembered, or what was read cannot be watched.
     unknown: bool,
     /// Alive while a running statement will read more at the snapshot; see [`Transaction::hold_snapshot`].
@@ -92,25 +94,41 @@ impl ReadSet {
         self.pin();
     }
 
-    /// For reads that begin later, without the transaction at hand. The snapshot stays from here on.
-    pub fn recorder(&mut self) -> Recorder {
-        self.pin();
-        self.recorder.clone()
+    /// For reads that begin later, without the transaction at hand. The snapshot stays while the result or a clone of it lives.
+    pub fn inner_reads(&mut self) -> InnerReads {
+        let reads = InnerReads::new(self.recorder.clone());
+        if self.unknown || self.inner.iter().map(|it| it.count().max(1)).sum::<usize>() >= READS_REMEMBERED_MAX {
+            self.pin();
+        } else {
+            self.inner.push(reads.clone());
+        }
+        reads
+    }
+
+    /// The remembered reads before a mark, or all of them. Those of `list` come first, at the same positions.
+    fn before(&self, mark: Option<Mark>) -> Vec<(TabletId, Reread)> {
+        let (listed, inner) = mark.map_or((usize::MAX, usize::MAX), |mark| (mark.reads, mark.inner));
+        let mut reads: Vec<(TabletId, Reread)> = self.list.iter().take(listed).cloned().collect();
+        for query in self.inner.iter().take(inner) {
+            query.append_to(&mut reads);
+        }
+        reads
     }
 
     /// From here on the snapshot stays.
     pub(super) fn pin(&mut self) {
         self.unknown = true;
-        self.list = Vec::new();
+        (self.list, self.inner) = (Vec::new(), Vec::new());
     }
 
     /// Forgets what was read since a mark; false if more was read before it than is remembered.
     fn go_back(&mut self, mark: Mark) -> bool {
-        if mark.reads == 0 && !mark.unknown {
+        if mark.reads == 0 && mark.inner == 0 && !mark.unknown {
             self.unknown = false;
         }
         self.recorder.truncate(mark.recorded);
         self.list.truncate(mark.reads);
+        self.inner.truncate(mark.inner);
         !self.unknown
     }
 
@@ -123,12 +141,12 @@ impl ReadSet {
 
     /// Whether nothing was read, or is about to be.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.is_complete()
+        self.list.is_empty() && self.inner.is_empty() && self.is_complete()
     }
 
-    /// Whether the list has all reads that a later snapshot must agree with.
+    /// Whether all reads are remembered that a later snapshot must agree with.
     fn is_complete(&self) -> bool {
-        !self.unknown && self.hold.strong_count() == 0
+        !self.unknown && self.hold.strong_count() == 0 && self.inner.iter().all(InnerReads::is_complete)
     }
 }
 
@@ -136,6 +154,7 @@ impl ReadSet {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mark {
     reads: usize,
+    inner: usize,
     recorded: usize,
     unknown: bool,
     statement: u32,
@@ -149,8 +168,14 @@ impl Mark {
 }
 
 pub(super) fn mark(transaction: &Transaction) -> Mark {
-    let ReadSet { list, unknown, recorder, .. } = &transaction.reads;
-    Mark { reads: list.len(), recorded: recorder.len(), unknown: *unknown, statement: transaction.statement }
+    let ReadSet { list, inner, unknown, recorder, .. } = &transaction.reads;
+    Mark {
+        reads: list.len(),
+        inner: inner.len(),
+        recorded: recorder.len(),
+        unknown: *unknown,
+        statement: transaction.statement,
+    }
 }
 
 /// See [`Transaction::refresh`].
@@ -182,7 +207,7 @@ pub(super) async fn follow_lock(
     without_epoch: bool,
 ) -> Result<AfterLock> {
     let Some(from) = transaction.snapshot.as_ref().map(|old| old.timestamp()) else { return Ok(AfterLock::Moved) };
-    if transaction.reads.unknown || transaction.reads.has_stayed {
+    if !transaction.reads.is_complete() || transaction.reads.has_stayed {
         return Ok(AfterLock::Stays);
     }
     catch_up_with_writes(transaction, without_epoch).await?;
@@ -190,11 +215,10 @@ pub(super) async fn follow_lock(
     if now.timestamp() == from || move_to_now(transaction).await? {
         return Ok(AfterLock::Moved);
     }
-    let reads = &transaction.reads.list;
-    if let Some(earlier) = again_from.and_then(|mark| reads.get(..mark.reads))
-        && compare(transaction, earlier, from, now.timestamp()).await?.is_some()
+    if again_from.is_some()
+        && compare(transaction, &transaction.reads.before(again_from), from, now.timestamp()).await?.is_some()
         // A tablet also reports a change if it has too many rows to compare. The statement's reads may then be unchanged.
-        && compare(transaction, reads, from, from).await?.is_some()
+        && compare(transaction, &transaction.reads.before(None), from, from).await?.is_some()
     {
         return Ok(AfterLock::RunAgain);
     }
@@ -236,7 +260,8 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     }
     let router = transaction.kv.router();
     let (catalog, new) = (router.catalog(), router.tablets().own().begin_snapshot());
-    let Some(moved) = compare(transaction, &transaction.reads.list, old.timestamp(), new.timestamp()).await? else {
+    let reads = transaction.reads.before(None);
+    let Some(moved) = compare(transaction, &reads, old.timestamp(), new.timestamp()).await? else {
         return Ok(false);
     };
     transaction.snapshot = Some(Rc::new(new));

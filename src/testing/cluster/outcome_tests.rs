@@ -58,6 +58,9 @@ fn the_status_follows_the_transaction_until_it_is_forgotten() {
         }
         assert!(has_status(asker, 12345, "unknown").await);
 
+        // This leaves rows in the system tablet that must not be taken for outcomes.
+        done(writer, "CREATE TABLE gone (k INT PRIMARY KEY) WITH (replication = 'multi')").await;
+        done(writer, "DROP TABLE gone").await;
         let open = id_after(writer, "BEGIN; SELECT txid_current()").await;
         forget_before(meter.door(0, 0).coordinator.shard().kv(), Timestamp::MAX).await.unwrap();
         for id in ids {

@@ -200,6 +200,8 @@ fn the_snapshot_follows_a_lock_unless_something_read_has_changed() {
             for (first, expected) in [
                 ("SELECT * FROM notes", "Int8(1)"),
                 (COUNT_LOANS, "Int8(0)"),
+                ("SELECT (SELECT max(id) FROM notes WHERE id >= books.id + 0 * random()) FROM books", "Int8(1)"),
+                ("SELECT (SELECT max(id) FROM loans WHERE id >= books.id + 0 * random()) FROM books", "Int8(0)"),
                 ("DECLARE c CURSOR FOR SELECT * FROM notes", "Int8(0)"),
             ] {
                 pair.reset(LOANS).await;
@@ -207,6 +209,26 @@ fn the_snapshot_follows_a_lock_unless_something_read_has_changed() {
                 done(&mut pair.two, "INSERT INTO loans VALUES (1, 1)").await;
                 done(&mut pair.one, lock).await;
                 assert_eq!(told(&mut pair.one, COUNT_LOANS).await, expected, "{first}; {lock}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_routine_that_cannot_run_again_and_begins_with_a_lock_sees_the_previous_holder() {
+    with_pair(async |pair| {
+        let note = "INSERT INTO notes SELECT count(*) FROM loans";
+        for lock in
+            ["PERFORM pg_advisory_xact_lock(4)", "LOCK TABLE books", "ALTER TABLE books ADD IF NOT EXISTS n INT"]
+        {
+            for routine in [
+                format!("DO $$BEGIN {lock}; {note}; COMMIT; END$$"),
+                format!("BEGIN; DO $$BEGIN {lock}; {note}; CREATE TABLE own (k INT); END$$; COMMIT"),
+            ] {
+                pair.reset(LOANS).await;
+                done(&mut pair.two, &format!("BEGIN; DO $$BEGIN {lock}; END$$; INSERT INTO loans VALUES (1, 1)")).await;
+                assert_eq!(pair.after_commit(&routine).await, "", "{routine}");
+                assert_eq!(told(&mut pair.two, "SELECT id FROM notes").await, "Int4(1)", "{routine}");
             }
         }
     });
