@@ -240,12 +240,27 @@ impl Transactions {
         let look = match self.look(writer.transaction, &bulk, None).await {
             Ok(look) => Some(look),
             Err(Stop::Open { .. }) => None,
+            // The installation waits for that transaction, and looks again.
+            Err(Stop::Failed(failure)) if self.may_be_deleted(writer.transaction, &failure) => None,
             Err(Stop::Failed(failure)) => return Err(failure),
         };
         let mut state = self.0.state.borrow_mut();
         let load = &mut writer.open(&mut state)?.load;
         (load.bulk, load.look) = (Some(bulk), look);
         Ok(())
+    }
+
+    /// Whether a failure is a duplicate key that another transaction may be deleting.
+    fn may_be_deleted(&self, transaction: TransactionId, failure: &Failure) -> bool {
+        let key = match failure {
+            Failure::Duplicate { key, .. } => key,
+            Failure::OfRow(_, failure) => return self.may_be_deleted(transaction, failure),
+            Failure::Error(_) => return false,
+        };
+        let state = self.0.state.borrow();
+        let mut holders = state.locks.holders_against(key_hash(key), LockMode::of_write(false));
+        let others = |pending: &Pending| pending.transaction != Some(transaction);
+        holders.any(|holder| holder != transaction) || state.pending.on_key(key, others).is_some()
     }
 
     /// Sorts a bulk, and returns the SSTables that have to be logged for it.

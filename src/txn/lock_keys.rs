@@ -25,7 +25,7 @@ pub struct LockRequest {
     /// A key that has changed since the snapshot is skipped, instead of making the statement stale.
     pub skips_changed: bool,
     /// The keys are checked but their locks are not kept, as when the transaction has locked the whole table. KEY SHARE then waits
-    /// only for transactions that have deleted the key.
+    /// for the transactions that have written the key, and not for those that have only locked it.
     pub is_covered: bool,
 }
 
@@ -109,9 +109,11 @@ impl Transactions {
         if mode != LockMode::AccessShare {
             return take_lock(&mut state, writer, key, mode);
         }
-        let deletes = |holder| state.open.get(&holder).is_some_and(|open| open.buffer.newest(key) == Own::Deleted);
-        let needs_lock = !is_covered || state.locks.holders_against(key_hash(key), mode).any(deletes);
-        if needs_lock && let Some(obstacle) = acquire(&mut state, writer, key, mode)? {
+        // SHARE is the weakest mode that waits for an update too.
+        let awaited = if is_covered { LockMode::RowShare } else { mode };
+        let writes = |holder| state.open.get(&holder).is_some_and(|open| open.buffer.newest(key) != Own::Nothing);
+        let needs_lock = !is_covered || state.locks.holders_against(key_hash(key), awaited).any(writes);
+        if needs_lock && let Some(obstacle) = acquire(&mut state, writer, key, awaited)? {
             return Ok(Some(obstacle));
         }
         // Commits that begin under a KEY SHARE lock are no deletes, and on a hot row there is always one.

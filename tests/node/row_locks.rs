@@ -84,6 +84,13 @@ const UPSERTS: &[Meeting] = &[
         ..MEETING
     },
     Meeting {
+        held: "UPDATE t SET v = 1 WHERE k = 1",
+        waiting: "INSERT INTO t VALUES (20, 1, 7) ON CONFLICT DO NOTHING",
+        then: "DELETE FROM t WHERE k = 1",
+        result: ("SELECT k FROM t WHERE u = 1", "20"),
+        ..MEETING
+    },
+    Meeting {
         held: "UPDATE t SET u = 30 WHERE k = 1",
         waiting: "INSERT INTO t VALUES (20, 1, 7) ON CONFLICT DO NOTHING",
         result: ("SELECT k FROM t WHERE u = 1", "20"),
@@ -114,6 +121,13 @@ const KEYS: &[Meeting] = &[
         then: "DELETE FROM t WHERE k = 1",
         state: "23503",
         result: (FIRST_ROW, ""),
+    },
+    // So many rows become a bulk load.
+    Meeting {
+        held: "DELETE FROM t WHERE k = 12",
+        waiting: "INSERT INTO t SELECT generate_series(12, 40000)",
+        result: ("SELECT count(*) FROM t", "40000"),
+        ..MEETING
     },
     Meeting {
         setup: CHILD,
@@ -199,6 +213,22 @@ const ORDERS: &[Meeting] = &[
     in_order("ALTER TABLE t ADD CHECK (v >= 0)", "UPDATE t SET v = v + 1"),
     in_order("", "INSERT INTO t SELECT generate_series(1, 12) ON CONFLICT (k) DO UPDATE SET v = t.v + 1"),
     in_order("", "INSERT INTO t SELECT generate_series(1, 12) ON CONFLICT (k) DO UPDATE SET v = t.v + 1 WHERE t.v < 9"),
+    Meeting {
+        held: "INSERT INTO t VALUES (0, 0, 1)",
+        ..in_order(
+            "DELETE FROM t WHERE k = 1",
+            "INSERT INTO t SELECT k FROM generate_series(0, 12) k WHERE k <> 1
+            ON CONFLICT (k) DO UPDATE SET v = t.v + 1 WHERE t.v < 9",
+        )
+    },
+    Meeting {
+        setup: CHILD,
+        held: "SELECT FROM t WHERE k = 1 FOR UPDATE",
+        waiting: "INSERT INTO child SELECT generate_series(1, 12)",
+        then: "SELECT FROM t FOR UPDATE",
+        result: ("SELECT count(*) FROM child", "12"),
+        ..MEETING
+    },
     Meeting {
         held: "INSERT INTO t VALUES (21)",
         waiting: "INSERT INTO t SELECT generate_series(21, 32)",
@@ -356,11 +386,16 @@ fn equal_updates_do_not_deadlock(nodes: &[Node]) {
 }
 
 fn a_key_whose_absence_was_read_is_a_serialization_failure(nodes: &[Node]) {
-    let [mut first, mut second] = sessions(nodes, "");
-    for (key, read, expected) in [(13, "SELECT max(k) FROM t", "40001"), (14, FIRST_ROW, "23505")] {
+    let [mut first, mut second] = sessions(nodes, DEFERRABLE);
+    for (read, [theirs, own], expected) in [
+        ("SELECT max(k) FROM t", ["t VALUES (13)"; 2], "40001"),
+        (FIRST_ROW, ["t VALUES (14)"; 2], "23505"),
+        ("SELECT max(u) FROM other", ["other VALUES (2, 2)", "other VALUES (3, 2)"], "40001"),
+        ("SELECT max(u) FROM other", ["t VALUES (15)", "other VALUES (3, 1)"], "23505"),
+    ] {
         run(&mut first, &format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {read}"));
-        run(&mut second, &format!("INSERT INTO t VALUES ({key})"));
-        assert_eq!(state(&mut first, &format!("INSERT INTO t VALUES ({key})")), expected);
+        run(&mut second, &format!("INSERT INTO {theirs}"));
+        assert_eq!(state(&mut first, &format!("INSERT INTO {own}")), expected, "{own}");
         run(&mut first, "ROLLBACK");
     }
 }

@@ -71,11 +71,11 @@ impl Connection {
         }
     }
 
-    /// See [`kv::Transaction::outlast_deletes`](crate::kv::Transaction::outlast_deletes).
-    pub async fn outlast_deletes(&mut self, table: &Table, keys: &[Vec<u8>]) -> Result<bool> {
+    /// See [`kv::Transaction::outlast_writers`](crate::kv::Transaction::outlast_writers).
+    pub async fn outlast_writers(&mut self, table: &Table, keys: &[Vec<u8>]) -> Result<bool> {
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
         let Some(used) = self.use_for_locks(table) else { return Ok(true) };
-        cancel.race(self.open_transaction().kv.outlast_deletes(vec![used], keys, timeout)).await
+        cancel.race(self.open_transaction().kv.outlast_writers(vec![used], keys, timeout)).await
     }
 
     /// `None` if no other transaction can write to the table, or if some nodes do not know row locks yet.

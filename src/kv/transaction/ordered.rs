@@ -107,9 +107,9 @@ impl Transaction {
         conflict.map_or(Ok(()), Err)
     }
 
-    /// Waits for the transactions that have deleted any of these user keys, and tells whether all keys still have values.
+    /// Waits for the transactions that have written any of these user keys, and tells whether all keys still have values.
     /// It keeps no lock.
-    pub async fn outlast_deletes(
+    pub async fn outlast_writers(
         &mut self,
         tables: Vec<TableUse>,
         keys: &[Vec<u8>],

@@ -4,8 +4,8 @@
 //! transaction was faster, with the same key or with the updated row, the statement runs again at a later snapshot, or fails
 //! with 40001 (`session/retry.rs`). The snapshot does not show what the statement itself has done; [`Done`] remembers that.
 //!
-//! A row that is skipped leaves no write that could meet the other transaction. So DO NOTHING waits for those that are deleting the
-//! keys, and DO UPDATE with a condition locks the rows first.
+//! A row that is skipped leaves no write that could meet the other transaction. So DO NOTHING waits for those that have written the
+//! existing rows, and DO UPDATE with a condition locks the rows first.
 
 use super::{
     Pipeline,
@@ -120,8 +120,7 @@ impl<'p> Upsert<'p> {
         let behind = entries.iter().filter(|(key, _)| self.update.is_some() && !is_row(key));
         let behind = behind.map(|(key, value)| row_key(table, &layout, key, value)).collect::<Result<_>>()?;
         let (stored, _stored_held) = values_of(execution, behind, view).await?;
-        let met = keys.iter().flatten().filter_map(|key| entries.get_key_value(key)).collect();
-        self.settle(execution, pipeline, (table, &layout), met).await?;
+        self.settle(execution, pipeline, (table, &layout), (&keys[..], &entries)).await?;
         for (row, keys) in proposed.into_iter().zip(keys) {
             let (key, value) = match (self.found(&keys, &entries), &self.update) {
                 (Found::Nothing, _) => {
@@ -159,27 +158,34 @@ impl<'p> Upsert<'p> {
         Ok(())
     }
 
-    /// Makes sure that no other transaction is changing what the existing keys, given with their values, are about to decide.
+    /// Makes sure that no other transaction is changing the existing rows that are about to decide something. `keys` are those of
+    /// the proposed rows, and `entries` has those that exist.
     async fn settle(
         &self,
         execution: &mut Execution<'_>,
         pipeline: &mut Pipeline,
         (table, layout): (&Table, &Layout<'_>),
-        met: Vec<(&Vec<u8>, &Vec<u8>)>,
+        (keys, entries): (&[Vec<Vec<u8>>], &Values),
     ) -> Result<()> {
-        match &self.update {
-            None => {
-                let keys: Vec<Vec<u8>> = met.into_iter().map(|(key, _)| key.clone()).collect();
-                let remain = Box::pin(row_locks::outlast_deletes(execution, pipeline, table, &keys)).await?;
-                if remain { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
-            }
-            Some((programs, _)) if programs.condition.is_some() => {
-                let keys = met.into_iter().map(|(key, value)| row_key(table, layout, key, value));
-                Box::pin(self.lock(execution, pipeline, &keys.collect::<Result<Vec<_>>>()?)).await
-            }
-            // The writes lock the rows, or the BEFORE triggers do.
-            Some(_) => Ok(()),
+        // Without a condition the writes lock the rows, or the BEFORE triggers do.
+        if entries.is_empty() || self.update.as_ref().is_some_and(|(programs, _)| programs.condition.is_none()) {
+            return Ok(());
         }
+        let mut awaited = Vec::new();
+        for key in keys.iter().flatten() {
+            match entries.get(key) {
+                Some(value) => awaited.push(row_key(table, layout, key, value)?),
+                // A transaction that is inserting this key may go on to change the later rows, so those are not locked first.
+                None if self.update.is_some() => awaited.push(key.clone()),
+                None => {}
+            }
+        }
+        if self.update.is_some() {
+            return Box::pin(self.lock(execution, pipeline, &awaited)).await;
+        }
+        awaited.extend(entries.keys().filter(|key| !is_row(key)).cloned());
+        let remain = Box::pin(row_locks::outlast_writers(execution, pipeline, table, &awaited)).await?;
+        if remain { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
     }
 
     /// Locks existing rows for DO UPDATE.

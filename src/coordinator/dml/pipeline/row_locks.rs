@@ -100,8 +100,8 @@ pub async fn lock(
     Ok(())
 }
 
-/// Waits for the transactions that are deleting these rows or index entries, and tells whether all of them remain.
-pub async fn outlast_deletes(
+/// Waits for the transactions that have written these rows or index entries, and tells whether all of them remain.
+pub async fn outlast_writers(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     table: &Table,
@@ -112,7 +112,7 @@ pub async fn outlast_deletes(
     }
     pipeline.output.claim(execution);
     execution.transaction();
-    let remain = execution.connection.outlast_deletes(table, keys).await?;
+    let remain = execution.connection.outlast_writers(table, keys).await?;
     pipeline.output.renumber(execution);
     Ok(remain)
 }
@@ -146,7 +146,7 @@ async fn lock_rows_and_entries(
     let view = execution.transaction().view();
     let entries = keys.iter().filter(|key| !is_row(key)).cloned().collect();
     let unseen = lock_rows_of_entries(execution, table, entries, view).await?;
-    let states = execution.connection.lock_rows(table, keys.to_vec(), RowLockMode::KeyShare, LockWait::Wait).await?;
+    let states = share_keys(execution, table, keys).await?;
     let newer = keys.iter().zip(&states).filter(|(key, state)| **state == KeyState::Locked && unseen.contains(*key));
     let newer: Vec<Vec<u8>> = newer.map(|(key, _)| key.clone()).collect();
     if !newer.is_empty() {
@@ -172,9 +172,32 @@ async fn lock_rows_of_entries(
         }
     }
     if !rows.is_empty() {
-        execution.connection.lock_rows(table, rows, RowLockMode::KeyShare, LockWait::Wait).await?;
+        share_keys(execution, table, &rows).await?;
     }
     Ok(unseen)
+}
+
+/// Takes KEY SHARE locks. If one is not free, it releases the others and waits for the keys in their order.
+async fn share_keys(execution: &mut Execution<'_>, table: &Table, keys: &[Vec<u8>]) -> Result<Vec<KeyState>> {
+    let (connection, mode) = (&mut *execution.connection, RowLockMode::KeyShare);
+    if keys.len() > 1 {
+        match connection.lock_rows(table, keys.to_vec(), mode, LockWait::SkipLocked).await {
+            Ok(states) if states.contains(&KeyState::Skipped) => {}
+            // Only a request that may wait can lock the table instead.
+            Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {
+                return connection.lock_rows(table, keys.to_vec(), mode, LockWait::Wait).await;
+            }
+            states => return states,
+        }
+        let cancel = connection.cancel.clone();
+        let transaction = &connection.open_transaction().kv;
+        cancel.race(transaction.release_statement(transaction.statement())).await?;
+    }
+    let mut states = Vec::with_capacity(keys.len());
+    for key in keys {
+        states.extend(connection.lock_rows(table, vec![key.clone()], mode, LockWait::Wait).await?);
+    }
+    Ok(states)
 }
 
 /// Whether a key is that of a row, and not of an index entry.

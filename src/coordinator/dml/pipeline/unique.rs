@@ -6,17 +6,18 @@
 use super::{
     Pipeline,
     lookup::{Lookup, keys_at_once},
-    row_locks::outlast_deletes,
+    row_locks::outlast_writers,
     rows::{Row, at_positions},
 };
 use crate::{
     base::key,
     catalog::{Catalog, Index, Table, duplicate_key},
     coordinator::{
-        execution::Execution,
+        execution::{Execution, locking::unrecorded_values},
         state::constraints::{Event, EventKind},
     },
     error::Result,
+    kv::Level,
     sql::modify::Layout,
 };
 use std::sync::Arc;
@@ -49,13 +50,20 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
         let positions = positions(index);
         let mut lookup =
             Lookup::start(execution, pipeline, (table, &positions), std::slice::from_ref(values), &[]).await?;
+        let mut may_have_missed = false;
         while let Some(rows) = lookup.next(execution).await? {
             // An entry's key is the value followed by the row's primary key.
             let entry = |row: &Row| [&key[..], row.key.get(key::PREFIX_BYTES..).unwrap_or_default()].concat();
-            outlast_deletes(execution, pipeline, table, &Vec::from_iter(rows.iter().map(entry))).await?;
+            let entries = Vec::from_iter(rows.iter().map(entry));
+            outlast_writers(execution, pipeline, table, &entries).await?;
+            if execution.transaction().level() == Level::Serializable {
+                let view = execution.transaction().view();
+                may_have_missed |= unrecorded_values(execution, &entries, view).await?.contains(&None);
+            }
         }
         if !duplicated(execution, pipeline, vec![event.clone()]).await?.is_empty() {
-            return Err(duplicate_key(&catalog, key));
+            // The transaction may have read that the value is absent. If its reads still hold, the next attempt reports the duplicate.
+            return Err(if may_have_missed { crate::txn::stale_snapshot() } else { duplicate_key(&catalog, key) });
         }
     }
     Ok(())
