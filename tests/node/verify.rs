@@ -53,6 +53,27 @@ fn faults_are_named_and_reindex_repairs_an_index() {
 }
 
 #[test]
+fn constraints_are_checked_with_the_stored_settings_of_their_database() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let schema = "
+        CREATE SCHEMA app;
+        SET search_path = app;
+        SET timezone = 'Asia/Tokyo';
+        CREATE FUNCTION opening() RETURNS date LANGUAGE plpgsql AS 'BEGIN RETURN ''2020-01-02''; END';
+        CREATE FUNCTION is_open(timestamptz) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN $1::date >= opening(); END';
+        CREATE TABLE visit (moment timestamptz CHECK (is_open(moment)));
+        INSERT INTO visit VALUES ('2020-01-02 01:00')";
+    client.batch_execute(schema).unwrap();
+    assert_eq!(verify(&node, &[]).0, Some(3));
+    client.batch_execute("ALTER DATABASE distdb SET search_path = app").unwrap();
+    assert_eq!(verify(&node, &[]).0, Some(1));
+    client.batch_execute("ALTER DATABASE distdb SET timezone = 'Asia/Tokyo'").unwrap();
+    assert_eq!(verify(&node, &[]).0, Some(0));
+}
+
+#[test]
 fn a_failed_index_build_names_the_rows_that_prevent_it() {
     let folder = Folder::new();
     let node = folder.start();

@@ -36,6 +36,8 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 pub(super) const ROWS_AT_ONCE: usize = 64;
 /// How long the expressions of a page may take.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(15);
+/// The settings of the database and of the table's owner that apply, since the results of stored SQL depend on them.
+const STORED_SETTINGS: [&str; 4] = ["search_path", "timezone", "datestyle", "intervalstyle"];
 
 /// A live row.
 pub(super) struct Row<'p> {
@@ -104,15 +106,20 @@ impl<'a> Checker<'a> {
         // A hidden table is in no database, and has no stored SQL.
         let own = catalog.schema(part.table.schema).map(|schema| schema.database);
         let database = catalog.databases().find(|database| own.is_none_or(|own| own == database.id));
+        let owner = catalog.owner(Object::Table(part.table.id));
+        let stored = database.into_iter().flat_map(|database| catalog.roles().settings_of(owner, database.id));
+        let stored = stored.filter(|it| STORED_SETTINGS.iter().any(|name| it.name.eq_ignore_ascii_case(name)));
+        let mut parameters = Vec::from_iter(stored.map(|it| (it.name.clone(), it.value.clone())));
+        parameters.push(("default_transaction_read_only".into(), "on".into()));
         let startup = Startup {
             user: "distdb".into(),
             database: database.map(|database| database.name.clone()).unwrap_or_default(),
-            parameters: vec![("default_transaction_read_only".into(), "on".into())],
+            parameters,
             ..Startup::default()
         };
         let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
         let mut state = StatementState::of_session(Rc::new(Routines::default()));
-        connection.set_definer(Some(catalog.owner(Object::Table(part.table.id))));
+        connection.set_definer(Some(owner));
         let context = Execution { connection: &mut connection, state: &mut state }.context(Vec::new());
         Ok(Checker { source, catalog, part, context, connection, state })
     }
