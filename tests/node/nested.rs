@@ -79,6 +79,16 @@ const RACES: &[Race] = &[
             INSERT INTO log SELECT count(*) FROM account; END $$",
         result: (LOG, "1 2"),
     },
+    // The update that runs again gets the first row of the cursor again.
+    Race {
+        levels: READ_COMMITTED,
+        first: "UPDATE account SET n = 10",
+        before: "CREATE OR REPLACE FUNCTION next_of(c refcursor) RETURNS int LANGUAGE plpgsql AS
+            'DECLARE n int; BEGIN FETCH c INTO n; RETURN n; END'",
+        second: "DO $$ DECLARE c refcursor; BEGIN OPEN c FOR SELECT generate_series(1, 3);
+            UPDATE account SET n = n + next_of(c); END $$",
+        result: ("SELECT n FROM account", "11"),
+    },
     // The second attempt finds the settings, `currval` and advisory locks that the first one found.
     Race {
         levels: ALL_LEVELS,

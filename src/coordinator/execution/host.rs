@@ -63,6 +63,9 @@ pub trait Runtime {
 
     /// Closes the cursors that a statement has opened before it was undone.
     fn close_cursors_since(&self, mark: u64);
+
+    /// Whether a statement has fetched from a cursor that was open before it. That cannot be undone.
+    fn has_fetched_since(&self, mark: u64) -> bool;
 }
 
 /// The runtime of the statement's session. Background jobs have none.

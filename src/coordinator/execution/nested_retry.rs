@@ -44,6 +44,10 @@ impl NestedRetry {
         if !is_stale || caller.connection.kv().is_none_or(|kv| kv.id() != self.transaction) {
             return Err(error);
         }
+        // Another attempt would skip rows of the cursor, so the statement that opened it has to run again.
+        if runtime(caller)?.has_fetched_since(self.cursors) {
+            return Err(error);
+        }
         self.conflicts += 1;
         if self.conflicts > CONFLICTS_MAX {
             // No longer marked as stale, or each statement around this one would try as often.

@@ -50,13 +50,10 @@ pub async fn statement_context(
     for (number, subplan) in statement.subplans.iter().enumerate() {
         let value = match subplan.runs {
             // Boxed: it holds a whole query, and most statements have no subquery.
-            SubplanRuns::Once => match Box::pin(run_once(execution, number, subplan, &mut context)).await {
-                Err(error) if depends_on_data(&error) => {
-                    Arc::make_mut(&mut context).subplan_errors.push((number, error));
-                    Value::Null
-                }
-                value => value?,
-            },
+            SubplanRuns::Once => {
+                let view = execution.statement_view();
+                Box::pin(run_early(execution, number, subplan, &mut context, view)).await?
+            }
             SubplanRuns::WhenNeeded
             | SubplanRuns::Before(_)
             | SubplanRuns::PerRow
@@ -72,30 +69,38 @@ pub async fn statement_context(
 pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut context: Arc<Context>) -> Result<Value> {
     let subplans = context.correlated.clone().ok_or_else(|| Error::internal("a subquery without a plan"))?;
     for (inner, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs == SubplanRuns::Before(number)) {
-        let value = run_once(execution, inner, subplan, &mut context).await;
-        let Context { subplans: values, subplan_errors, .. } = Arc::make_mut(&mut context);
+        let view = execution.statement_view();
+        let value = run_early(execution, inner, subplan, &mut context, view).await?;
+        let values = &mut Arc::make_mut(&mut context).subplans;
         values.resize(values.len().max(inner + 1), Value::Null);
-        match value {
-            Err(error) if depends_on_data(&error) => subplan_errors.push((inner, error)),
-            value => values[inner] = value?,
-        }
+        values[inner] = value;
     }
     let subplan = subplans.get(number).ok_or_else(|| Error::internal("a subquery without a plan"))?;
-    with_stack(Box::pin(run_once(execution, number, subplan, &mut context))).await
+    let view = execution.statement_view();
+    with_stack(Box::pin(run_once_at(execution, number, subplan, &mut context, view))).await
 }
 
-async fn run_once(
+/// Runs a subquery whose value may never be needed. The context keeps its error for the first row that needs the value.
+pub async fn run_early(
     execution: &mut Execution<'_>,
     number: usize,
     subplan: &Subplan,
     context: &mut Arc<Context>,
+    view: ReadView,
 ) -> Result<Value> {
-    let view = execution.statement_view();
-    run_once_at(execution, number, subplan, context, view).await
+    let before = execution.connection.mark().next_statement();
+    match run_once_at(execution, number, subplan, context, view).await {
+        // A routine that has written before it failed must fail its statement, or half of its work would stay.
+        Err(error) if depends_on_data(&error) && execution.connection.mark().next_statement() == before => {
+            Arc::make_mut(context).subplan_errors.push((number, error));
+            Ok(Value::Null)
+        }
+        value => value,
+    }
 }
 
 /// The value of an uncorrelated subquery that reads what a view shows. The context gets the spilled rows of a WITH query.
-pub async fn run_once_at(
+async fn run_once_at(
     execution: &mut Execution<'_>,
     number: usize,
     subplan: &Subplan,
@@ -118,10 +123,12 @@ pub async fn run_once_at(
     Ok(value)
 }
 
-/// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, or a
-/// name in a value that names nothing. Others, such as a cancel or a conflict, end the statement at once.
-pub fn depends_on_data(error: &Error) -> bool {
-    matches!(error.state().as_str().get(..2), Some("21" | "22")) || error.state() == SqlState::UNDEFINED_OBJECT
+/// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, a domain's
+/// constraint, a name that names nothing, or an exception of a routine. Others, such as a cancel or a conflict, end the statement at once.
+fn depends_on_data(error: &Error) -> bool {
+    matches!(error.state().as_str().get(..2), Some("20" | "21" | "22" | "23" | "2F" | "42" | "P0"))
+        && !error.is_stale_catalog()
+        && !error.is_stale_snapshot()
 }
 
 async fn rows_of(query: &mut Query, core: &Rc<Core>, context: &Context) -> Result<WithRows> {

@@ -15,11 +15,19 @@ use std::{
 /// The open cursors of a session's running functions.
 #[derive(Default)]
 pub struct Cursors {
-    open: RefCell<BTreeMap<String, (u64, RowReader)>>,
-    /// Cursors that were opened so far. Each open one has its number.
-    opened: Cell<u64>,
+    open: RefCell<BTreeMap<String, OpenCursor>>,
+    /// Counts each OPEN and FETCH.
+    steps: Cell<u64>,
     /// Cursors that were given a name so far.
     unnamed: Cell<u64>,
+}
+
+struct OpenCursor {
+    /// The steps at which it was opened, and last used.
+    opened: u64,
+    used: u64,
+    /// `None` once a fetch has failed.
+    reader: Option<RowReader>,
 }
 
 impl Cursors {
@@ -28,17 +36,26 @@ impl Cursors {
         if self.open.borrow().is_empty() {
             return BTreeMap::new();
         }
-        self.open.take().into_iter().map(|(name, (_, reader))| (name, reader.into_cursor())).collect()
+        self.open.take().into_iter().filter_map(|(name, cursor)| Some((name, cursor.reader?.into_cursor()))).collect()
     }
 
     /// A mark for [`Cursors::close_since`].
     pub fn mark(&self) -> u64 {
-        self.opened.get()
+        self.steps.get()
+    }
+
+    fn next_step(&self) -> u64 {
+        self.steps.replace(self.mark() + 1)
+    }
+
+    /// Whether a cursor that was open at a mark has been fetched from since.
+    pub fn has_fetched_since(&self, mark: u64) -> bool {
+        self.open.borrow().values().any(|cursor| cursor.opened < mark && cursor.used >= mark)
     }
 
     /// Closes the cursors that a block has opened before it was rolled back.
     pub fn close_since(&self, mark: u64) {
-        self.open.borrow_mut().retain(|_, (number, _)| *number < mark);
+        self.open.borrow_mut().retain(|_, cursor| cursor.opened < mark);
     }
 }
 
@@ -84,14 +101,22 @@ pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows:
         Some(rows) => open_query(frame, rows).await?,
         None => open_bound(frame, cursor, arguments).await?,
     };
-    cursors.open.borrow_mut().insert(name, (cursors.opened.replace(cursors.mark() + 1), reader));
+    let opened = cursors.next_step();
+    cursors.open.borrow_mut().insert(name, OpenCursor { opened, used: opened, reader: Some(reader) });
     Ok(())
 }
 
 pub async fn fetch(frame: &mut Frame<'_>, cursor: usize, into: &[Target]) -> Result<()> {
-    let (name, (number, mut reader)) = take(frame, cursor)?;
-    let (row, no_row) = (reader.next(&mut frame.execution).await?, Typed::null(reader.row_type));
-    frame.routines.cursors.open.borrow_mut().insert(name, (number, reader));
+    let (name, OpenCursor { opened, mut reader, .. }) = take(frame, cursor)?;
+    let fetched = match &mut reader {
+        Some(reader) => reader.next(&mut frame.execution).await.map(|row| (row, Typed::null(reader.row_type))),
+        None => Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
+            .with_hint("An earlier FETCH has failed. Close the cursor.")),
+    };
+    // After an error it stays open, so that a handler can close it.
+    let (used, reader) = (frame.routines.cursors.next_step(), reader.filter(|_| fetched.is_ok()));
+    frame.routines.cursors.open.borrow_mut().insert(name, OpenCursor { opened, used, reader });
+    let (row, no_row) = fetched?;
     frame.row_count = row.is_some().into();
     frame.set_found(row.is_some());
     frame.assign_row(into, row.unwrap_or(no_row)).await
@@ -101,7 +126,7 @@ pub fn close(frame: &Frame<'_>, cursor: usize) -> Result<()> {
     take(frame, cursor).map(drop)
 }
 
-fn take(frame: &Frame<'_>, cursor: usize) -> Result<(String, (u64, RowReader))> {
+fn take(frame: &Frame<'_>, cursor: usize) -> Result<(String, OpenCursor)> {
     let name = name_of(frame, cursor)?;
     let found = frame.routines.cursors.open.borrow_mut().remove_entry(&name);
     found.ok_or_else(|| Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist")))

@@ -108,4 +108,8 @@ impl Runtime for Routines {
     fn close_cursors_since(&self, mark: u64) {
         self.cursors.close_since(mark);
     }
+
+    fn has_fetched_since(&self, mark: u64) -> bool {
+        self.cursors.has_fetched_since(mark)
+    }
 }

@@ -340,8 +340,9 @@ impl Binder<'_> {
             let message = "source for a multiple-column UPDATE item must be a sub-SELECT or ROW() expression";
             return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span));
         };
-        let calls = self.volatile_calls;
-        let record = self.row_subquery(query, scope)?;
+        let (calls, first_subplan) = (self.volatile_calls, self.subplans.len());
+        let mut record = self.row_subquery(query, scope)?;
+        self.defer_subqueries(&mut record, first_subplan, scope)?;
         // Each column evaluates a correlated subquery for itself.
         let runs_apart = self.volatile_calls > calls && matches!(record, Expr::Correlated { .. });
         let fields = self.expand_row(record, span)?;

@@ -165,8 +165,7 @@ impl Binder<'_> {
         namespace.columns.extend(excluded.columns);
         let mut assignments = self.assignments(set, target, &namespace, 0)?;
         super::multi::check_key_stays(&target.table, &mut assignments, Some(width))?;
-        let scope = Scope { namespace: &namespace, clause: Clause::Where };
-        let condition = selection.as_ref().map(|tree| self.condition(tree, "WHERE", scope)).transpose()?;
+        let condition = selection.as_ref().map(|tree| self.row_condition(tree, "WHERE", &namespace)).transpose()?;
         Ok(ConflictUpdate { assignments, condition })
     }
 }

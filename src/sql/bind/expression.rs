@@ -31,9 +31,7 @@ impl Binder<'_> {
         let first_subplan = self.subplans.len();
         let mut bound = self.descend(|binder| binder.expression_node(tree, scope))?;
         self.trace_expression(tree, &bound);
-        if self.subplans.len() > first_subplan && self.lookup.trace.is_none() {
-            self.defer_subqueries(&mut bound, first_subplan, scope)?;
-        }
+        self.defer_subqueries(&mut bound, first_subplan, scope)?;
         Ok(bound)
     }
 

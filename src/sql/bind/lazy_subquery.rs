@@ -5,9 +5,10 @@
 
 use super::{
     Binder,
-    scope::{Clause, Scope},
+    scope::{Clause, Namespace, Scope},
 };
 use crate::{
+    base::ids::TableId,
     error::Result,
     sql::{
         expr::{
@@ -21,6 +22,7 @@ use crate::{
         },
     },
 };
+use sqlparser::ast;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The subplan whose value an expression is.
@@ -57,7 +59,28 @@ impl Binder<'_> {
 
     /// The same for a plan.
     pub(super) fn calls_in_plan(&self, plan: &Logical) -> RoutineCalls {
-        self.calls_in(expressions_of(plan))
+        if plan.repeats_set_routine() { RoutineCalls::Volatile } else { self.calls_in(expressions_of(plan)) }
+    }
+
+    /// Whether a condition compares columns with a volatile routine's result, and no key or index has any of these columns.
+    fn is_unindexed_comparison(&self, condition: &Expr, scope: Scope<'_>) -> bool {
+        if !matches!(condition, Expr::Compare { .. }) || self.calls_in([condition]) != RoutineCalls::Volatile {
+            return false;
+        }
+        let is_unindexed = |part: &Expr| {
+            let column = scope.namespace.columns.iter().find(|column| column.expression.is_same(part))?;
+            let (oid, number) = column.origin?;
+            let (table, position) = (self.context.catalog.table(TableId(oid))?, usize::from(number).checked_sub(1)?);
+            let indexed = table.indexes.iter().flat_map(|index| &index.columns).map(|key| usize::from(key.column.0));
+            Some(!table.key_positions().chain(indexed).any(|key| key == position))
+        };
+        let mut columns = Vec::new();
+        walk(condition, &mut |part| {
+            if matches!(part, Expr::Column { .. }) {
+                columns.push(is_unindexed(part) == Some(true));
+            }
+        });
+        !columns.is_empty() && !columns.contains(&false)
     }
 
     /// For a subquery that would run before its statement: `None` if that cannot be noticed, else whether it has effects.
@@ -70,8 +93,12 @@ impl Binder<'_> {
 
     /// Defers subqueries of an expression that was just bound. Its subplans begin at number `first`.
     pub(super) fn defer_subqueries(&mut self, expr: &mut Expr, first: usize, scope: Scope<'_>) -> Result<()> {
+        if self.subplans.len() == first || self.lookup.trace.is_some() {
+            return Ok(());
+        }
         let is_scan_condition = match scope.clause {
-            Clause::Where => !scope.namespace.tables.is_empty(),
+            Clause::Where | Clause::JoinCondition => !scope.namespace.tables.is_empty(),
+            Clause::Filter => false,
             Clause::Select | Clause::Having | Clause::OrderBy | Clause::Values | Clause::Update | Clause::Returning => {
                 false
             }
@@ -81,7 +108,7 @@ impl Binder<'_> {
         let is_guarded = expr.controls_evaluation()
             && !matches!(expr, Expr::Let { .. })
             && !(is_scan_condition && matches!(expr, Expr::And(_)));
-        if is_scan_condition && !is_guarded {
+        if is_scan_condition && !is_guarded && !self.is_unindexed_comparison(expr, scope) {
             return Ok(());
         }
         let mut found = BTreeMap::new();
@@ -110,6 +137,14 @@ impl Binder<'_> {
             }
         });
         Ok(())
+    }
+
+    /// Binds a condition that no scan evaluates, although it is written with WHERE or WHEN.
+    pub(super) fn row_condition(&mut self, tree: &ast::Expr, place: &str, namespace: &Namespace) -> Result<Expr> {
+        let first = self.subplans.len();
+        let mut condition = self.condition(tree, place, Scope { namespace, clause: Clause::Where })?;
+        self.defer_subqueries(&mut condition, first, Scope { namespace, clause: Clause::Update })?;
+        Ok(condition)
     }
 
     /// Defers a subplan, together with those in its conditions.

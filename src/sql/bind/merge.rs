@@ -106,7 +106,7 @@ impl Binder<'_> {
         let namespace = if is_matched { &joined.both } else { &joined.source };
         let mut condition = Expr::IsNull { operand: Box::new(joined.key.clone()), negated: is_matched };
         if let Some(predicate) = predicate {
-            let predicate = self.condition(predicate, "WHEN", Scope { namespace, clause: Clause::Where })?;
+            let predicate = self.row_condition(predicate, "WHEN", namespace)?;
             condition = Expr::And(vec![condition, predicate]);
         }
         let action = self.merge_action(action, joined, span)?;

@@ -189,7 +189,7 @@ impl Binder<'_> {
     /// Whether anything in the rows of a statement, or in its subqueries, may run other statements.
     pub(super) fn runs_statements(&self, input: &Logical, returning: Option<&Returning>) -> bool {
         let plans = self.subplans.iter().map(|subplan| &subplan.plan);
-        plans.chain([input]).any(|plan| plan.any_expression(&may_run_statements))
+        plans.chain([input]).any(|plan| plan.any_expression(&may_run_statements) || plan.repeats_set_routine())
             || returning.is_some_and(|returning| returning.expressions.iter().any(may_run_statements))
     }
 

@@ -253,6 +253,10 @@ impl Operator {
                 Operator::Numbering(Box::new(Numbering::new(input, window)))
             }
             Operation::Window(window) => Operator::Window(Box::new(WindowAggregate::new(input, window))),
+            // A routine is called only for the rows that are fetched, and finds the results of the earlier ones written.
+            Operation::SetFunctions(functions) if functions.has_routine() => {
+                Operator::Unfold(Box::new(Unfold::new(RowByRow::over(input), functions)))
+            }
             Operation::SetFunctions(functions) => Operator::Unfold(Box::new(Unfold::new(input, functions))),
             Operation::TableSample(sample) => Operator::Sampling(Box::new(Sampling::new(input, sample))),
         }

@@ -6,7 +6,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    sql::expr::{Expr, function::Function},
+    sql::expr::{Expr, function::Function, functions::routines::calls_routine},
 };
 use std::sync::Arc;
 
@@ -192,6 +192,11 @@ impl Operation {
 }
 
 impl SetFunctions {
+    /// Whether one of them is a user's routine.
+    pub(crate) fn has_routine(&self) -> bool {
+        self.calls.iter().any(|call| matches!(call.function, SetFunction::Registered(it) if calls_routine(it)))
+    }
+
     /// Without ordinality, and without the rows that have no result.
     pub fn of(calls: Vec<SetCall>) -> SetFunctions {
         SetFunctions { calls, has_ordinality: false, keeps_empty: false }

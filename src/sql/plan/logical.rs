@@ -241,6 +241,17 @@ impl Logical {
         self.operators().flat_map(|(operator, _)| operator.expressions()).any(test)
     }
 
+    /// Whether it calls a user's set-returning routine for each row of something else.
+    pub(crate) fn repeats_set_routine(&self) -> bool {
+        let is_slot = |part: &Expr| matches!(part, Expr::Subplan { .. });
+        self.operators().any(|(operator, _)| {
+            let Logical::Sequential { input, operation } = operator else { return false };
+            let is_alone = matches!(&**input, Logical::Values { rows, .. } if rows.len() == 1);
+            matches!(&**operation, Operation::SetFunctions(functions) if functions.has_routine())
+                && (!is_alone || operation.expressions().into_iter().any(|it| super::expressions::any(it, &is_slot)))
+        })
+    }
+
     /// Calls `visit`, from right to left, for the operators that make the columns which come out.
     fn column_sources(&self, mut visit: impl FnMut(&Logical)) {
         // Left sides that are still to come. A left-deep tree has one at a time, which needs no allocation.

@@ -21,12 +21,7 @@ use crate::{
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
-        execution::{
-            Execution,
-            kept::Kept,
-            subplans::{depends_on_data, run_once_at},
-            with_rows::WithRows,
-        },
+        execution::{Execution, kept::Kept, subplans::run_early, with_rows::WithRows},
     },
     error::{Error, Result},
     sql::{
@@ -108,13 +103,7 @@ async fn run_step(execution: &mut Execution<'_>, run: &mut Run, step: &PreludeSt
         run.held.change(run.held.bytes() + held.bytes());
         records
     } else {
-        match run_once_at(execution, *number, subplan, &mut run.scope.context, run.scope.view).await {
-            Err(error) if depends_on_data(&error) => {
-                Arc::make_mut(&mut run.scope.context).subplan_errors.push((*number, error));
-                Value::Null
-            }
-            value => value?,
-        }
+        run_early(execution, *number, subplan, &mut run.scope.context, run.scope.view).await?
     };
     let place = Arc::make_mut(&mut run.scope.context).subplans.get_mut(*number);
     *place.ok_or_else(|| Error::internal("a subplan has no place for its value"))? = value;
