@@ -14,6 +14,7 @@ pub(crate) mod late;
 pub(crate) mod limited;
 mod long_entries;
 mod modify;
+mod output;
 mod owner;
 mod position;
 mod producer;

@@ -1,6 +1,6 @@
 //! The short path of UPDATE and DELETE: a row by its whole primary key. No operators and no stream: one key, one answer.
 
-use super::{driver::nothing_sent, modify::Modifier, owner::TabletContext, source};
+use super::{driver::nothing_sent, modify::Modifier, output, owner::TabletContext};
 use crate::{
     base::{batch::Batch, time::Timestamp},
     error::{Error, Result},
@@ -58,9 +58,9 @@ impl TabletContext {
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
         let locked_at = modifier.lock(&key).await?;
         let view = ReadView { snapshot: if vouch.is_latest { modifier.move_to_now()? } else { locked_at }, ..view };
-        let wanted = source::wanted(scan)?;
-        let mut batch = source::empty(scan, &wanted, 1);
-        let read = |row: &[u8]| source::push_row(&mut batch, scan, &wanted, &key, row);
+        let wanted = output::wanted(scan)?;
+        let mut batch = output::empty(scan, &wanted, 1);
+        let read = |row: &[u8]| output::push_row(&mut batch, scan, &wanted, &key, row);
         let read = self.transactions.get_with(&view, &key, read).await;
         read.map_err(|failure| self.error(failure))?.unwrap_or(Ok(()))?;
         let checked = self.transactions.check_read(&view, std::slice::from_ref(&key)).await;
