@@ -33,8 +33,8 @@ pub(super) async fn run(core: Weak<Core>) {
         for tablet in salvage.pending_evicted() {
             match Box::pin(hand_over(&core, tablet)).await {
                 Ok(()) => salvage.note_handed_over(tablet),
-                Err(error) if error.state() == SqlState::DATA_CORRUPTED => {
-                    tracing::error!(%tablet, %error, "a replaced replica is damaged; writes that only it had are lost");
+                Err(error) if error.state() == SqlState::DATA_CORRUPTED && salvage.is_damaged(tablet) => {
+                    tracing::warn!(%tablet, %error, "a replaced replica is too damaged to be searched for undelivered writes");
                     salvage.note_handed_over(tablet);
                 }
                 Err(error) => pause = put_off(&core, tablet, &error),
@@ -89,7 +89,6 @@ async fn hand_over(core: &Rc<Core>, tablet: TabletId) -> Result<()> {
     };
     core.shard.control().refresh_catalog().await?;
     let catalog = core.shard.catalog();
-    save_late_writes(core, &catalog, tablet, &replica).await?;
     let (mut pages, mut merged, mut listed) = (replica.records_beyond(&known), 0, 0);
     while let Some(page) = pages.next().await? {
         if core.shard.tablets().multi().is_paused() {
@@ -104,7 +103,8 @@ async fn hand_over(core: &Rc<Core>, tablet: TabletId) -> Result<()> {
     } else if merged > 0 {
         tracing::info!(%tablet, merged, "the writes of a replaced replica are merged");
     }
-    Ok(())
+    // Last, because it reads from every storage and so is the likeliest to meet damage.
+    save_late_writes(core, &catalog, tablet, &replica).await
 }
 
 /// The operations that the current replicas of a tablet have. One of them must answer.

@@ -81,6 +81,10 @@ pub(super) async fn read(
             continue;
         };
         let Some(row) = merge::header(&record)?.row else { continue };
+        // A release without markers leaves one behind when it shortens the row.
+        if index::entry(replica, &catalog, (table, index), (&key, row), true).is_ok() {
+            continue;
+        }
         let entry = index::entry(replica, &catalog, (table, index), (&key, row), false)?;
         if is_wanted(&entry) {
             bytes += entry.len();

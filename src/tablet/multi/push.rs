@@ -21,6 +21,7 @@ use crate::{
         merge,
         modes::{Conflict, Links},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     cluster::{Place, proto::Proto},
     error::{Effect, Error, Result},
@@ -192,6 +193,11 @@ async fn receive_hint(replica: &Rc<Replica>, operations: Vec<Operation>) -> Resu
 pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Result<MergeReply> {
     if request.is_operation && replica.host.is_paused.get() {
         return Err(paused());
+    }
+    let has_delete = || request.entries.iter().any(|it| merge::is_purgeable(&it.record, Timestamp::MAX));
+    if request.is_salvaged && has_delete() {
+        // The delete gets a new stamp if it wins here, so later writes must arrive first. A peer that is down must not block it.
+        let _ = Box::pin(pull::catch_up(replica, u32::MAX - 1, AppliedSet::default())).await;
     }
     replica.glimpsed.borrow_mut().union(&AppliedSet::up_to(&request.operations));
     let is_repair = !request.is_operation;

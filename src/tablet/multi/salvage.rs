@@ -26,6 +26,7 @@ use crate::{
         proto::{Entry, Run},
     },
     storage::lsm::{Latest, Lsm, View},
+    tablet::raft::Service,
 };
 use bytes::Bytes;
 use std::{cell::RefCell, collections::BTreeMap, ops::Range, sync::Arc};
@@ -70,6 +71,8 @@ impl Salvage<'_> {
         let Some(stored) = stored.filter(|_| !host.controls.discards_evicted_replicas) else { return true };
         self.0.stop(tablet);
         stored.is_readable.set(false);
+        // No other replica can answer the job in its place, so damage must fail a read with XX001 and not with 57P03.
+        stored.integrity.service.set(Service::Full);
         let is_unreadable = stored.integrity.is_damaged() && stored.transactions().is_none();
         *self.progress().evicted.borrow_mut().entry(tablet).or_default() || is_unreadable
     }
@@ -82,6 +85,11 @@ impl Salvage<'_> {
     /// The evicted replicas whose writes are not handed over yet.
     pub fn pending_evicted(&self) -> Vec<TabletId> {
         self.progress().evicted.borrow().iter().filter(|(_, is_done)| !**is_done).map(|(tablet, _)| *tablet).collect()
+    }
+
+    /// Whether damage was found in a replica's storage.
+    pub fn is_damaged(&self, tablet: TabletId) -> bool {
+        self.0.host.damage(tablet).is_some()
     }
 
     /// Lets an evicted replica be removed.
@@ -101,9 +109,10 @@ impl Salvage<'_> {
         self.progress().searched.borrow_mut().insert(tablet, catalog);
     }
 
-    /// Whether a replica's late writes to a retired storage are saved.
+    /// Whether a replica's late writes to a retired storage are saved. The search misses those of an evicted replica.
     pub fn is_searched(&self, tablet: TabletId, storage: StorageId) -> bool {
-        self.progress().searched.borrow().get(&tablet).is_some_and(|catalog| catalog.is_gone(storage))
+        !self.progress().is_evicted(tablet)
+            && self.progress().searched.borrow().get(&tablet).is_some_and(|catalog| catalog.is_gone(storage))
     }
 
     /// A replica's storage, once it has all writes that were admitted by an older catalog than the core's current one.
