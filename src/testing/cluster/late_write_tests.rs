@@ -3,7 +3,7 @@
 
 use super::{
     statement_tests::{ask, session, shard},
-    tests::{plan, with_table_of},
+    tests::{found, plan, with_table_of},
     workload::divergence,
     *,
 };
@@ -121,6 +121,31 @@ fn a_write_of_a_replaced_replica_that_could_undo_a_purged_delete_is_listed() {
     });
 }
 
+/// Each of the other nodes has a later write that it does not push, so the replica that merges the deletes lacks two of them.
+#[test]
+fn the_delete_of_a_replaced_replica_loses_to_a_later_write_on_any_replica() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        let (all, create) = (&scenario.machines.all, format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}"));
+        run_all(&all[0], &[&create, "INSERT INTO t SELECT g, 'old' FROM generate_series(1, 4) g"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["DELETE FROM t"]).await;
+        scenario.await_eviction([away, other]).await;
+        scenario.pause(5).await;
+        let others = Vec::from_iter(all.iter().filter(|machine| machine.id != away.id));
+        for (key, machine) in (1..).zip(&others) {
+            shard(machine).tablets().multi().set_paused(true).await;
+            run_all(machine, &[&format!("UPDATE t SET v = 'later' WHERE k = {key}")]).await;
+        }
+        scenario.machines.simulation.mend_all();
+        for machine in others {
+            shard(machine).tablets().multi().set_paused(false).await;
+            scenario.pause(10).await;
+        }
+        scenario.heal_and_settle().await;
+        assert_eq!(rows(other).await, "1=later 2=later 3=later");
+    });
+}
+
 #[test]
 fn a_replaced_replica_hands_over_more_than_its_op_log_after_a_power_cut() {
     with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
@@ -190,6 +215,25 @@ fn forgetting_a_retired_storage_is_caught() {
     let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
     miss_schema_change(Plan { adjust, ..plan(1) }, LEADER, REWRITE, "");
     miss_schema_change(Plan { adjust, ..plan(1) }, LOOSE, TRUNCATE, "");
+}
+
+/// The soak's plans as they are. To save time, those without multi-leader tables or a long partition are skipped.
+fn soak_plan(number: u64, adjust: Adjust) -> Plan {
+    let is_long = |plan: &Plan| plan.long_partition.is_some_and(|time| time > Duration::from_secs(10));
+    let mut plans = (Plan::SMALL_FROM..).map(Plan::of).filter(|plan| plan.multi_clients > 0 && is_long(plan));
+    Plan { adjust, ..plans.nth(number as usize).unwrap() }
+}
+
+#[test]
+fn random_runs_find_a_discarded_replica() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.discards_evicted_replicas = true;
+    found(|number| soak_plan(number, adjust), &["of late_kept is neither there nor listed"]);
+}
+
+#[test]
+fn random_runs_find_a_forgotten_storage() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    found(|number| soak_plan(number, adjust), &["is neither there nor listed"]);
 }
 
 #[test]

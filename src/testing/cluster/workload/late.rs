@@ -9,10 +9,13 @@ use crate::testing::cluster::{client::Client, trace::Trace};
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
 const KEPT: &str = "late_kept";
-const EMPTIED_TABLES: usize = 3;
+const EMPTIED_TABLES: usize = 4;
+/// Keeps the first fault from using up all tables.
+const BETWEEN_TRUNCATIONS: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub struct Late {
@@ -54,6 +57,7 @@ impl Late {
         if told == Told::Done {
             trace.count("multi-leader tables truncated", 1);
             self.emptied.set(Some(next));
+            client.env.sleep(BETWEEN_TRUNCATIONS).await;
         }
     }
 
