@@ -292,11 +292,13 @@ fn an_index_finds_rows_whose_entries_are_too_long() {
             assert_eq!(keys(machine, "WHERE v >= 'b' AND v < 'c' ORDER BY v").await, "42");
             assert_eq!(keys(machine, "ORDER BY v LIMIT 9").await, "14235");
             assert_eq!(keys(machine, "ORDER BY v DESC LIMIT 4").await, "5324");
-            assert_eq!(keys(machine, "WHERE v >= 'b' AND v < 'd' AND w IS NULL ORDER BY v DESC").await, "324");
             assert_eq!(keys(machine, "WHERE v = repeat('z', 20000)").await, "5");
         }
         run_all(other, &["UPDATE t SET v = 'd' WHERE k = 2", "DELETE FROM t WHERE k = 5"]).await;
         assert_eq!(keys(other, "ORDER BY v LIMIT 9").await, "1432");
+        // A query that needs the rows too uses the index only in a larger table.
+        run_all(other, &["INSERT INTO t SELECT g, 'm' || g FROM generate_series(100, 3000) g", "ANALYZE t"]).await;
+        assert_eq!(keys(other, "WHERE v >= 'b' AND v < 'd' AND w IS NULL ORDER BY v DESC").await, "34");
     });
 }
 
