@@ -98,6 +98,13 @@ impl Request {
         }
     }
 
+    /// Whether the sender's node must have an epoch. The calls that resolve a transaction in doubt use only the participants'
+    /// timestamps, and a restarted node cannot load the catalog while a change of it is in doubt.
+    pub(super) fn needs_epoch(&self) -> bool {
+        use TabletRequest::{Decide, Forget, GetOutcome};
+        !matches!(self, Request::Control(_) | Request::Tablet(GetOutcome(_) | Decide(_) | Forget(_)))
+    }
+
     /// The transaction that the call begins to write or lock for.
     pub(super) fn writer(&self) -> Option<TransactionId> {
         match self {

@@ -197,7 +197,7 @@ impl Router {
         if let Some((_, core)) = tablet.as_follower() {
             return Box::pin(self.send_to_core(core, tablet, request)).await;
         }
-        if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && !matches!(request, Request::Control(_)) {
+        if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && request.needs_epoch() {
             Box::pin(self.check_floor(tablet, request.writer())).await?;
         }
         // A paused leader may refuse the request, and only a search can send any request again.
