@@ -26,15 +26,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// The scan of a change whose rows may lie on several tablets, and are the same when they are read again.
 pub fn spread_scan(input: &Gather) -> Option<&Scan> {
+    if matches!(input.targets, Targets::PartitionOf(_)) {
+        return None;
+    }
     let mut plan = &*input.input;
-    while !matches!(input.targets, Targets::PartitionOf(_)) {
+    loop {
         match plan {
             Node::Filter { input, predicate } if !is_volatile(predicate) => plan = input,
             Node::Scan(scan) if !scan.filter.iter().any(is_volatile) => return Some(scan),
-            _ => break,
+            _ => return None,
         }
     }
-    None
 }
 
 /// Undoes the running statement, whose fragments have met a conflict, and locks the rows with the least keys.
