@@ -94,7 +94,7 @@ async fn fill(shard: &Shard) -> Timestamp {
         }
     }
     for (target, writes) in by_shard {
-        let tables = vec![TableUse { table: table.id, version: 1 }];
+        let tables = vec![TableUse::new(table.id, 1)];
         let request = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables };
         shard.router().call(target, request).await.unwrap();
     }
@@ -203,7 +203,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
                 kind,
                 transaction,
                 statement,
-                tables: vec![TableUse { table: TableId(20_000), version: 1 }],
+                tables: vec![TableUse::new(TableId(20_000), 1)],
                 patience: None,
                 may_move: false,
                 returning: Some(vec![Expr::Column { position: 0, data_type: DataType::of(TypeKind::Int8) }]),

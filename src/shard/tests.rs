@@ -480,7 +480,7 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
             snapshot: Timestamp::MAX,
             statement: 1,
             writes: vec![put(key, "1")],
-            tables: vec![TableUse { table, version }],
+            tables: vec![TableUse::new(table, version)],
             lock_timeout: None,
             expected: crate::txn::Expected::Nothing,
         };

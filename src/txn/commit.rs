@@ -64,6 +64,9 @@ impl Transactions {
         self.admit_snapshot(snapshot)?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
+        if self.0.state.borrow().fences.outdates(snapshot, tables) {
+            return Ok(Whole::Locked(writes));
+        }
         let fits_one_record = writes.iter().filter_map(Write::value).map(<[u8]>::len).sum::<usize>() <= ROW_BYTES_MAX;
         if writes.len() > SHORT_COMMIT_WRITES_MAX || !fits_one_record || has_duplicates(&writes) {
             let is_kept_off = self.is_locked(snapshot, &writes) || self.is_closed(snapshot, &writes)?;

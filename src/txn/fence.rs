@@ -33,6 +33,7 @@ use crate::base::{
     hash::HashSet,
     ids::{TableId, TransactionId},
     limits::LOCK_WAITERS_MAX,
+    time::Timestamp,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -130,6 +131,8 @@ pub struct Fences {
     waiters: Vec<Rc<Waiter>>,
     /// While it is there, nobody begins to write to any table (see [`Transactions::close_tables`]).
     closed: Option<Gate>,
+    /// When a fence of each table was last taken away, until the horizon has passed that time.
+    released: BTreeMap<TableId, Timestamp>,
 }
 
 impl Fences {
@@ -155,6 +158,11 @@ impl Fences {
             Some(fence) if fence.is_abandoned => Err(gone()),
             Some(_) => Ok(()),
         }
+    }
+
+    /// Whether a writer must run again to see what the owner of a fence has committed: see [`TableUse::follows_locks`].
+    pub fn outdates(&self, snapshot: Timestamp, tables: &[TableUse]) -> bool {
+        tables.iter().any(|used| used.follows_locks && self.released.get(&used.table).is_some_and(|at| snapshot < *at))
     }
 
     /// The writers that wait for a fence, with their tables.
@@ -247,8 +255,11 @@ impl Transactions {
         while let Some(obstacle) = self.check_tables(Some(writer.transaction), tables)? {
             self.wait_for(writer, obstacle).await?;
         }
-        writer.open(&mut self.0.state.borrow_mut())?.use_tables(tables, writer.statement);
-        Ok(())
+        let mut state = self.0.state.borrow_mut();
+        let open = writer.open(&mut state)?;
+        open.use_tables(tables, writer.statement);
+        let snapshot = open.snapshot;
+        if state.fences.outdates(snapshot, tables) { Err(stale()) } else { Ok(()) }
     }
 
     /// What the writer of these tables must wait for, if anything.
@@ -454,10 +465,13 @@ impl Transactions {
                 waiter.end();
             }
         }
+        let horizon = self.0.retained.retention.horizon.get();
+        fences.released.retain(|_, at| *at > horizon);
         fences.standing.retain(|(table, _), fence| {
             let goes = fence.owner == transaction && meant(*table);
             if goes {
                 fence.gone.open();
+                fences.released.insert(*table, self.draw());
             }
             !goes
         });

@@ -275,7 +275,7 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
     open.own = open.spilled.iter().map(|(_, version)| *version).collect();
     open.spilled_storages = exported.spilled_storages.into_iter().map(StorageId).collect();
     for WrittenTable { table, version, first_statement, last_statement } in exported.tables {
-        open.tables.push(TableUse { table: TableId(table), version });
+        open.tables.push(TableUse::new(TableId(table), version));
         open.table_statements.push((first_statement, last_statement));
     }
     open.doomed = exported.doomed_key.map(|key| (key.to_vec(), exported.is_doomed_key_live));

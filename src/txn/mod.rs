@@ -180,6 +180,9 @@ impl ReadView {
 pub struct TableUse {
     pub table: TableId,
     pub version: u32,
+    /// The writer is stale if its snapshot is older than the last release of a lock of the table. PostgreSQL locks tables before it
+    /// takes the snapshot, so under READ COMMITTED a statement sees what the lock's holder has committed.
+    pub follows_locks: bool,
 }
 
 /// Settings.

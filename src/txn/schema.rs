@@ -37,7 +37,12 @@ pub struct Superseded(VecDeque<(TableUse, Timestamp)>);
 impl TableUse {
     /// The version that a descriptor has.
     pub fn of(table: &Table) -> TableUse {
-        TableUse { table: table.id, version: table.version }
+        TableUse::new(table.id, table.version)
+    }
+
+    /// A version of a table.
+    pub fn new(table: TableId, version: u32) -> TableUse {
+        TableUse { table, version, follows_locks: false }
     }
 }
 

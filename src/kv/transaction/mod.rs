@@ -41,6 +41,7 @@ use self::table_lock::TableLocks;
 use super::{Kv, Registration};
 use crate::{
     base::{
+        features::Feature,
         ids::{TableId, TabletId, TransactionId},
         join::join_all,
         limits,
@@ -94,6 +95,8 @@ pub struct Transaction {
     shared_tables: BTreeSet<TableId>,
     /// Those that were asked for again while they were held, so that earlier statements may have relied on them.
     relocked_tables: BTreeSet<TableId>,
+    /// See [`Transaction::use_table`].
+    used_tables: BTreeSet<TableId>,
     level: Level,
     /// The last statement that has locked the catalog.
     catalog_statement: u32,
@@ -142,6 +145,7 @@ impl Transaction {
             lock_tablets: BTreeSet::new(),
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
+            used_tables: BTreeSet::new(),
             level: Level::Snapshot,
             catalog_statement: 0,
             needs_full_commit: false,
@@ -348,7 +352,10 @@ impl Transaction {
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
     pub fn table_use(&self, table: &Table) -> Option<TableUse> {
-        (!self.has_locked_table(table.id)).then(|| TableUse::of(table))
+        let follows_locks = self.level == Level::ReadCommitted
+            && !self.used_tables.contains(&table.id)
+            && self.kv.router().is_enabled(Feature::IntegrityChecks);
+        (!self.has_locked_table(table.id)).then(|| TableUse { follows_locks, ..TableUse::of(table) })
     }
 
     /// Begins a statement that changes the catalog: locks it as [`Transaction::lock_table`] locks a table, and gives the transaction

@@ -165,7 +165,11 @@ impl Transaction {
         };
         while let Some((tablet, Pending { writes, .. })) = next() {
             self.participants.insert(tablet);
-            let tables = batch.tables.clone();
+            let mut tables = batch.tables.clone();
+            if self.reads.is_empty() {
+                // Another attempt would write the same.
+                tables.iter_mut().for_each(|used| used.follows_locks = false);
+            }
             let call = calls::BufferWrites {
                 transaction,
                 snapshot,
@@ -280,8 +284,9 @@ impl Transaction {
     }
 
     /// Becomes a writer of a table without writing, as one statement. Schema changes wait for the writers on every tablet, so one is
-    /// enough to keep them out.
+    /// enough to keep them out. Later statements need not run again for a lock of the table that was released before.
     pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<()> {
+        self.used_tables.insert(table.id);
         let first =
             self.catalog().keyspace(table.keyspace).and_then(|keyspace| keyspace.tablets().next().map(|it| it.0));
         let (Some(tablet), Some(used)) = (first, self.table_use(table)) else { return Ok(()) };

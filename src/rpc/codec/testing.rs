@@ -112,7 +112,7 @@ pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
         kind,
         transaction: TransactionId(9),
         statement: 4,
-        tables: vec![TableUse { table: TableId(1), version: 2 }],
+        tables: vec![TableUse::new(TableId(1), 2)],
         patience: Some(Duration::from_millis(1500)),
         may_move: true,
         returning: returning.clone(),
@@ -223,12 +223,11 @@ pub(super) fn calling(function: Function) -> Arc<Node> {
 /// A request of every kind that can leave its node.
 pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
-    let schema =
-        Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse { table: TableId(3), version: 2 }) });
+    let schema = Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse::new(TableId(3), 2)) });
     let view =
         ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema, expected: Expected::Nothing };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
-    let tables = vec![TableUse { table: TableId(7), version: 8 }];
+    let tables = vec![TableUse::new(TableId(7), 8)];
     let writes = list(random, write);
     let mut pack = Pack::default();
     (1..).zip(&writes).for_each(|(row, write)| pack.push_write(write, row));

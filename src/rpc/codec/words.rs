@@ -79,8 +79,23 @@ impl Form for Expected {
     }
 }
 
+/// No table has so many versions. The bit is set only with the feature `integrity_checks`.
+const FOLLOWS_LOCKS: u32 = 1 << 31;
+
+impl Form for TableUse {
+    fn write(&self, to: &mut Writer<'_>) {
+        let TableUse { table, version, follows_locks } = self;
+        table.write(to);
+        (version | if *follows_locks { FOLLOWS_LOCKS } else { 0 }).write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<TableUse> {
+        let (table, word): (TableId, u32) = (Form::read(from)?, Form::read(from)?);
+        Ok(TableUse { table, version: word & !FOLLOWS_LOCKS, follows_locks: word & FOLLOWS_LOCKS != 0 })
+    }
+}
+
 record!(SchemaVersion { catalog, table });
-record!(TableUse { table, version });
 record!(WaitsFor { serial, waiter, holder });
 record!(Write { key, kind });
 

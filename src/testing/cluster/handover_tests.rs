@@ -172,9 +172,9 @@ fn a_rolling_restart_without_the_handover_of_transactions_fails_some() {
     assert!(failures.iter().any(|failure| failure.contains("taken over by another replica")), "{failures:#?}");
 }
 
-/// Adds 1 to every row before and after the other two nodes restart, in one transaction, and returns the committed sum.
-fn sum_after_restarts(adjust: Adjust) -> i64 {
-    let sum = Rc::new(Cell::new(0));
+/// Adds 1 to every row before and after the other two nodes restart, in one transaction, and returns its error and the committed sum.
+fn sum_after_restarts(adjust: Adjust) -> (Option<SqlState>, i64) {
+    let sum = Rc::new(Cell::new((None, 0)));
     let result = sum.clone();
     with_table_of(Plan { adjust, ..plan(1) }, async move |scenario| {
         let (all, session) = (&scenario.machines.all, &mut session(&scenario.machines.all[0]));
@@ -185,17 +185,19 @@ fn sum_after_restarts(adjust: Adjust) -> i64 {
         for machine in &all[1..] {
             scenario.restart(machine).await;
         }
-        ask(session, "UPDATE counts SET n = n + 1; COMMIT").await.unwrap();
-        sum.set(number(session, "SELECT sum(n) FROM counts").await);
+        let refusal = ask(session, "UPDATE counts SET n = n + 1; COMMIT").await.err().map(|error| error.state());
+        ask(session, "ROLLBACK").await.unwrap();
+        sum.set((refusal, number(session, "SELECT sum(n) FROM counts").await));
     });
     result.get()
 }
 
 #[test]
 fn an_idle_transaction_keeps_its_writes() {
-    assert_eq!(sum_after_restarts(|_| {}), 400);
-    // The control.
-    assert!(sum_after_restarts(|options| options.transactions.forget_open_transactions = true) < 400);
+    assert_eq!(sum_after_restarts(|_| {}), (None, 400));
+    // The control: the next leaders lack its writes, and say so.
+    let forgotten = sum_after_restarts(|options| options.transactions.forget_open_transactions = true);
+    assert_eq!(forgotten, (Some(SqlState::SERIALIZATION_FAILURE), 0));
 }
 
 /// Rows that are long enough to be spilled, and to be scanned in many batches.

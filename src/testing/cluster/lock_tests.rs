@@ -130,3 +130,37 @@ fn a_holder_that_is_cut_off_is_stopped_before_its_lock_is_granted_again() {
         assert!(!are_holders_stopped_first(control, is_on_leader), "on the leader: {is_on_leader}");
     }
 }
+
+#[test]
+fn a_write_that_waited_for_a_table_lock_sees_the_holders_rows_under_read_committed() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let mut holder = session(&machines.all[0]);
+        ask(&mut holder, "CREATE TABLE t (k SERIAL PRIMARY KEY, v INT)").await.unwrap();
+        for (level, text, tag, sum) in [
+            ("READ COMMITTED", "UPDATE t SET v = v + 1", "UPDATE 3", 9),
+            ("READ COMMITTED", "INSERT INTO t SELECT 10, sum(v) FROM t", "INSERT 0 1", 12),
+            ("READ COMMITTED", "DO $$BEGIN UPDATE t SET v = v + 1; END$$", "DO", 9),
+            ("READ COMMITTED", "SELECT 1 FROM t FOR UPDATE", "SELECT 3", 6),
+            // It has read nothing, so it runs once and takes one value of the sequence.
+            ("READ COMMITTED", "INSERT INTO t SELECT 20, nextval('t_k_seq')", "INSERT 0 1", 7),
+            ("REPEATABLE READ", "UPDATE t SET v = v + 1", "UPDATE 2", 8),
+        ] {
+            ask(&mut holder, "DELETE FROM t; INSERT INTO t VALUES (1, 1), (2, 2)").await.unwrap();
+            ask(&mut holder, "BEGIN; LOCK TABLE t IN EXCLUSIVE MODE; INSERT INTO t VALUES (3, 3)").await.unwrap();
+            let mut writer = session(&machines.all[1]);
+            ask(&mut writer, &format!("BEGIN ISOLATION LEVEL {level}")).await.unwrap();
+            let waiting = env.spawn(TaskClass::Query, async move {
+                let answer = ask(&mut writer, text).await.unwrap();
+                ask(&mut writer, "COMMIT").await.unwrap();
+                answer
+            });
+            env.sleep(Duration::from_millis(200)).await;
+            ask(&mut holder, "COMMIT").await.unwrap();
+            let answer = waiting.await;
+            assert!(answer.ends_with(tag), "{text}: {answer}");
+            let total = ask(&mut holder, "SELECT sum(v)::int8 FROM t").await.unwrap();
+            assert_eq!(total, format!("Int8({sum})\nSELECT 1"), "{text}");
+        }
+    });
+}

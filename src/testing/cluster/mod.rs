@@ -426,7 +426,9 @@ impl Scenario {
             for machine in self.machines.all.iter().filter(|machine| machine.part.get() == Part::Member) {
                 let mut client = self.client(200);
                 client.only = Some(machine.id);
-                self.read_all(&workload, &mut client).await;
+                if self.env.timeout(HEALED_MAX, self.read_all(&workload, &mut client)).await.is_none() {
+                    return self.trace.violation(format!("n{} does not answer the final reads", machine.id));
+                }
             }
             workload.check();
             verify::check(&self.machines).await;
