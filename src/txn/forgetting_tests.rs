@@ -170,3 +170,17 @@ fn a_prepare_that_recovery_could_not_read_is_refused() {
         }
     });
 }
+
+#[test]
+fn an_ownership_row_that_is_larger_than_the_buffer_takes_effect() {
+    simulate(async |env: Env| {
+        let leader = leader(&env).await;
+        let (id, mut ownership) = (TransactionId(leader.draw().0), Ownership::default());
+        ownership.prepare(TabletId(0), SQL_KEYSPACE, &leader.catalog(), Timestamp::MIN);
+        let writer = leader.begin(id, 1, leader.sequencer().last(), None).unwrap();
+        let writes = vec![ownership.to_write().unwrap(), put("row".into(), vec![1; LARGE])];
+        leader.write(&writer, writes, &[]).await.unwrap();
+        let at = leader.commit(id).await.unwrap();
+        assert_eq!(leader.ownership_now().map(|ownership| ownership.committed_at()), Some(at));
+    });
+}

@@ -157,7 +157,7 @@ fn a_write_that_waited_for_a_table_lock_sees_the_holders_rows_under_read_committ
             });
             env.sleep(Duration::from_millis(200)).await;
             ask(&mut holder, "COMMIT").await.unwrap();
-            let answer = waiting.await;
+            let answer = waiting.await.unwrap();
             assert!(answer.ends_with(tag), "{text}: {answer}");
             let total = ask(&mut holder, "SELECT sum(v)::int8 FROM t").await.unwrap();
             assert_eq!(total, format!("Int8({sum})\nSELECT 1"), "{text}");
