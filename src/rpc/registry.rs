@@ -80,6 +80,7 @@ impl Registry {
                 TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::Load(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::LockKeys(call) => mark_write(call.transaction, &mut call.expected),
+                TabletRequest::CheckOwnWrites(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::Get(call) => mark_read(&mut call.view),
                 TabletRequest::GetVouched(call) => mark_read(&mut call.view),
                 TabletRequest::GetMany(call) => mark_read(&mut call.view),

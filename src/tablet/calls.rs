@@ -99,6 +99,9 @@ macro_rules! tablet_calls {
         /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
         /// is sent once the new catalog is installed.
         15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;
+        /// Fails with 40001 if the transaction's writes here are lost, or their partition has moved. Needs the feature
+        /// `integrity_checks`.
+        186 CheckOwnWrites { transaction: TransactionId, expected: Expected } -> (), idempotent;
         /// [`LockTable`] for a lock that several transactions may hold at once.
         50 LockTableShared { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
         /// Locks keys without writing them, in order. The other fields are as in [`BufferWrites`].

@@ -97,6 +97,10 @@ impl Tablet {
                 transactions.unfence(call.transaction, call.only);
                 done(TabletReply::UnlockTable(()))
             }
+            TabletRequest::CheckOwnWrites(call) => {
+                transactions.check_writes_stay(call.transaction, call.expected)?;
+                done(TabletReply::CheckOwnWrites(()))
+            }
             TabletRequest::AdmitWriters(call) => {
                 transactions.let_finish(call.table, call.transaction, &call.holders);
                 done(TabletReply::AdmitWriters(()))

@@ -9,7 +9,7 @@
 //! A change of the row is known here as soon as it is applied, before the requests that wait for its commit go on.
 
 use super::{
-    Failure, ReadView, Transactions,
+    Expected, Failure, ReadView, Transactions,
     commit::changes_of,
     failure::{conflict, moved},
     gate::Gate,
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{KeyspaceId, StorageId},
+        ids::{KeyspaceId, StorageId, TransactionId},
         key,
         position::{Intervals, Position},
         time::Timestamp,
@@ -221,6 +221,15 @@ impl Transactions {
             return Err(self.conflicts(conflict()));
         }
         Ok(())
+    }
+
+    /// Fails with 40001 unless what an open transaction has written here could still commit here.
+    pub fn check_writes_stay(&self, transaction: TransactionId, expected: Expected) -> Result<(), Failure> {
+        self.check_leads()?;
+        match self.0.state.borrow().open.get(&transaction) {
+            Some(open) => self.check_places(open),
+            None => self.check_expected(transaction, expected),
+        }
     }
 
     pub(super) fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {

@@ -404,6 +404,14 @@ impl Session {
     pub(super) async fn finish_command(&mut self) -> Result<()> {
         after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
+        // A commit checks the same.
+        if let Some(open) = &mut self.connection.transaction
+            && !open.failed
+            && (open.explicit || !self.state.last_in_batch)
+            && open.kv.may_have_lost_writes()
+        {
+            self.connection.cancel.race(Box::pin(open.kv.check_own_writes())).await?;
+        }
         let cursors = self.state.take_cursors();
         if !cursors.is_empty() {
             Box::pin(super::returned::adopt(self, cursors)).await?;

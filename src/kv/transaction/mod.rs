@@ -14,6 +14,7 @@ mod commit;
 mod inner_reads;
 mod load;
 mod lock;
+mod moves;
 mod one_round;
 mod ordered;
 mod read;
@@ -97,6 +98,8 @@ pub struct Transaction {
     relocked_tables: BTreeSet<TableId>,
     /// See [`Transaction::use_table`].
     used_tables: BTreeSet<TableId>,
+    /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
+    placed_under: u64,
     level: Level,
     /// The last statement that has locked the catalog.
     catalog_statement: u32,
@@ -146,6 +149,7 @@ impl Transaction {
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
             used_tables: BTreeSet::new(),
+            placed_under: moves::catalog_version(kv),
             level: Level::Snapshot,
             catalog_statement: 0,
             needs_full_commit: false,
