@@ -136,9 +136,12 @@ impl Horizon {
         let is_other = |report: &SnapshotReport| {
             NodeId(report.node) != self.router.node() && u64::from(report.node) < Timestamp::NODES_MAX
         };
-        let mut peers = self.peers.borrow_mut();
+        let (mut peers, topology) = (self.peers.borrow_mut(), self.router.topology());
         for (number, report) in reports.nodes.iter().enumerate().filter(|(_, report)| is_other(report)) {
-            peers.record(report, number == 0);
+            // Nodes forget a removed node at different times. Its last report would look new to each in turn, without end.
+            if number == 0 || !topology.has_left(NodeId(report.node)) {
+                peers.record(report, number == 0);
+            }
         }
     }
 
