@@ -52,6 +52,10 @@ const PAGE_BYTES: usize = TRANSACTION_BUFFER_BYTES_MAX;
 
 /// The pause between two attempts to deliver.
 const DELIVERY_PAUSE: Duration = Duration::from_millis(250);
+/// How long the removal of a node waits for the delivery of its hints.
+const REMOVAL_WAIT: Duration = Duration::from_secs(3);
+/// The pause between two attempts to read the stored hints.
+const OPEN_PAUSE: Duration = Duration::from_secs(10);
 
 /// The replica that hints are for.
 type Target = (NodeId, TabletId);
@@ -87,6 +91,26 @@ pub async fn hint_counts(kv: &Kv) -> Vec<HintCount> {
     join_all(asking.collect()).await.into_iter().flatten().collect()
 }
 
+/// Precedes the removal of a node, whose hints may be the only copies of acknowledged writes: waits briefly until it has delivered
+/// them, and fails with 55000 otherwise. A node that does not answer is taken for lost.
+pub async fn await_hints_of(kv: &Kv, name: &str) -> Result<()> {
+    let (env, topology) = (kv.router().env(), kv.router().topology());
+    let Some((node, _)) = topology.member(name) else { return Ok(()) };
+    let until = env.now() + REMOVAL_WAIT;
+    loop {
+        let waiting: u64 = hint_counts(kv).await.iter().filter(|count| count.node == node).map(|count| count.ops).sum();
+        if waiting == 0 {
+            return Ok(());
+        }
+        if env.now() >= until {
+            let message = format!("node \"{name}\" keeps {waiting} writes for replicas that have not taken them");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Start or replace the nodes that system.hints names, and try again."));
+        }
+        env.sleep(DELIVERY_PAUSE).await;
+    }
+}
+
 /// The hints that this node keeps. Only that of the first core is used.
 pub struct HintStore {
     router: Router,
@@ -113,7 +137,8 @@ impl HintStore {
     pub async fn store(&self, hint: Hint) -> Result<()> {
         // A tablet that this node has not heard of yet would be taken for one that is gone.
         let is_known = !self.router.replicas_of(TabletId(hint.tablet)).is_empty();
-        if !is_known || !self.is_open.get() || self.router.tablets().multi().is_paused() {
+        let is_staying = self.router.topology().members.get(&self.router.node()).is_some_and(|own| !own.is_leaving);
+        if !is_known || !is_staying || !self.is_open.get() || self.router.tablets().multi().is_paused() {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "this node takes no hints now"));
         }
         let bytes = hint.operation.len();
@@ -174,8 +199,11 @@ impl HintStore {
 
     /// Counts the stored hints, and then delivers hints until it is cancelled.
     pub(in crate::kv) async fn run(&self) {
-        if let Err(error) = self.open().await {
-            return tracing::error!(%error, "the stored hints cannot be read, so this node takes no more");
+        while let Err(error) = self.open().await {
+            tracing::error!(%error, "the stored hints cannot be read, so this node takes none for now");
+            self.counts.take();
+            self.bytes.take();
+            self.router.env().sleep(OPEN_PAUSE).await;
         }
         loop {
             while self.counts.borrow().is_empty() {
