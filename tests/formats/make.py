@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -126,13 +126,23 @@ def fill_ingested(node: Node) -> list[str]:
     return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
 
 
+def fill_integrity(node: Node) -> list[str]:
+    """What the feature integrity_checks stores: outcomes, sequence blocks and retired storages."""
+    node.sql("CREATE SEQUENCE numbers; SELECT nextval('numbers'); SELECT setval('numbers', 500);")
+    node.sql("CREATE TABLE loose (id int PRIMARY KEY, name text) WITH (replication = 'multi');")
+    node.sql("INSERT INTO loose VALUES (1, 'retired'); TRUNCATE loose; CREATE INDEX ON loose (name);")
+    node.sql("INSERT INTO loose SELECT g, 'name ' || g FROM generate_series(2, 40) g;")
+    node.sql("CREATE TABLE ids (id text PRIMARY KEY); INSERT INTO ids VALUES (pg_current_xact_id()::text);")
+    return ["SELECT count(*) FROM ids", "SELECT nextval('numbers') > 500", "SELECT * FROM loose ORDER BY id"]
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "ingested"):
+    if kind not in ("cluster", "ingested", "integrity"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -159,7 +169,7 @@ def make(binary, kind):
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
-            special = {"application": fill_application, "ingested": fill_ingested}.get(kind)
+            special = {"application": fill_application, "ingested": fill_ingested, "integrity": fill_integrity}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
@@ -177,7 +187,8 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster", "application", "ingested"}:
+    kinds = ["single", "cluster", "application", "ingested", "integrity"]
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
-    for kind in sys.argv[2:] or ["single", "cluster", "application", "ingested"]:
+    for kind in sys.argv[2:] or kinds:
         make(os.path.abspath(sys.argv[1]), kind)
