@@ -2,7 +2,7 @@
 
 use super::{
     statement_tests::{ask, session, shard},
-    tests::{found, plan, with_table_of},
+    tests::{found_unaided, plan, with_table_of},
     workload::divergence,
     *,
 };
@@ -97,12 +97,11 @@ fn a_write_that_is_stamped_without_its_quorum_loses() {
     write_after_a_faster_clock(STAMPS_ALONE, false);
 }
 
-/// The plans are those of the soak that have multi-leader tables, with nothing chosen for this fault.
+/// The soak's plans as they are. To save time, those without multi-leader tables or with a long partition are skipped.
 #[test]
 fn random_runs_find_writes_that_are_stamped_without_their_quorum() {
-    let plans = (Plan::SMALL_FROM..).map(Plan::of).filter(|plan| plan.multi_clients > 0);
-    let plans = Vec::from_iter(plans.take(40));
-    found(|number| Plan { adjust: STAMPS_ALONE, ..plans[number as usize].clone() }, &["a later write has lost"]);
+    let is_tried = |plan: &Plan| plan.multi_clients > 0 && plan.long_partition.is_none();
+    found_unaided(is_tried, STAMPS_ALONE, &["a later write has lost"]);
 }
 
 #[test]

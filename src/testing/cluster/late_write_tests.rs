@@ -3,7 +3,7 @@
 
 use super::{
     statement_tests::{ask, session, shard},
-    tests::{found, plan, with_table_of},
+    tests::{found_unaided, plan, with_table_of},
     workload::divergence,
     *,
 };
@@ -217,23 +217,21 @@ fn forgetting_a_retired_storage_is_caught() {
     miss_schema_change(Plan { adjust, ..plan(1) }, LOOSE, TRUNCATE, "");
 }
 
-/// The soak's plans as they are. To save time, those without multi-leader tables or a long partition are skipped.
-fn soak_plan(number: u64, adjust: Adjust) -> Plan {
-    let is_long = |plan: &Plan| plan.long_partition.is_some_and(|time| time > Duration::from_secs(10));
-    let mut plans = (Plan::SMALL_FROM..).map(Plan::of).filter(|plan| plan.multi_clients > 0 && is_long(plan));
-    Plan { adjust, ..plans.nth(number as usize).unwrap() }
+/// To save time, the soak's plans without multi-leader tables or a long partition are skipped.
+fn is_cut_off_for_long(plan: &Plan) -> bool {
+    plan.multi_clients > 0 && plan.long_partition.is_some_and(|time| time > Duration::from_secs(10))
 }
 
 #[test]
 fn random_runs_find_a_discarded_replica() {
     let adjust: Adjust = |options| options.transactions.multi_controls.discards_evicted_replicas = true;
-    found(|number| soak_plan(number, adjust), &["of late_kept is neither there nor listed"]);
+    found_unaided(is_cut_off_for_long, adjust, &["of late_kept is neither there nor listed"]);
 }
 
 #[test]
 fn random_runs_find_a_forgotten_storage() {
     let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
-    found(|number| soak_plan(number, adjust), &["is neither there nor listed"]);
+    found_unaided(is_cut_off_for_long, adjust, &["is neither there nor listed"]);
 }
 
 #[test]

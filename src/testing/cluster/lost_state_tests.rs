@@ -76,6 +76,5 @@ fn the_tablet_protects_it_when_calls_state_nothing() {
 #[test]
 fn random_runs_find_a_tablet_that_trusts_its_memory() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsMemory);
-    let plan = |seed| Plan { adjust, ..Plan::of(Plan::SMALL_FROM + seed) };
-    super::tests::found(plan, &["committed in part", "misses its own entries", "do not add up"]);
+    super::tests::found_unaided(|_| true, adjust, &["committed in part", "misses its own entries", "do not add up"]);
 }

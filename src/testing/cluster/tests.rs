@@ -108,6 +108,17 @@ pub(super) fn found(broken: impl Fn(u64) -> Plan, expected: &[&str]) {
     assert!(whole.violations.is_empty(), "seed {seed}, with no rule left out: {:#?}", whole.violations);
 }
 
+/// The same with the soak's small plans as they are. Judges only the expected violations: the soak reports the others.
+pub(super) fn found_unaided(is_tried: impl Fn(&Plan) -> bool, adjust: Adjust, expected: &[&str]) {
+    let is_expected = |violation: &String| expected.iter().any(|words| violation.contains(words));
+    let violation = |plan: &Plan| run(plan).violations.into_iter().find(is_expected);
+    let mut plans = (Plan::SMALL_FROM..).map(Plan::of).filter(is_tried).take(40);
+    let found = plans.find_map(|plan| Some((violation(&Plan { adjust, ..plan.clone() })?, plan)));
+    let (found, plan) = found.expect("a cluster with a rule left out was not found out");
+    println!("seed {}: {found}", plan.seed);
+    assert_eq!(violation(&plan), None, "seed {}, with no rule left out", plan.seed);
+}
+
 pub(super) fn adjust_raft(options: &mut shard::Options, adjust: impl FnOnce(&mut raft::Options)) {
     if let Some(replication) = &mut options.replication {
         adjust(Arc::make_mut(&mut replication.raft));

@@ -66,9 +66,10 @@ impl RealTime {
     fn check_read(&self, key: u64, found: Option<i64>, began: Duration, trace: &Trace) {
         let all = self.0.borrow();
         let writes = || all.range((key, i64::MIN)..=(key, i64::MAX)).map(|(_, write)| write);
-        let earlier = writes().filter(|write| write.acknowledged.is_some_and(|at| at < began));
+        // No time passes between an answer and the client's next statement.
+        let earlier = writes().filter(|write| write.acknowledged.is_some_and(|at| at <= began));
         let last = earlier.max_by_key(|write| write.began);
-        let is_replaced = |write: &Write| write.acknowledged.zip(last).is_some_and(|(at, last)| at < last.began);
+        let is_replaced = |write: &Write| write.acknowledged.zip(last).is_some_and(|(at, last)| at <= last.began);
         trace.count("multi-leader reads in order", 1);
         if (found.is_some() || last.is_some()) && writes().filter(|write| write.value == found).all(is_replaced) {
             let lost = last.map(|write| write.value);
