@@ -24,6 +24,9 @@ pub(crate) const SEQUENCE_BITS: u32 = 40;
 /// Incarnations of one origin that a token keeps for a tablet. It forgets the operations of older ones.
 const INCARNATIONS_MAX: usize = 8;
 
+/// The entry of `positions` whose epoch is [`SessionToken::catalog`]. No tablet has this id, so older builds pass it on unread.
+const CATALOG: TabletId = TabletId(u32::MAX);
+
 /// A session's progress. Its text is opaque and URL-safe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken {
@@ -133,6 +136,18 @@ impl SessionToken {
         position.epoch = position.epoch.max(epoch);
     }
 
+    /// The least version of the catalog that names the tablets in which the session has used multi-leader rows.
+    pub(crate) fn catalog(&self) -> u64 {
+        self.position(CATALOG).epoch
+    }
+
+    /// Records that the session has used rows which an older catalog may place in another tablet.
+    pub(crate) fn note_catalog(&mut self, version: u64) {
+        if version > 0 {
+            self.note_epoch(CATALOG, version);
+        }
+    }
+
     /// Adds the progress of another token.
     pub fn merge(&mut self, other: &SessionToken) {
         self.observe(other.clock);
@@ -230,7 +245,10 @@ mod tests {
         other.note_commit(tablet, Timestamp(80));
         other.note_leader_use(tablet);
         other.note_epoch(tablet, 2);
+        other.note_catalog(12);
+        token.note_catalog(9);
         token.merge(&other);
+        assert_eq!(token.catalog(), 12);
         assert_eq!(token.operations(tablet), [(NodeId(2), 7), (NodeId(2), 1 << 40 | 3)]);
         assert_eq!(token.position(tablet), LeaderPosition { epoch: 2, commit: Timestamp(90), has_used_leader: true });
         assert_eq!(token.clock(), Timestamp(5 << 40));

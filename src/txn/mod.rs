@@ -204,6 +204,8 @@ pub struct Options {
     pub aborts_remembered_max: usize,
     /// A prepared transaction that waits so long for its decision is settled with the other participants.
     pub in_doubt_after: Duration,
+    /// How long a partition move waits for a moment without transactions that have spilled, which it would abort.
+    pub large_writers_wait: Duration,
     /// Deliberately broken: commits are acknowledged before they are durable. The control of the crash tests.
     #[doc(hidden)]
     pub acknowledge_before_sync: bool,
@@ -245,6 +247,7 @@ impl Default for Options {
             idle_max: Duration::from_secs(24 * 3600),
             aborts_remembered_max: limits::ABORTED_REMEMBERED_MAX,
             in_doubt_after: Duration::from_secs(10),
+            large_writers_wait: Duration::from_secs(600),
             acknowledge_before_sync: false,
             write_anywhere: false,
             trust_read_schemas: false,

@@ -36,7 +36,6 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// How long the switch waits for a moment without open writers, which it might abort. A bulk load is waited for much longer.
 const SMALL_WRITERS_WAIT: Duration = Duration::from_millis(500);
-const LARGE_WRITERS_WAIT: Duration = Duration::from_secs(600);
 /// How long new writers wait for the open ones. Those that are left then fail.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 const WRITERS_POLL: Duration = Duration::from_millis(5);
@@ -149,7 +148,7 @@ impl Migration<'_> {
             let wait_max = match writers {
                 Writers::None => Duration::ZERO,
                 Writers::Small => SMALL_WRITERS_WAIT,
-                Writers::Large => LARGE_WRITERS_WAIT,
+                Writers::Large => self.transactions.options().large_writers_wait,
             };
             if env.now() < began + wait_max && !self.core.stopping.get() {
                 has_met_large |= writers == Writers::Large;

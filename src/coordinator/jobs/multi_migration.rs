@@ -10,6 +10,7 @@
 use super::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction, tablet::changed};
 use crate::{
     base::{
+        features::Feature,
         ids::{IndexId, Seat, TabletId},
         join::join_all,
         key,
@@ -124,7 +125,13 @@ impl<'a> MultiMigration<'a> {
     /// Sets the fence of all replicas of a tablet, and tells whether none has strays.
     async fn fence(&self, replicas: &Replicas, catalog: u64, accepts: &Intervals, is_first: bool) -> Result<bool> {
         let accepts = accepts.bounds().iter().cloned().map(Bytes::from).collect();
-        let fence = Fence { keyspace: self.span.keyspace.0, token: self.token, catalog, accepts, is_swept: false };
+        let (keyspace, multi) = (self.span.keyspace, self.core.shard.tablets().multi());
+        // The copy lacks the tombstones that this replica has purged, so a late write must not take their absence for a new row.
+        let purged = match replicas.tablet == self.target.tablet && self.router().is_enabled(Feature::IntegrityChecks) {
+            true => multi.purged(self.source.tablet, keyspace).await?.0,
+            false => 0,
+        };
+        let fence = Fence { keyspace: keyspace.0, token: self.token, catalog, accepts, is_swept: false, purged };
         let request = Proto(FenceRequest { fence: Some(fence), newest_replica: replicas.newest, is_first });
         let call = |seat: &Seat| {
             self.router().call_replica(*seat, replicas.tablet, calls::SetFence { request: request.clone() })

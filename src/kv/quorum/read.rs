@@ -6,12 +6,14 @@ use crate::{
         ids::{NodeId, Seat, ShardId, TabletId},
         join::{join_all, try_join_all},
         merge,
+        sqlstate::SqlState,
         time::Timestamp,
     },
     cluster::proto::Proto,
     error::{Effect, Error, Result},
     replication::multi::proto::{Entry, Freshness, MergeRequest, OperationId, Position, ReadRequest, ScanRequest},
     rpc::calls::{self, Version},
+    txn::stale_snapshot,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, future::poll_fn, ops::Range, pin::Pin, task::Poll, time::Duration};
@@ -63,6 +65,9 @@ impl Quorums<'_> {
 
     /// The same without regard to salting.
     pub(super) async fn read_rows(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
+        if self.lacks_session_catalog() {
+            Box::pin(self.fetch_session_catalog()).await?;
+        }
         let (keyspace, mut by_tablet) = (self.keyspace()?, BTreeMap::<TabletId, Vec<usize>>::new());
         for (place, key) in keys.iter().enumerate() {
             by_tablet.entry(self.tablet_of(&keyspace, key)?).or_default().push(place);
@@ -126,6 +131,11 @@ impl Quorums<'_> {
 
     /// The nearest replica, and what it needs before a scan. Substitutes count towards R, but their hints are not scanned.
     async fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
+        if self.lacks_session_catalog() {
+            Box::pin(self.fetch_session_catalog()).await?;
+            // The caller has chosen its tablets by the older catalog.
+            return Err(stale_snapshot().with_stale_catalog());
+        }
         if let Some(salted) = self.salted_keys() {
             Box::pin(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
         }
@@ -138,6 +148,27 @@ impl Quorums<'_> {
         Ok((*nearest, Freshness { others: needed.min(live) as u32 - 1, ..self.session_freshness(tablet) }))
     }
 
+    /// Whether rows that the session has used may have moved without this node's knowledge. The replicas of a move refuse such
+    /// reads, but one that was replaced while its node was cut off has taken no part in it.
+    fn lacks_session_catalog(self) -> bool {
+        let version = self.session.borrow().catalog();
+        version > 0 && version > self.router().catalog().version()
+    }
+
+    async fn fetch_session_catalog(self) -> Result<()> {
+        self.kv.control().try_refresh_catalog().await;
+        if self.lacks_session_catalog() {
+            let error = Error::new(
+                SqlState::CANNOT_CONNECT_NOW,
+                "this node does not know where rows of this session have moved",
+            );
+            return Err(
+                error.with_hint("Connect to another node, or forget what the session has seen: RESET distdb.session.")
+            );
+        }
+        Ok(())
+    }
+
     pub(super) fn session_freshness(self, tablet: TabletId) -> Freshness {
         let operations = self.session.borrow().operations(tablet).into_iter();
         Freshness {
@@ -147,8 +178,9 @@ impl Quorums<'_> {
     }
 
     fn note_position(self, tablet: TabletId, position: Option<Position>) {
-        let mut session = self.session.borrow_mut();
-        for id in position.into_iter().flat_map(|position| position.operations) {
+        let (mut session, position) = (self.session.borrow_mut(), position.unwrap_or_default());
+        session.note_catalog(position.catalog);
+        for id in position.operations {
             session.note_operation(tablet, NodeId(id.node), id.sequence);
         }
     }

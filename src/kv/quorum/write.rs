@@ -248,6 +248,7 @@ impl Quorums<'_> {
         if let Some((origin, sequence)) = operation {
             session.note_operation(tablet, origin, sequence);
         }
+        session.note_catalog(reply.catalog);
         let mut records = reply.records.into_iter().filter(|_| wants_records).map(Vec::from);
         let stamps = reply.stamps.into_iter().map(Timestamp).inspect(|stamp| session.observe(*stamp));
         Ok(stamps.map(|stamp| Receipt { stamp, tablet, operation, acks, hinted, record: records.next() }).collect())

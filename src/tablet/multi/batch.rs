@@ -121,6 +121,14 @@ impl<'a> Batch<'a> {
         Ok(self.replica.purge_mark(&self.catalog, storage, self.state.mark))
     }
 
+    /// The stamp up to which a write that no replica has waited for could undo a purged delete. Unlike the purge mark, it also
+    /// holds during and after a move of rows.
+    fn late_bound(&self, storage: StorageId) -> Timestamp {
+        let table = self.catalog.table_of_storage(storage);
+        let purged = table.map_or(self.state.mark, |table| self.state.purged(table.keyspace));
+        self.replica.delayed(&self.catalog, storage, purged)
+    }
+
     /// A key's row in a draft, with its current record. A tombstone up to `mark` counts as none.
     async fn row<'d>(&self, draft: &'d mut Draft, key: &Bytes, mark: Timestamp) -> Result<&'d mut Row> {
         let mut row = match (draft.remove(key), self.rows.get(key)) {
@@ -157,11 +165,17 @@ impl<'a> Batch<'a> {
     }
 
     /// The same for a record of an evicted replica. The row enters the draft only if it changes.
-    async fn merge_salvaged(&self, draft: &mut Draft, entry: &Entry, mark: Timestamp) -> Result<Option<bool>> {
+    async fn merge_salvaged(
+        &self,
+        draft: &mut Draft,
+        entry: &Entry,
+        mark: Timestamp,
+        oldest: Timestamp,
+    ) -> Result<Option<bool>> {
         let mut own = Draft::new();
         let before = self.row(&mut own, &entry.key, mark).await?.new.clone();
         let was_live = before.as_deref().map(merge::header).transpose()?.is_some_and(|header| header.row.is_some());
-        let merged = self.merge_entry(&mut own, entry, mark, mark).await?;
+        let merged = self.merge_entry(&mut own, entry, mark, oldest).await?;
         if merged != Some(true) {
             return Ok(merged);
         }
@@ -337,8 +351,8 @@ impl<'a> Batch<'a> {
         Ok(outcome)
     }
 
-    /// Merges records that belong to no operation.
-    pub async fn merge(&mut self, request: &MergeRequest) -> Result<Outcome> {
+    /// Merges records that belong to no operation. Their sender had all deletes up to `complete`.
+    pub async fn merge(&mut self, request: &MergeRequest, complete: Timestamp) -> Result<Outcome> {
         let (entries, is_operation, fences) = (&request.entries, request.is_operation, &self.state.fences);
         if is_operation {
             self.check_may_originate()?;
@@ -366,9 +380,15 @@ impl<'a> Batch<'a> {
                     continue;
                 }
                 let mark = self.admit(storage)?;
+                let oldest = match is_operation && request.token == 0 {
+                    true => self.late_bound(storage),
+                    // The row was not deleted, whatever its stamp: it is a late write that the sender has merged.
+                    false if complete >= mark => Timestamp::MIN,
+                    false => mark,
+                };
                 let merged = match request.is_salvaged {
-                    true => self.merge_salvaged(&mut draft, entry, mark).await?,
-                    false => self.merge_entry(&mut draft, entry, mark, mark).await?,
+                    true => self.merge_salvaged(&mut draft, entry, mark, oldest).await?,
+                    false => self.merge_entry(&mut draft, entry, mark, oldest).await?,
                 };
                 match merged {
                     Some(has_changed) => outcome.changed += u32::from(has_changed),

@@ -13,6 +13,7 @@ use crate::{
         key::{self, PREFIX_BYTES},
         position::Intervals,
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::Catalog,
     error::{Error, Result},
@@ -35,13 +36,14 @@ struct Fence {
     catalog: u64,
     accepts: Intervals,
     is_swept: bool,
+    purged: Timestamp,
 }
 
 impl Fence {
     fn decode(fence: &proto::Fence) -> Result<(KeyspaceId, Fence)> {
         let accepts = Intervals::try_from(Vec::from_iter(fence.accepts.iter().map(|bound| bound.to_vec())));
         let (accepts, &proto::Fence { token, catalog, is_swept, .. }) = (accepts.map_err(Error::corrupt)?, fence);
-        Ok((KeyspaceId(fence.keyspace), Fence { token, catalog, accepts, is_swept }))
+        Ok((KeyspaceId(fence.keyspace), Fence { token, catalog, accepts, is_swept, purged: Timestamp(fence.purged) }))
     }
 }
 
@@ -58,7 +60,7 @@ impl Fences {
         let encode = |(keyspace, fence): (&KeyspaceId, &Fence)| {
             let Fence { token, catalog, is_swept, .. } = *fence;
             let accepts = fence.accepts.bounds().iter().cloned().map(Bytes::from).collect();
-            proto::Fence { keyspace: keyspace.0, token, catalog, accepts, is_swept }
+            proto::Fence { keyspace: keyspace.0, token, catalog, accepts, is_swept, purged: fence.purged.0 }
         };
         self.0.iter().map(encode).collect()
     }
@@ -71,6 +73,16 @@ impl Fences {
 
     fn of_storage(&self, catalog: &Catalog, storage: StorageId) -> Option<&Fence> {
         self.0.first_key_value().and_then(|_| self.0.get(&catalog.table_of_storage(storage)?.keyspace))
+    }
+
+    /// The version of the catalog that has the last move of rows; 0 if there was none. A closed keyspace waits for a later one.
+    pub fn last_move(&self, catalog: &Catalog) -> u64 {
+        self.0.values().map(|fence| fence.catalog).max().map_or(0, |version| version.min(catalog.version()))
+    }
+
+    /// The stamp up to which the earlier owners of a keyspace's rows may have purged tombstones.
+    pub fn purged_elsewhere(&self, keyspace: KeyspaceId) -> Timestamp {
+        self.0.get(&keyspace).map_or(Timestamp::MIN, |fence| fence.purged)
     }
 
     /// Whether some keyspace waits for a newer catalog.
@@ -144,6 +156,7 @@ impl Fences {
             return Err(superseded());
         }
         new.is_swept = is_same && old.is_some_and(|old| old.is_swept && old.catalog == new.catalog);
+        new.purged = new.purged.max(self.purged_elsewhere(keyspace));
         self.0.retain(|id, _| id.0 >= catalog.oids_end() || catalog.keyspace(*id).is_some());
         self.0.insert(keyspace, new);
         Ok(())

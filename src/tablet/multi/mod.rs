@@ -56,7 +56,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, NodeId, Seat, TabletId},
+        ids::{IndexId, KeyspaceId, NodeId, Seat, TabletId},
         join::join_all,
         limits::CLOCK_OFFSET_MAX,
         position::Intervals,
@@ -356,6 +356,11 @@ impl Multi {
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Vec<u8>>> {
         long_entries::read(&*self.replica(tablet).await?, index, snapshot, is_wanted).await
+    }
+
+    /// The stamp up to which a replica may lack purged tombstones of a keyspace.
+    pub async fn purged(&self, tablet: TabletId, keyspace: KeyspaceId) -> Result<Timestamp> {
+        Ok(self.replica(tablet).await?.state.borrow().purged(keyspace))
     }
 
     /// Whether some replica waits for a newer version of the catalog, which a move of rows was about to commit.

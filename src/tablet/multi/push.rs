@@ -201,7 +201,7 @@ pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Resul
     }
     replica.glimpsed.borrow_mut().union(&AppliedSet::up_to(&request.operations));
     let is_repair = !request.is_operation;
-    let outcome = replica.queue.submit(Work::Merge(request)).await?;
+    let outcome = replica.queue.submit(Work::Merge(request, Timestamp::MIN)).await?;
     if is_repair {
         replica.read_repairs.update(|count| count + u64::from(outcome.changed));
     }
@@ -340,5 +340,6 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
         acks,
         operation: (!down.is_empty()).then_some(operation),
         down,
+        catalog: replica.last_move(),
     })
 }

@@ -86,6 +86,7 @@ pub(super) async fn point(
         let State { applied, fences, .. } = &*replica.state.borrow();
         let is_applied = |(NodeId(node), sequence)| applied.covers_up_to(OperationId { node, sequence });
         session.borrow().iter_operations(tablet).all(is_applied)
+            && session.borrow().catalog() <= catalog.version()
             && !fences.is_closed(catalog, table.storage)
             && check_table(catalog, table.id.0, table.version, table.storage).is_ok()
             && fences.check_key(catalog, tablet, table.storage, key).is_ok()
@@ -100,6 +101,7 @@ pub(super) async fn point(
     transactions.try_check_read(&view, key).ok()?.then_some(())?;
     let mut session = session.borrow_mut();
     replica.for_each_seen(|run| session.note_operation(tablet, NodeId(run.node), run.last));
+    session.note_catalog(replica.last_move());
     Some(record)
 }
 

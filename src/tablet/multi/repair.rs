@@ -160,27 +160,34 @@ struct Repair<'a> {
     /// Those of the peer.
     fences: Fences,
     repaired: u64,
+    /// A record was left out, because it could be a deleted row as well as a late write.
+    has_skipped: bool,
 }
 
 impl<'a> Repair<'a> {
     fn new(replica: &'a Rc<Replica>, peer: &'a Peer) -> Repair<'a> {
-        Repair { replica, peer, stable: replica.state.borrow().mark, fences: Fences::default(), repaired: 0 }
+        Repair {
+            replica,
+            peer,
+            stable: replica.state.borrow().mark,
+            fences: Fences::default(),
+            repaired: 0,
+            has_skipped: false,
+        }
     }
 
     /// Asks the peer, and merges the records of its reply.
     async fn ask(&mut self, request: DigestRequest) -> Result<DigestReply> {
         let request = Proto(DigestRequest { mark: self.stable.0, ..request });
+        let complete = Timestamp(self.peer.summary.borrow().complete);
         let reply = self.replica.call(self.peer.place.seat, Digest { request }).await?.0;
         (self.stable, self.fences) = (Timestamp(reply.mark), Fences::decode(&reply.fences)?);
         if !reply.entries.is_empty() {
             glimpse(self.replica, self.peer).await?;
-            self.repaired += u64::from(
-                self.replica
-                    .queue
-                    .submit(Work::Merge(MergeRequest { entries: reply.entries.clone(), ..MergeRequest::default() }))
-                    .await?
-                    .changed,
-            );
+            let merge = MergeRequest { entries: reply.entries.clone(), ..MergeRequest::default() };
+            let outcome = self.replica.queue.submit(Work::Merge(merge, complete)).await?;
+            self.repaired += u64::from(outcome.changed);
+            self.has_skipped |= !outcome.too_old.is_empty();
             if let Some(raft) = &self.replica.host.raft {
                 raft.pace(reply.entries.iter().map(Entry::bytes).sum()).await;
             }
@@ -295,6 +302,9 @@ pub(super) async fn sync(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     let applied = pull::fetch(replica, peer, Some(&AppliedSet::default())).await?.applied;
     let mut repair = Repair::new(replica, peer);
     repair.all().await?;
+    if repair.has_skipped {
+        return Err(unavailable("the peer has old records, and is not known to have all deletes"));
+    }
     let promise = Timestamp(peer.summary.borrow().promise);
     replica.queue.submit(Work::Adopt { applied, mark: repair.stable, promise, fences: repair.fences }).await.map(drop)
 }

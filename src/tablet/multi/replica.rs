@@ -293,7 +293,13 @@ impl Replica {
     pub fn position(&self) -> Position {
         let mut seen = AppliedSet::default();
         self.for_each_seen(|run| seen.insert_run(run));
-        Position { node: self.name.0.0, core: self.transactions().shard().0.into(), operations: seen.highest() }
+        let core = self.transactions().shard().0.into();
+        Position { node: self.name.0.0, core, operations: seen.highest(), catalog: self.last_move() }
+    }
+
+    /// The least version of the catalog by which a node finds the rows that the replica has served.
+    pub fn last_move(&self) -> u64 {
+        self.transactions().with_catalog(|catalog| self.state.borrow().fences.last_move(catalog))
     }
 
     /// Visits the runs of operations that [`Replica::position`] sums up. They may overlap.
@@ -316,6 +322,11 @@ impl Replica {
         if self.state.borrow().fences.holds_tombstones(catalog, storage) {
             return Timestamp::MIN;
         }
+        self.delayed(catalog, storage, stable)
+    }
+
+    /// A stamp, or the age at which a storage's tombstones may be purged if that is earlier.
+    pub fn delayed(&self, catalog: &Catalog, storage: StorageId, stable: Timestamp) -> Timestamp {
         let options = catalog.table_of_storage(storage).and_then(|table| table.multi.as_ref());
         let delay = if options.is_some_and(|options| !options.sloppy) { PURGE_DELAY } else { SLOPPY_PURGE_DELAY };
         stable.min(Timestamp::from_millis(self.host.wall().millis().saturating_sub(delay.as_millis() as u64)))

@@ -13,7 +13,7 @@
 use super::fence::Fences;
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, StorageId},
+        ids::{IndexId, KeyspaceId, PartitionId, StorageId},
         key,
         time::Timestamp,
     },
@@ -115,6 +115,11 @@ impl State {
             fences: self.fences.encode(),
         };
         (row_key(Kind::State, &[]), Some(stored.encode_to_vec()))
+    }
+
+    /// The stamp up to which tombstones of a keyspace may have been purged, here or before their partition moved here.
+    pub fn purged(&self, keyspace: KeyspaceId) -> Timestamp {
+        self.mark.max(self.fences.purged_elsewhere(keyspace))
     }
 
     /// Counts a tombstone of a storage more, or one less.

@@ -51,7 +51,8 @@ pub(super) enum Source {
 pub(super) enum Work {
     Mutate(MutateRequest),
     Receive(Vec<Operation>, Source),
-    Merge(MergeRequest),
+    /// With the stamp up to which the sender is known to have had all deletes.
+    Merge(MergeRequest, Timestamp),
     /// The records include these operations now. The rest is the state of the replica that had them.
     Adopt {
         applied: AppliedSet,
@@ -188,7 +189,7 @@ async fn compute(batch: &mut Batch<'_>, work: &Work) -> Result<Outcome> {
     match work {
         Work::Mutate(request) => batch.mutate(request).await,
         Work::Receive(operations, source) => batch.receive(operations, *source).await,
-        Work::Merge(request) => batch.merge(request).await,
+        Work::Merge(request, complete) => batch.merge(request, *complete).await,
         Work::Adopt { applied, mark, promise, fences } => {
             batch.replica.host.sequencer.observe(*promise);
             batch.state.applied.union(applied);

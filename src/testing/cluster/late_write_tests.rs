@@ -7,7 +7,12 @@ use super::{
     workload::divergence,
     *,
 };
-use crate::{base::ids::TabletId, cluster::Change, replication::multi::proto::ReplicaStatus};
+use crate::{
+    base::{ids::TabletId, sqlstate::SqlState},
+    cluster::Change,
+    coordinator::{PartitionAction, TableName},
+    replication::multi::proto::ReplicaStatus,
+};
 
 const LOOSE: &str = "WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one', partitions = 1)";
 const LISTED: &str =
@@ -65,6 +70,15 @@ impl Scenario {
         }
     }
 
+    /// Moves the keys from 5 on to another tablet, without the node that is away.
+    async fn split_t(&self, other: &Machine) {
+        let (door, split) = (other.door(0).unwrap(), PartitionAction::Split { pid: 0, key: Some("5".into()) });
+        door.coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
+        let catalog = shard(other).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        assert_ne!(catalog.keyspace(table.keyspace).unwrap().partitions()[1].tablet, self.tablet_of_t());
+    }
+
     async fn heal_and_settle(&self) {
         self.machines.simulation.mend_all();
         self.pause(40).await;
@@ -118,6 +132,50 @@ fn a_write_of_a_replaced_replica_that_could_undo_a_purged_delete_is_listed() {
         assert!(scenario.machines.all.iter().flat_map(statuses).all(|status| status.tombstones == 0));
         scenario.heal_and_settle().await;
         assert_eq!([rows(away).await, text(away, LISTED).await], ["2=away", "1=away"]);
+    });
+}
+
+const RANGES: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) \
+    WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')";
+
+#[test]
+fn a_delete_that_was_purged_before_its_partition_moved_is_not_undone() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        run_all(&scenario.machines.all[0], &[RANGES, "INSERT INTO t VALUES (7, 'old'), (8, 'old')"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["UPDATE t SET v = 'away'"]).await;
+        scenario.await_eviction([away, other]).await;
+        run_all(other, &["DELETE FROM t WHERE k = 7"]).await;
+        scenario.pause(20).await;
+        assert!(scenario.machines.all.iter().flat_map(statuses).all(|status| status.tombstones == 0));
+        scenario.split_t(other).await;
+        run_all(away, &["INSERT INTO t VALUES (9, 'away')"]).await;
+        scenario.heal_and_settle().await;
+        assert_eq!([rows(away).await, text(away, LISTED).await], ["8=away 9=away", "7=away"]);
+    });
+}
+
+#[test]
+fn a_node_that_has_missed_a_move_refuses_a_session_that_has_not() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        run_all(&scenario.machines.all[0], &[RANGES]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        scenario.await_eviction([away, other]).await;
+        scenario.split_t(other).await;
+        let (mut writer, mut reader) = (session(other), session(away));
+        ask(&mut writer, "INSERT INTO t VALUES (7, 'moved')").await.unwrap();
+        let shown = ask(&mut writer, "SHOW distdb.session").await.unwrap();
+        let set = format!("SET distdb.session = '{}'", shown.split('"').nth(1).unwrap());
+        let queries = ["SELECT k FROM t WHERE k = 7", "SELECT k FROM t WHERE k > 6"];
+        for query in queries {
+            assert_eq!(ask(&mut session(away), query).await.unwrap(), "SELECT 0");
+            ask(&mut reader, &set).await.unwrap();
+            assert_eq!(ask(&mut reader, query).await.unwrap_err().state(), SqlState::CANNOT_CONNECT_NOW);
+        }
+        scenario.heal_and_settle().await;
+        for query in queries {
+            assert_eq!(ask(&mut reader, query).await.unwrap(), "Int4(7)\nSELECT 1");
+        }
     });
 }
 

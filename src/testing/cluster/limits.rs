@@ -43,6 +43,10 @@ impl Limits {
         options.idle_max = self.idle.unwrap_or(options.idle_max);
         options.in_doubt_after = self.in_doubt.unwrap_or(options.in_doubt_after);
         options.buffer_bytes_max = self.buffer_bytes.unwrap_or(options.buffer_bytes_max);
+        if self.buffer_bytes.is_some() {
+            // Nearly every transaction spills, so a move would wait to the end of the run.
+            options.large_writers_wait = Duration::from_secs(1);
+        }
     }
 
     /// Applies those that are settings of the cluster.

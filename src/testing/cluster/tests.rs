@@ -100,23 +100,22 @@ fn what_is_not_done_is_found_out() {
 
 /// Runs seeds until one finds what is expected of a cluster with a rule left out, and nothing if the rule is there.
 pub(super) fn found(broken: impl Fn(u64) -> Plan, expected: &[&str]) {
-    let is_expected = |violation: &String| expected.iter().any(|words| violation.contains(words));
-    let found = (0..40).find_map(|seed| Some((seed, run(&broken(seed)).violations.into_iter().find(is_expected)?)));
-    let (seed, violation) = found.expect("a cluster with a rule left out was not found out");
-    println!("seed {seed}: {violation}");
-    let whole = run(&Plan { adjust: |_| {}, ..broken(seed) });
-    assert!(whole.violations.is_empty(), "seed {seed}, with no rule left out: {:#?}", whole.violations);
+    found_among((0..).map(broken), expected);
 }
 
-/// The same with the soak's small plans as they are. Judges only the expected violations: the soak reports the others.
+/// The same with the soak's small plans as they are.
 pub(super) fn found_unaided(is_tried: impl Fn(&Plan) -> bool, adjust: Adjust, expected: &[&str]) {
+    found_among((Plan::SMALL_FROM..).map(Plan::of).filter(is_tried).map(|plan| Plan { adjust, ..plan }), expected);
+}
+
+fn found_among(broken: impl Iterator<Item = Plan>, expected: &[&str]) {
     let is_expected = |violation: &String| expected.iter().any(|words| violation.contains(words));
-    let violation = |plan: &Plan| run(plan).violations.into_iter().find(is_expected);
-    let mut plans = (Plan::SMALL_FROM..).map(Plan::of).filter(is_tried).take(40);
-    let found = plans.find_map(|plan| Some((violation(&Plan { adjust, ..plan.clone() })?, plan)));
-    let (found, plan) = found.expect("a cluster with a rule left out was not found out");
-    println!("seed {}: {found}", plan.seed);
-    assert_eq!(violation(&plan), None, "seed {}, with no rule left out", plan.seed);
+    let found = broken.take(40).find_map(|plan| Some((run(&plan).violations.into_iter().find(is_expected)?, plan)));
+    let (violation, plan) = found.expect("a cluster with a rule left out was not found out");
+    let seed = plan.seed;
+    println!("seed {seed}: {violation}");
+    let whole = run(&Plan { adjust: |_| {}, ..plan });
+    assert!(whole.violations.is_empty(), "seed {seed}, with no rule left out: {:#?}", whole.violations);
 }
 
 pub(super) fn adjust_raft(options: &mut shard::Options, adjust: impl FnOnce(&mut raft::Options)) {

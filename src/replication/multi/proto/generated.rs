@@ -61,6 +61,9 @@ pub struct Position {
     pub core: u32,
     #[prost(message, repeated, tag = "3")]
     pub operations: ::prost::alloc::vec::Vec<OperationId>,
+    /// The version of the catalog that has the last move of rows to or from the tablet; 0 if there was none.
+    #[prost(uint64, tag = "4")]
+    pub catalog: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MutateRequest {
@@ -110,6 +113,9 @@ pub struct MutateReply {
     pub down: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, optional, tag = "6")]
     pub operation: ::core::option::Option<Operation>,
+    /// As in `Position`.
+    #[prost(uint64, tag = "7")]
+    pub catalog: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadRequest {
@@ -311,6 +317,9 @@ pub struct Fence {
     /// It has removed all other rows that it does not own.
     #[prost(bool, tag = "5")]
     pub is_swept: bool,
+    /// The tablets that rows have come from may have purged tombstones up to this stamp.
+    #[prost(uint64, tag = "6")]
+    pub purged: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceRequest {
