@@ -59,7 +59,7 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
                 lines.push(format!("SubPlan {} (a value of the row around)", number + 1));
                 continue;
             }
-            SubplanRuns::Never => continue,
+            SubplanRuns::WhenRead | SubplanRuns::Never => continue,
         }
         let plans = shown::subplan(number, subplan, options);
         lines.extend(plans.iter().flat_map(|shown| render::lines(shown, options.timing, 1)));
@@ -73,11 +73,10 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
 
 /// The same as a JSON document.
 pub fn json(statement: &Statement, options: &Options<'_>) -> String {
-    let shown = statement
-        .subplans
-        .iter()
-        .enumerate()
-        .filter(|(_, subplan)| !matches!(subplan.runs, SubplanRuns::Slot | SubplanRuns::Never));
+    let shown =
+        statement.subplans.iter().enumerate().filter(|(_, subplan)| {
+            !matches!(subplan.runs, SubplanRuns::Slot | SubplanRuns::WhenRead | SubplanRuns::Never)
+        });
     let subplans = shown.flat_map(|(number, subplan)| {
         shown::subplan(number, subplan, options).into_iter().map(move |shown| (number, subplan.kind, shown))
     });

@@ -22,6 +22,7 @@ pub mod own_rows;
 pub mod parse;
 pub mod plan;
 pub mod point;
+mod prelude;
 mod prepare;
 pub mod record;
 pub(crate) mod routines;

@@ -1,6 +1,7 @@
 //! From a parsed statement to one that is ready to run.
 
 use super::{
+    access::Need,
     bind::{self, BindContext, Bound, BoundStatement, write::BoundWrite},
     expr::Expr,
     optimize,
@@ -8,13 +9,14 @@ use super::{
     parse::Parsed,
     plan::{
         Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, Node, OnConflict,
-        PointRead, Statement, Subplan, SubplanRuns, Update,
+        PointRead, Statement, Subplan, Update,
         estimate::Estimate,
         expressions::{data_type, needs_coordinator},
         logical::Logical,
         statistics::Statistics,
-        write::{Change, PreludeStep, WritePlan},
+        write::WritePlan,
     },
+    prelude,
     utility::{Copy, CopySource, Utility},
 };
 use crate::{
@@ -41,6 +43,7 @@ pub fn prepare_with_own_rows(
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog(bind);
+        let reads = subplans.iter().map(|subplan| prelude::reads_of(&subplan.plan)).collect();
         let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
         let multi_use = match dependencies.iter().filter(is_multi).count() {
@@ -49,7 +52,7 @@ pub fn prepare_with_own_rows(
             all if all == dependencies.len() && !reads_sizes && !matches!(bound, Bound::Write(_)) => MultiUse::Only,
             _ => MultiUse::Mixed,
         };
-        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs };
+        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads };
         whole.statement(bound, known)
     })
 }
@@ -113,37 +116,31 @@ struct Whole {
     dependencies: Vec<(crate::base::ids::TableId, u32)>,
     reads_sizes: bool,
     multi_use: MultiUse,
-    needs: Vec<super::access::Need>,
+    needs: Vec<Need>,
+    /// By subplan, the subplans that it names.
+    reads: Vec<Vec<usize>>,
 }
 
 impl Whole {
     fn statement(mut self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let (body, fields, estimate) = self.body(bound, known)?;
-        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs } = self;
+        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads: _ } = self;
         Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate, needs })
     }
 
-    /// With data-modifying WITH queries, takes over all subplans that would run before the statement.
-    fn prelude(&mut self, mut with: Vec<(usize, Change)>) -> Vec<PreludeStep> {
-        if with.is_empty() {
-            return Vec::new();
-        }
-        let (mut subplans, mut steps) = (self.subplans.to_vec(), Vec::new());
-        for (number, subplan) in subplans.iter_mut().enumerate() {
-            let change = with.iter().position(|(slot, _)| *slot == number).map(|place| with.swap_remove(place).1);
-            if change.is_some() || subplan.runs == SubplanRuns::Once {
-                steps.push(PreludeStep { number, subplan: subplan.clone(), change });
-                subplan.runs = SubplanRuns::Never;
-            }
-        }
-        self.subplans = subplans.into();
-        steps
-    }
-
-    fn write(&mut self, write: BoundWrite, known: &dyn Statistics) -> (Body, Vec<Field>, Estimate) {
-        let BoundWrite { input, change, fields, with } = write;
+    fn write(&mut self, mut write: BoundWrite, known: &dyn Statistics) -> (Body, Vec<Field>, Estimate) {
+        let (steps, needs) = if prelude::is_needed(&write) {
+            let is_volatile = |need: &Need| matches!(need, Need::Routine { may_write: true, .. });
+            let mut subplans = self.subplans.to_vec();
+            let planned = prelude::plan(&mut write, &mut subplans, &self.reads, self.needs.iter().any(is_volatile));
+            self.subplans = subplans.into();
+            planned
+        } else {
+            Default::default()
+        };
+        let BoundWrite { input, change, fields, with: _ } = write;
         let (input, estimate) = optimize::query(input, known);
-        (Body::Write(Box::new(WritePlan { input, change, prelude: self.prelude(with) })), fields, estimate)
+        (Body::Write(Box::new(WritePlan { input, change, needs, prelude: steps.into() })), fields, estimate)
     }
 
     fn body(&mut self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {

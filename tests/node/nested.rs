@@ -44,7 +44,8 @@ const RACES: &[Race] = &[
         levels: ALL_LEVELS,
         first: "SELECT bump(); UPDATE account SET n = n + 10",
         before: "",
-        second: "WITH w AS (INSERT INTO log VALUES (bump())) UPDATE account SET n = n + 1 WHERE k = 1",
+        second: "WITH w AS (INSERT INTO log VALUES (bump()) RETURNING n)
+            UPDATE account SET n = n + 1 WHERE k = 1 AND EXISTS (TABLE w)",
         result: ("SELECT n FROM account WHERE n >= 0 UNION ALL SELECT n FROM counter ORDER BY 1", "2 11"),
     },
     // After its lock the volatile routine sees the new row. The stable one has the snapshot of the INSERT.

@@ -381,6 +381,11 @@ impl Query {
         Measurements { operators, sources: self.fragments, ..Measurements::default() }
     }
 
+    /// Whether its operators are measured.
+    pub fn is_watched(&self) -> bool {
+        self.clock.is_some()
+    }
+
     /// Keeps rows for the next `next`.
     pub fn put_back(&mut self, batch: Option<Batch>) {
         self.leftover = batch;

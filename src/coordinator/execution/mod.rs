@@ -102,6 +102,10 @@ pub struct StatementState {
     pub visibility: visibility::Visibility,
     /// The tables that it and the statements around it read or write. No nested statement may redefine them.
     pub tables_in_use: Vec<TableId>,
+    /// Serves the reads of its data-modifying WITH queries.
+    pub with_queries: Option<std::rc::Weak<dyn with_rows::WithQueries>>,
+    /// How many statement numbers those queries have taken for reads that succeeded.
+    pub with_statements: u32,
     /// Present in CALL or DO if that may end its transaction. Once it has, it cannot be run again.
     pub has_ended_transaction: Option<Rc<Cell<bool>>>,
 }
@@ -281,9 +285,9 @@ impl Execution<'_> {
         self.query_at(node, context.clone(), view, clock)
     }
 
-    /// After its last rows.
+    /// After its last rows. The query of a data-modifying WITH query is not watched, and may end later.
     pub fn end_main_query(&mut self, query: Query) {
-        if let Some(watch) = &mut self.state.watch {
+        if let Some(watch) = self.state.watch.as_mut().filter(|_| query.is_watched()) {
             watch.query = Some(query);
         }
     }

@@ -42,7 +42,10 @@ pub async fn statement_context(
     if let Some(catalog) = sized {
         Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
     }
-    if statement.subplans.iter().any(|subplan| matches!(subplan.runs, SubplanRuns::PerRow | SubplanRuns::WhenNeeded)) {
+    let runs_later = |subplan: &Subplan| {
+        matches!(subplan.runs, SubplanRuns::PerRow | SubplanRuns::WhenNeeded | SubplanRuns::WhenRead)
+    };
+    if statement.subplans.iter().any(runs_later) {
         // Fixes the snapshot now, also for a point read, which would need none by itself.
         execution.statement_view();
         Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
@@ -56,6 +59,7 @@ pub async fn statement_context(
             }
             SubplanRuns::WhenNeeded
             | SubplanRuns::Before(_)
+            | SubplanRuns::WhenRead
             | SubplanRuns::PerRow
             | SubplanRuns::Slot
             | SubplanRuns::Never => Value::Null,
@@ -77,7 +81,14 @@ pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut c
     }
     let subplan = subplans.get(number).ok_or_else(|| Error::internal("a subquery without a plan"))?;
     let view = execution.statement_view();
-    with_stack(Box::pin(run_once_at(execution, number, subplan, &mut context, view))).await
+    let value = with_stack(Box::pin(run_once_at(execution, number, subplan, &mut context, view))).await?;
+    context.share_spilled_rows(number);
+    Ok(value)
+}
+
+/// A number that changes when a routine writes, or when a data-modifying WITH query fails.
+fn write_count(execution: &Execution<'_>) -> u32 {
+    execution.connection.mark().next_statement().wrapping_sub(execution.state.with_statements)
 }
 
 /// Runs a subquery whose value may never be needed. The context keeps its error for the first row that needs the value.
@@ -88,10 +99,10 @@ pub async fn run_early(
     context: &mut Arc<Context>,
     view: ReadView,
 ) -> Result<Value> {
-    let before = execution.connection.mark().next_statement();
+    let before = write_count(execution);
     match run_once_at(execution, number, subplan, context, view).await {
         // A routine that has written before it failed must fail its statement, or half of its work would stay.
-        Err(error) if depends_on_data(&error) && execution.connection.mark().next_statement() == before => {
+        Err(error) if depends_on_data(&error) && write_count(execution) == before => {
             Arc::make_mut(context).subplan_errors.push((number, error));
             Ok(Value::Null)
         }

@@ -56,6 +56,9 @@ impl Runtime for Routines {
                 Box::pin(execution.connection.sequences.serve(execution.connection, call, is_for_multi))
             }
             HostCall::Subquery(number, context) => Box::pin(run_when_needed(execution, number, context)),
+            HostCall::WithRows { number, read } => {
+                Box::pin(super::execution::with_rows::serve(execution, number, read))
+            }
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),

@@ -27,7 +27,7 @@ pub enum EventKind {
     Referenced { old: Vec<Value>, new: Option<Vec<Value>> },
     /// A row has got these values in the columns of a deferrable unique index. `key` is the user key to lock for them.
     Unique { values: Vec<Value>, key: Vec<u8> },
-    /// An AFTER row trigger, with the live columns of the rows.
+    /// An AFTER trigger, with the live columns of the rows. A statement trigger has none.
     Trigger { event: TriggerEvent, old: Option<Vec<Value>>, new: Option<Vec<Value>> },
 }
 

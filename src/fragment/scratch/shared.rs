@@ -55,6 +55,11 @@ impl SharedWriter {
         Ok(())
     }
 
+    /// A batch that was pushed, by its number.
+    pub async fn read(&self, index: u32) -> Result<Batch> {
+        Batch::decode(&self.file.peek(BlockId { run: 0, index }).await?)
+    }
+
     /// Makes the rows readable, if there are any.
     pub fn finish(self) -> Option<SpilledRows> {
         if self.blocks == 0 {

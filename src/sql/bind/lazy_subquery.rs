@@ -2,23 +2,24 @@
 //!
 //! Running a subquery before its statement lets fragments and indexes use its value. That makes no difference unless it calls a
 //! function of the coordinator, which may write, lock or recurse. Such a subquery becomes a call of the coordinator itself.
+//! Where an operator needs the value before it starts, `gate.rs` decides.
 
 use super::{
     Binder,
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
-    base::ids::TableId,
+    base::{fiber, ids::TableId},
     error::Result,
     sql::{
         expr::{
-            Expr,
+            Comparison, Expr,
             functions::subquery::{needed_by, when_needed},
         },
         plan::{
-            SubplanRuns,
-            expressions::{RoutineCalls, change, effects, walk},
-            logical::Logical,
+            SubplanKind, SubplanRuns,
+            expressions::{BOOL, RoutineCalls, any, change, effects, walk},
+            logical::{BoundSubplan, Logical},
         },
     },
 };
@@ -26,7 +27,7 @@ use sqlparser::ast;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The subplan whose value an expression is.
-fn subplan_of(expr: &Expr) -> Option<usize> {
+pub(crate) fn subplan_of(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Subplan { number, .. } | Expr::Correlated { number, .. } => Some(*number),
         _ => needed_by(expr),
@@ -35,6 +36,15 @@ fn subplan_of(expr: &Expr) -> Option<usize> {
 
 fn expressions_of(plan: &Logical) -> impl Iterator<Item = &Expr> {
     plan.operators().flat_map(|(operator, _)| operator.expressions())
+}
+
+fn changes_sequence(expr: &Expr) -> bool {
+    any(expr, &|part| match part {
+        Expr::Call { function, .. } => {
+            function.entry().is_some_and(|entry| matches!(entry.signature.name, "nextval" | "setval"))
+        }
+        _ => false,
+    })
 }
 
 impl Binder<'_> {
@@ -62,11 +72,22 @@ impl Binder<'_> {
         if plan.repeats_set_routine() { RoutineCalls::Volatile } else { self.calls_in(expressions_of(plan)) }
     }
 
-    /// Whether a condition compares columns with a volatile routine's result, and no key or index has any of these columns.
-    fn is_unindexed_comparison(&self, condition: &Expr, scope: Scope<'_>) -> bool {
-        if !matches!(condition, Expr::Compare { .. }) || self.calls_in([condition]) != RoutineCalls::Volatile {
+    /// Whether some expressions or their subqueries call a volatile routine or change a sequence.
+    pub(super) fn may_write<'e>(&'e self, expressions: impl IntoIterator<Item = &'e Expr>) -> bool {
+        let all = self.with_subqueries(expressions);
+        all.iter().any(|expr| changes_sequence(expr)) || RoutineCalls::of(all) == RoutineCalls::Volatile
+    }
+
+    /// Whether an expression is a condition on columns that no index can serve.
+    fn is_unindexed_condition(&self, condition: &Expr, scope: Scope<'_>) -> bool {
+        if let Expr::And(parts) = condition {
+            return parts.iter().all(|part| fiber::recurse(|| self.is_unindexed_condition(part, scope)));
+        }
+        if condition.data_type() != BOOL {
             return false;
         }
+        let is_inequality =
+            matches!(condition, Expr::Compare { operator: Comparison::NotEqual | Comparison::DistinctFrom, .. });
         let is_unindexed = |part: &Expr| {
             let column = scope.namespace.columns.iter().find(|column| column.expression.is_same(part))?;
             let (oid, number) = column.origin?;
@@ -77,7 +98,7 @@ impl Binder<'_> {
         let mut columns = Vec::new();
         walk(condition, &mut |part| {
             if matches!(part, Expr::Column { .. }) {
-                columns.push(is_unindexed(part) == Some(true));
+                columns.push(is_inequality || is_unindexed(part) == Some(true));
             }
         });
         !columns.is_empty() && !columns.contains(&false)
@@ -87,8 +108,11 @@ impl Binder<'_> {
     fn early_run_has_effects(&self, number: usize) -> Option<bool> {
         let subplan = self.subplans.get(number).filter(|subplan| subplan.runs == SubplanRuns::Once)?;
         let all = self.with_subqueries(expressions_of(&subplan.plan));
-        let has_effects = all.iter().any(|expr| effects(expr) > 0);
-        (subplan.is_volatile || has_effects || RoutineCalls::of(all) != RoutineCalls::None).then_some(has_effects)
+        let has_effects =
+            all.iter().any(|expr| effects(expr) > 0) || subplan.is_volatile && subplan.plan.calls_set_routine();
+        let reads_change = all.iter().any(|expr| subplan_of(expr).is_some_and(|read| self.is_modifying_cte(read)));
+        (subplan.is_volatile || has_effects || reads_change || RoutineCalls::of(all) != RoutineCalls::None)
+            .then_some(has_effects)
     }
 
     /// Defers subqueries of an expression that was just bound. Its subplans begin at number `first`.
@@ -98,7 +122,8 @@ impl Binder<'_> {
         }
         let is_scan_condition = match scope.clause {
             Clause::Where | Clause::JoinCondition => !scope.namespace.tables.is_empty(),
-            Clause::Filter => false,
+            Clause::Filter | Clause::FromFunction | Clause::GroupBy => false,
+            Clause::Limit if expr.controls_evaluation() && !self.depends_on_row(expr) => false,
             Clause::Select | Clause::Having | Clause::OrderBy | Clause::Values | Clause::Update | Clause::Returning => {
                 false
             }
@@ -108,7 +133,7 @@ impl Binder<'_> {
         let is_guarded = expr.controls_evaluation()
             && !matches!(expr, Expr::Let { .. })
             && !(is_scan_condition && matches!(expr, Expr::And(_)));
-        if is_scan_condition && !is_guarded && !self.is_unindexed_comparison(expr, scope) {
+        if is_scan_condition && !is_guarded && !(self.is_unindexed_condition(expr, scope) && self.may_write([&*expr])) {
             return Ok(());
         }
         let mut found = BTreeMap::new();
@@ -136,7 +161,22 @@ impl Binder<'_> {
                 *part = call.clone();
             }
         });
+        // LIMIT is evaluated where no host serves the calls, so the expression that chooses among them becomes a subquery.
+        if scope.clause == Clause::Limit && !calls.is_empty() {
+            let value = Expr::Subplan { number: self.subplans.len(), data_type: expr.data_type() };
+            let plan = Logical::one_row().projected(vec![std::mem::replace(expr, value)]);
+            let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Once);
+            self.subplans.push(BoundSubplan { plan, kind, runs, is_volatile: true });
+        }
         Ok(())
+    }
+
+    /// Whether an expression reads a column of its query or of one around it.
+    fn depends_on_row(&self, expr: &Expr) -> bool {
+        any(expr, &|part| match part {
+            Expr::Subplan { number, .. } => self.subplans[*number].runs == SubplanRuns::Slot,
+            _ => matches!(part, Expr::Column { .. } | Expr::Correlated { .. }),
+        })
     }
 
     /// Binds a condition that no scan evaluates, although it is written with WHERE or WHEN.

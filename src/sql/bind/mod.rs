@@ -37,13 +37,14 @@ pub(crate) mod foreign_key;
 pub(crate) mod frame;
 mod from;
 pub(crate) mod function_source;
+mod gate;
 mod generate;
 pub(crate) mod grouping_sets;
 mod index;
 mod insert;
 mod join;
 pub(crate) mod lateral;
-mod lazy_subquery;
+pub(crate) mod lazy_subquery;
 mod like;
 mod literal;
 pub(crate) mod locking;
@@ -299,6 +300,7 @@ impl<'a> Binder<'a> {
 
     fn finish(mut self, mut bound: Bound) -> Result<BoundStatement> {
         with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
+        gate::add_gates(bound.plan_mut(), &mut self.subplans)?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, decided) in self.parameters.into_iter().enumerate() {
             let Some(data_type) = decided.filter(|data_type| data_type.kind != TypeKind::Unknown) else {

@@ -217,7 +217,7 @@ impl Binder<'_> {
         matches!(change.rows, Logical::Scan { .. })
             && !self.always_needs_pipeline(target)
             && !change.expressions().any(needs_coordinator)
-            && self.calls_in(change.expressions()) != RoutineCalls::Volatile
+            && !self.may_write(change.expressions())
             && is_local_change(table, event)
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }

@@ -17,6 +17,7 @@ use crate::{
         fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
+        value::Value,
     },
     error::{Error, Result},
     sql::{
@@ -63,6 +64,21 @@ struct Inner {
     is_volatile: bool,
 }
 
+/// As in PostgreSQL, EXISTS does not compute the select list of a query without aggregates, windows, set-returning calls or OFFSET.
+fn drop_effects_of_output(plan: &mut Logical) {
+    let plan = match plan {
+        Logical::Limit { input, limit: Some(_), offset: None } => &mut **input,
+        other => other,
+    };
+    let Logical::Project { input, expressions: outputs } = plan else { return };
+    let rows = if let Logical::Filter { input: below, .. } = &**input { &**below } else { &**input };
+    if !matches!(rows, Logical::Aggregate { .. } | Logical::Sequential { .. }) {
+        for output in outputs.iter_mut().filter(|output| expressions::effects(output) > 0) {
+            *output = Expr::Literal { value: Value::Null, data_type: output.data_type() };
+        }
+    }
+}
+
 impl Binder<'_> {
     /// `(SELECT …)` as a value.
     pub(super) fn scalar_subquery(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
@@ -83,7 +99,8 @@ impl Binder<'_> {
 
     /// EXISTS.
     pub(super) fn exists(&mut self, query: &ast::Query, negated: bool, scope: Scope<'_>) -> Result<Expr> {
-        let inner = self.inner_query(query, scope)?;
+        let mut inner = self.inner_query(query, scope)?;
+        drop_effects_of_output(&mut inner.query.plan);
         let found = self.subplan(inner, SubplanKind::Exists, BOOL);
         let found = self.first_of_its_text(found, query);
         Ok(if negated { Expr::Not(Box::new(found)) } else { found })

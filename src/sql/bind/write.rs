@@ -1,7 +1,7 @@
 //! Statements for the write pipeline, and data-modifying WITH queries.
 //!
-//! Such a WITH query is a slot among the subplans. The slot's plan gives the rows to change; its value, once the change has
-//! run, is an array of the records that RETURNING gives.
+//! Such a WITH query is a slot among the subplans. The slot's plan gives the rows to change; its readers get the
+//! records that RETURNING gives from the pipeline.
 
 use super::{
     Binder, Bound, Query, Returning,
@@ -93,6 +93,11 @@ impl Binder<'_> {
     /// Whether the statement has data-modifying WITH queries, so that all of its changes need the pipeline.
     pub(super) fn has_modifying_with(&self) -> bool {
         !self.modifying_with.allowed.is_empty()
+    }
+
+    /// Whether a subplan is one of them.
+    pub(super) fn is_modifying_cte(&self, number: usize) -> bool {
+        self.modifying_with.bound.iter().any(|(slot, _)| *slot == number)
     }
 
     fn with_modifying_queries(&mut self, bound: Bound) -> Bound {
@@ -223,7 +228,7 @@ impl Binder<'_> {
             .chain(target.view_checks().iter().map(|(_, check)| check))
             .chain(returning.iter().flat_map(|returning| &returning.expressions));
         let row_calls = self.calls_in(for_rows);
-        let conflict = on_conflict.map(|clause| self.conflict_programs(clause));
+        let conflict = on_conflict.map(|clause| Arc::new(self.conflict_programs(clause)));
         let (names, checks): (Vec<String>, Vec<Expr>) = target.view_checks().iter().cloned().unzip();
         let view_checks = (!names.is_empty()).then(|| (names, self.row_program(checks)));
         let (returning, fields) = match returning {
@@ -238,7 +243,7 @@ impl Binder<'_> {
         let update = clause.update.clone().map(|update| {
             let (positions, values) = update.assignments.into_iter().unzip();
             let condition = update.condition.map(|condition| self.row_program(vec![condition]));
-            ConflictPrograms { condition, positions, values: self.row_program(values) }
+            Arc::new(ConflictPrograms { condition, positions, values: self.row_program(values) })
         });
         Conflict { clause, update }
     }

@@ -12,10 +12,14 @@ use crate::{
     sql::{
         expr::{
             Context, Expr, constant,
-            functions::series::{elements, series},
+            functions::{
+                series::{elements, series},
+                subquery::needed_by,
+            },
+            host::{self, HostCall},
             registry::Rows,
         },
-        plan::Generator,
+        plan::{Generator, SubplanRuns},
     },
 };
 
@@ -26,20 +30,24 @@ pub(crate) struct Generate {
     rows: Option<Rows>,
     /// Set after these, while the spilled rows of a WITH query are read.
     reader: Option<Run>,
+    /// How many rows have come out.
+    read: usize,
 }
 
 impl Generate {
     pub fn new(generator: Generator, types: Vec<DataType>) -> Generate {
-        Generate { generator, types, rows: None, reader: None }
+        Generate { generator, types, rows: None, reader: None, read: 0 }
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
         if self.reader.is_some() {
             return self.next_spilled(environment);
         }
-        let rows = match self.rows.take() {
-            Some(rows) => rows,
-            None => start(&self.generator, &environment.context)?,
+        let (changing, is_new) = (changing_query(&self.generator, &environment.context), self.rows.is_none());
+        let rows = match (self.rows.take(), changing) {
+            (Some(rows), _) => rows,
+            (None, Some(number)) => elements(host::call(HostCall::WithRows { number, read: self.read })?),
+            (None, None) => start(&self.generator, &environment.context)?,
         };
         let rows = self.rows.insert(rows);
         let has_records =
@@ -53,17 +61,24 @@ impl Generate {
                 value => batch.push_row([value]),
             }
         }
-        if batch.rows == 0 { self.next_spilled(environment) } else { Ok(Step::Batch(batch)) }
+        self.read += batch.rows;
+        match (batch.rows, changing) {
+            (1.., _) => Ok(Step::Batch(batch)),
+            (_, None) => self.next_spilled(environment),
+            _ if is_new => Ok(Step::Done),
+            // The query changes further rows only now that they are asked for.
+            _ => {
+                self.rows = None;
+                self.next(environment)
+            }
+        }
     }
 
     fn next_spilled(&mut self, environment: &mut Environment) -> Result<Step> {
-        let (Generator::Rows(Expr::Subplan { number, .. }) | Generator::WorkTable(Expr::Subplan { number, .. })) =
-            &self.generator
-        else {
-            return Ok(Step::Done);
-        };
-        let spilled = environment.context.spilled_rows.iter().find(|(of, _)| of == number);
-        let Some((_, spilled)) = spilled else { return Ok(Step::Done) };
+        let (Generator::Rows(rows) | Generator::WorkTable(rows)) = &self.generator else { return Ok(Step::Done) };
+        let number = if let Expr::Subplan { number, .. } = rows { Some(*number) } else { needed_by(rows) };
+        let spilled = number.and_then(|number| environment.context.spilled_rows_of(number));
+        let Some(spilled) = spilled else { return Ok(Step::Done) };
         let reader = self.reader.get_or_insert_default();
         let records = match Step::from(environment.spill.read_shared(reader, spilled.file, spilled.blocks)?) {
             Step::Batch(records) => records,
@@ -78,6 +93,12 @@ impl Generate {
         }
         Ok(Step::Batch(batch))
     }
+}
+
+/// The subplan whose rows these are, if it is a data-modifying WITH query.
+fn changing_query(generator: &Generator, context: &Context) -> Option<usize> {
+    let Generator::Rows(Expr::Subplan { number, .. }) = generator else { return None };
+    (context.correlated.as_ref()?.get(*number)?.runs == SubplanRuns::WhenRead).then_some(*number)
 }
 
 fn start(generator: &Generator, context: &Context) -> Result<Rows> {

@@ -148,7 +148,7 @@ pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
                 over(format!("{} on {}", change.source.title(), table.name), details.collect(), input)
             };
             let mut shown = changing(write.change.as_ref(), self::node(&write.input, estimate, &mut cursor));
-            for step in &write.prelude {
+            for step in write.prelude.iter() {
                 let input = self::node(
                     &step.subplan.plan,
                     options.costs.then_some(&step.subplan.estimate),

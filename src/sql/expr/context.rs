@@ -79,6 +79,8 @@ pub struct Effects {
     warnings: Mutex<Vec<Error>>,
     /// The values of the subqueries that were run when they were needed, by number.
     subqueries: Mutex<std::collections::BTreeMap<usize, Value>>,
+    /// The further rows of those that are materialized WITH queries.
+    spilled_rows: Mutex<Vec<(usize, SpilledRows)>>,
     /// How long the statement is to wait, in microseconds.
     sleep_micros: AtomicU64,
     /// How many random numbers were drawn, over all rows and cores.
@@ -194,6 +196,18 @@ impl Context {
     /// Keeps that value for the rest of the statement.
     pub(crate) fn keep_subquery_value(&self, number: usize, value: Value) {
         self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(number, value);
+    }
+
+    /// The rows of a materialized WITH query or a work table that did not fit in memory.
+    pub(crate) fn spilled_rows_of(&self, number: usize) -> Option<SpilledRows> {
+        let shared = self.effects.spilled_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        self.spilled_rows.iter().chain(shared.iter()).find(|(of, _)| *of == number).map(|(_, rows)| rows.clone())
+    }
+
+    /// Shows the spilled rows of a subplan to all copies of this context.
+    pub(crate) fn share_spilled_rows(&self, number: usize) {
+        let own = self.spilled_rows.iter().filter(|(of, _)| *of == number).cloned();
+        self.effects.spilled_rows.lock().unwrap_or_else(PoisonError::into_inner).extend(own);
     }
 
     /// `now()` as a timestamptz value.

@@ -23,6 +23,11 @@ pub enum HostCall {
     Cursor(super::functions::current_of::CursorColumn),
     /// The value of an uncorrelated subquery, by its number in the statement of this context.
     Subquery(usize, std::sync::Arc<super::Context>),
+    /// An array of the next records of a data-modifying WITH query, after so many were read. It is empty after the last.
+    WithRows {
+        number: usize,
+        read: usize,
+    },
     /// `pg_trigger_depth`.
     TriggerDepth,
     /// The body of DO.

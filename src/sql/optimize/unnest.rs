@@ -136,7 +136,7 @@ impl Joining<'_, '_> {
             {
                 with_plan_stack(|| self.join_values(&mut plan.inputs[0], expressions));
             }
-            Operator::Lateral(_) if !is_limited => {
+            Operator::Lateral(lateral) if !is_limited && !lateral.is_gate() => {
                 if let Some(joined) = with_plan_stack(|| self.lateral(plan)) {
                     *plan = joined;
                 }

@@ -28,6 +28,10 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         if inner.expressions().any(holds_subquery) || outer.depth() + inner.depth() > PLAN_DEPTH_MAX {
             return;
         }
+        let is_gate = |plan: &Plan| matches!(&plan.operator, Operator::Lateral(inner) if inner.is_gate());
+        if lateral.is_gate() || inner.operators().any(is_gate) {
+            return;
+        }
         let correlation = Correlation { slots: &lateral.slots, keys: &lateral.keys };
         if can_attach(inner, correlation) && (!lateral.is_left || is_no_table(inner.below_computes())) {
             attach(std::mem::take(outer), inner, correlation);

@@ -83,6 +83,14 @@ pub struct Lateral {
     pub batching: Batching,
 }
 
+impl Lateral {
+    /// Whether it only runs subqueries before its inner plan starts (`sql/bind/gate.rs`). As a join it would lose that order.
+    pub fn is_gate(&self) -> bool {
+        !self.keys.is_empty()
+            && self.keys.iter().all(|key| crate::sql::expr::functions::subquery::needed_by(key).is_some())
+    }
+}
+
 /// Whether a dependent join serves many outer rows with one run.
 #[derive(Clone, Debug)]
 pub enum Batching {

@@ -241,6 +241,14 @@ impl Logical {
         self.operators().flat_map(|(operator, _)| operator.expressions()).any(test)
     }
 
+    /// Whether it calls a user's set-returning routine.
+    pub(crate) fn calls_set_routine(&self) -> bool {
+        self.operators().any(|(operator, _)| {
+            let Logical::Sequential { operation, .. } = operator else { return false };
+            matches!(&**operation, Operation::SetFunctions(functions) if functions.has_routine())
+        })
+    }
+
     /// Whether it calls a user's set-returning routine for each row of something else.
     pub(crate) fn repeats_set_routine(&self) -> bool {
         let is_slot = |part: &Expr| matches!(part, Expr::Subplan { .. });

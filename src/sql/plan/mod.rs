@@ -314,6 +314,8 @@ pub enum SubplanRuns {
     WhenNeeded,
     /// Just before the subplan of this number, which contains it and runs when it is needed.
     Before(usize),
+    /// It is a data-modifying WITH query. The write pipeline runs it as its rows are read.
+    WhenRead,
     /// For each row around it, with the values of that row in its slots.
     PerRow,
     /// Never: it is a slot, which whoever runs the subquery fills.

@@ -18,17 +18,33 @@ pub struct WritePlan {
     /// The rows of `change`, as [`ChangeSource`] describes them; without a change, the result.
     pub input: Node,
     pub change: Option<Change>,
-    /// With data-modifying WITH queries the subplans depend on the changes, so the pipeline runs both, in this order.
-    pub prelude: Vec<PreludeStep>,
+    pub needs: Needs,
+    /// The data-modifying WITH queries, and the subplans that must run after those or after BEFORE STATEMENT triggers. By number.
+    pub prelude: Arc<[PreludeStep]>,
 }
 
-/// A subplan that runs before the main statement.
+/// The steps of the prelude that one part of a statement reads, by their ascending places in it.
+#[derive(Clone, Debug, Default)]
+pub struct Needs {
+    /// The subqueries of its input.
+    pub input: Vec<usize>,
+    /// The subqueries and WITH queries of DO UPDATE.
+    pub conflict: Vec<usize>,
+    /// The subqueries of check options and RETURNING.
+    pub rows: Vec<usize>,
+}
+
+/// A subplan that the pipeline runs.
 #[derive(Clone, Debug)]
 pub struct PreludeStep {
     pub number: usize,
     pub subplan: Subplan,
-    /// If there is one, the subplan gives its rows, and the subplan's value is an array of the records that it returns.
+    /// If there is one, the subplan gives its rows, and readers of the subplan get the records that it returns.
     pub change: Option<Change>,
+    /// Of the change.
+    pub needs: Needs,
+    /// The order of its rows among those of its readers can be observed, so it changes one row for each that is read.
+    pub is_stepwise: bool,
 }
 
 /// What is done with the rows of a query.
@@ -36,7 +52,7 @@ pub struct PreludeStep {
 pub struct Change {
     pub rules: Arc<TableRules>,
     pub source: ChangeSource,
-    pub conflict: Option<Conflict>,
+    pub conflict: Option<Arc<Conflict>>,
     /// The check options of the views that are written through, with their names. Over the live columns.
     pub view_checks: Option<(Vec<String>, RowProgram)>,
     /// Over the live columns, with their new values, and what follows them in the input, or with `conflict` `xmax`.
@@ -119,7 +135,7 @@ impl Change {
 #[derive(Clone, Debug)]
 pub struct Conflict {
     pub clause: OnConflict,
-    pub update: Option<ConflictPrograms>,
+    pub update: Option<Arc<ConflictPrograms>>,
 }
 
 /// DO UPDATE, over the live columns of the existing row and then those of the proposed one.

@@ -25,8 +25,12 @@ use crate::{
         modify::Layout,
         plan::write::{Conflict, ConflictPrograms},
     },
+    txn::ReadView,
 };
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Rows whose keys are looked for at the same time.
 const ROWS_AT_ONCE: usize = 64;
@@ -54,38 +58,31 @@ enum Found<'v> {
 }
 
 /// The state of one statement.
-pub struct Upsert<'p> {
-    conflict: &'p Conflict,
-    update: Option<(&'p ConflictPrograms, Stage)>,
-    /// Of the view at which the statement began.
-    origin: Origin,
+pub struct Upsert {
+    conflict: Arc<Conflict>,
+    update: Option<(Arc<ConflictPrograms>, Stage)>,
     done: BTreeMap<Vec<u8>, Done>,
     held: Held,
 }
 
-impl<'p> Upsert<'p> {
-    pub fn new(
-        execution: &Execution<'_>,
-        pipeline: &Pipeline,
-        conflict: &'p Conflict,
-        insert: &Stage,
-        origin: Origin,
-    ) -> Upsert<'p> {
+impl Upsert {
+    pub fn new(execution: &Execution<'_>, pipeline: &Pipeline, conflict: &Arc<Conflict>, insert: &Stage) -> Upsert {
         let stage = |update: &ConflictPrograms| {
             Stage::new(execution, pipeline, &insert.rules, TriggerEvent::Update, &update.positions)
         };
-        let update = conflict.update.as_ref().map(|update| (update, stage(update)));
+        let update = conflict.update.as_ref().map(|update| (update.clone(), stage(update)));
         let held = execution.connection.core.shard.scratch().budget().hold(0);
-        Upsert { conflict, update, origin, done: BTreeMap::new(), held }
+        Upsert { conflict: conflict.clone(), update, done: BTreeMap::new(), held }
     }
 
-    /// Returns the rows that were inserted or updated.
+    /// Returns the rows that were inserted or updated. `origin` is that of the view at which the statement began.
     pub async fn apply(
         &mut self,
         execution: &mut Execution<'_>,
         pipeline: &mut Pipeline,
         (insert, scope): (&Stage, &StatementScope),
         rows: Vec<Row>,
+        origin: Origin,
     ) -> Result<Vec<Row>> {
         let has_triggers = insert.takes_single_rows() || self.update.iter().any(|(_, it)| it.takes_single_rows());
         let (mut rows, mut changed) = (rows.into_iter().peekable(), Vec::new());
@@ -93,7 +90,7 @@ impl<'p> Upsert<'p> {
         while rows.peek().is_some() {
             let part = rows.by_ref().take(if has_triggers { 1 } else { ROWS_AT_ONCE }).collect();
             let proposed = insert.prepare(execution, pipeline, part, None).await?;
-            self.resolve(execution, pipeline, (insert, scope), proposed, &mut changed).await?;
+            self.resolve(execution, pipeline, (insert, scope), (proposed, origin), &mut changed).await?;
             execution.connection.core.shard.env().yield_if_needed().await;
         }
         Ok(changed)
@@ -104,22 +101,30 @@ impl<'p> Upsert<'p> {
         execution: &mut Execution<'_>,
         pipeline: &mut Pipeline,
         (insert, scope): (&Stage, &StatementScope),
-        proposed: Vec<Row>,
+        (proposed, origin): (Vec<Row>, Origin),
         changed: &mut Vec<Row>,
     ) -> Result<()> {
         let (catalog, table) = (execution.connection.catalog(), &*insert.rules.table);
         let layout = layout(&catalog, table)?;
-        let view = match pipeline.output.may_be_outdated(execution, self.origin) {
-            true => pipeline.output.current_view(execution).await?,
-            false => scope.view,
-        };
+        let is_outdated = pipeline.output.may_be_outdated(execution, origin);
+        let view = if is_outdated { pipeline.output.current_view(execution).await? } else { scope.view };
         let (view, origin) = (view.of_table(table), pipeline.output.origin(view));
         let keys = proposed.iter().map(|row| self.keys(table, &layout, &row.new)).collect::<Result<Vec<_>>>()?;
-        let unknown = keys.iter().flatten().filter(|key| !self.done.contains_key(*key)).cloned().collect();
-        let (entries, _entries_held) = values_of(execution, unknown, view).await?;
+        let unknown =
+            keys.iter().flatten().filter(|key| is_outdated || !self.done.contains_key(*key)).cloned().collect();
+        let (mut entries, _entries_held) = values_of(execution, unknown, view).await?;
+        if is_outdated {
+            self.correct(&keys, &mut entries);
+        }
         let behind = entries.iter().filter(|(key, _)| self.update.is_some() && !is_row(key));
         let behind = behind.map(|(key, value)| row_key(table, &layout, key, value)).collect::<Result<_>>()?;
         let (stored, _stored_held) = values_of(execution, behind, view).await?;
+        let mut written = BTreeSet::new();
+        if is_outdated && self.update.is_some() {
+            let rows = entries.iter().filter(|(key, _)| is_row(key)).chain(&stored).collect();
+            written =
+                Box::pin(written_since(execution, rows, ReadView { statement: scope.view.statement, ..view })).await?;
+        }
         self.settle(execution, pipeline, (table, &layout), (&keys[..], &entries)).await?;
         for (row, keys) in proposed.into_iter().zip(keys) {
             let (key, value) = match (self.found(&keys, &entries), &self.update) {
@@ -138,6 +143,9 @@ impl<'p> Upsert<'p> {
                 (Found::Entry(key, value), Some(_)) => (key, value),
             };
             let (is_row, key) = (is_row(key), row_key(table, &layout, key, value)?);
+            if written.contains(&key) || pipeline.rewritten.contains(&key) {
+                return Err(affected_twice());
+            }
             // Entry and row are written by the same transaction, so one snapshot sees both or none.
             let value = if is_row { Some(value) } else { stored.get(&key).map(Vec::as_slice) };
             let value = value.ok_or_else(|| {
@@ -156,6 +164,17 @@ impl<'p> Upsert<'p> {
             }
         }
         Ok(())
+    }
+
+    /// Forgets what a trigger or another part of the statement has undone. `entries` has those of `keys` that exist now, and keeps
+    /// those that this change has not written.
+    fn correct(&mut self, keys: &[Vec<Vec<u8>>], entries: &mut Values) {
+        for key in keys.iter().flatten() {
+            if self.done.get(key) == Some(&Done::Freed) || !entries.contains_key(key) {
+                self.done.remove(key);
+            }
+        }
+        entries.retain(|key, _| !self.done.contains_key(key));
     }
 
     /// Makes sure that no other transaction is changing the existing rows that are about to decide something. `keys` are those of
@@ -253,6 +272,17 @@ impl<'p> Upsert<'p> {
         }
         Ok(())
     }
+}
+
+/// Of some rows with their values, those that the transaction has written since a view that differs only in its statement number.
+async fn written_since(
+    execution: &mut Execution<'_>,
+    rows: Vec<(&Vec<u8>, &Vec<u8>)>,
+    view: ReadView,
+) -> Result<BTreeSet<Vec<u8>>> {
+    let keys = rows.iter().map(|(key, _)| key.to_vec()).collect();
+    let (before, _held) = values_of(execution, keys, view).await?;
+    Ok(rows.into_iter().filter(|(key, value)| before.get(*key) != Some(*value)).map(|(key, _)| key.clone()).collect())
 }
 
 fn affected_twice() -> Error {

@@ -3,6 +3,7 @@
 use super::{Pipeline, foreign_keys, triggers, unique};
 use crate::{
     base::ids::TableId,
+    catalog::trigger::TriggerEvent,
     coordinator::{
         execution::Execution,
         state::constraints::{Event, EventKind},
@@ -37,6 +38,13 @@ impl EventQueue {
 
     pub fn has_events_of(&self, table: TableId) -> bool {
         self.events.iter().any(|event| event.table == table)
+    }
+
+    /// Drops the queued firing of a statement trigger.
+    pub fn cancel_statement_trigger(&mut self, oid: u32, of: TriggerEvent) {
+        self.events.retain(|queued| {
+            queued.oid != oid || !matches!(&queued.kind, EventKind::Trigger { event, .. } if *event == of)
+        });
     }
 
     /// Whether [`shrink`] is due.
@@ -101,8 +109,11 @@ pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events:
             continue;
         }
         let rules = pipeline.rules_of(execution, table).await?;
-        if let Some(place) = rules.triggers.iter().position(|(trigger, _)| trigger.oid == oid) {
+        let Some(place) = rules.triggers.iter().position(|(trigger, _)| trigger.oid == oid) else { continue };
+        if rules.triggers[place].0.for_each_row {
             triggers::call(execution, pipeline, (&rules, place), event, (old, new)).await?;
+        } else {
+            Box::pin(triggers::call_queued(execution, pipeline, (&rules, place), event)).await?;
         }
     }
     Ok(())

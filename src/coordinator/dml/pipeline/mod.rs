@@ -21,9 +21,11 @@ mod failover;
 mod foreign_keys;
 mod lookup;
 mod output;
+mod part;
 pub mod program;
 mod row_locks;
 pub mod rows;
+mod run;
 pub mod statement;
 mod transitions;
 pub mod triggers;
@@ -40,13 +42,17 @@ use crate::{
     sql::{
         BindContext,
         bind::write_rules::table_rules,
+        execute::memory::Held,
         expr::Context,
         plan::{expressions::RoutineCalls, write::TableRules},
     },
 };
 use events::EventQueue;
 use output::Output;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use transitions::Transitions;
 use triggers::StatementTriggers;
 
@@ -63,6 +69,10 @@ pub struct Pipeline {
     as_replica: bool,
     /// What the statement calls for each row of the stages that are being made, besides the rules of their table.
     pub calls: RoutineCalls,
+    /// The keys of the rows that a part of the statement has updated without changing a value, if another part may meet them.
+    rewritten: BTreeSet<Vec<u8>>,
+    /// For those keys.
+    held: Held,
 }
 
 impl Pipeline {
@@ -77,6 +87,8 @@ impl Pipeline {
             transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
+            rewritten: BTreeSet::new(),
+            held: execution.connection.core.shard.scratch().budget().hold(0),
             as_replica: role.is_some_and(|role| role == "replica"),
         }
     }

@@ -35,8 +35,15 @@ pub struct Output {
 pub struct Origin {
     pub snapshot: Timestamp,
     nested_writes: u32,
-    /// An earlier WITH query of the statement has changed their table since. Rows that it changed are skipped.
+    /// Another part of a statement with WITH queries has changed their table since. Rows that it changed are skipped.
     pub follows_with_query: bool,
+}
+
+impl Origin {
+    /// For rows that no other part has changed.
+    pub fn ignoring_with_queries(self) -> Origin {
+        Origin { follows_with_query: false, ..self }
+    }
 }
 
 impl Output {

@@ -1,6 +1,6 @@
 //! The row locks that the pipeline takes before it decides something about a row, so that the decision is about its last version.
 
-use super::{Pipeline, rows::Stage};
+use super::{Pipeline, rows::Stage, run::Run};
 use crate::{
     base::{
         batch::Batch,
@@ -35,7 +35,7 @@ const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// A volatile routine in the input must see the earlier rows written, so its rows are not read ahead. The binder sorts them instead.
 pub async fn lock_first_rows(
     execution: &mut Execution<'_>,
-    pipeline: &mut Pipeline,
+    run: &Run,
     (change, stages): (&Change, &[Stage]),
     input: &mut InsertInput<'_>,
 ) -> Result<VecDeque<Batch>> {
@@ -60,7 +60,8 @@ pub async fn lock_first_rows(
     keys.dedup();
     keys.truncate(ORDERED_LOCKS_MAX);
     if keys.len() > 1 {
-        Box::pin(lock(execution, pipeline, &change.rules.table, &keys, mode)).await?;
+        let mut pipeline = run.pipeline()?;
+        Box::pin(lock(execution, &mut pipeline, &change.rules.table, &keys, mode)).await?;
     }
     Ok(ahead)
 }

@@ -313,7 +313,7 @@ async fn add_index_values(
 
 /// Reads the old rows again. Writing over one that this transaction has changed meanwhile would lose that change and leave
 /// its index entries behind.
-async fn without_outdated(
+pub(super) async fn without_outdated(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     stage: &Stage,

@@ -18,7 +18,7 @@ use crate::{
         state::constraints::{Event, EventKind},
     },
     error::Result,
-    sql::plan::write::TableRules,
+    sql::plan::write::{Change, TableRules},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -41,6 +41,8 @@ pub struct StatementTriggers {
     fired: BTreeSet<(u32, TriggerEvent)>,
     /// AFTER triggers that are still to fire, the last one first.
     pending: Vec<(Arc<TableRules>, usize, TriggerEvent)>,
+    /// Those of them that have fired among the row triggers, by their oids.
+    fired_early: BTreeSet<(u32, TriggerEvent)>,
 }
 
 /// The enabled triggers for an event. `assigned` are the stored positions that an UPDATE sets.
@@ -231,6 +233,35 @@ pub async fn begin_change(
     Ok(())
 }
 
+/// At the end of one of several changes, queues its AFTER STATEMENT triggers, so that they fire before the row triggers of later rows.
+/// They stay pending, because a foreign key action may change the table again.
+pub fn queue_statement_triggers(pipeline: &mut Pipeline, change: &Change) -> Result<()> {
+    let (table, events) = (change.rules.table.id, change.events());
+    for (rules, place, event) in pipeline.statement_triggers.pending.iter().rev() {
+        if rules.table.id == table && events.iter().any(|(own, _)| own == event) {
+            let trigger = &rules.triggers[*place].0;
+            pipeline.events.cancel_statement_trigger(trigger.oid, *event);
+            let kind = EventKind::Trigger { event: *event, old: None, new: None };
+            pipeline.events.push(Event { table, oid: trigger.oid, deferral: trigger.deferral, kind })?;
+        }
+    }
+    Ok(())
+}
+
+/// Fires such a trigger, unless foreign key actions have queued further events for its table.
+pub async fn call_queued(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (rules, place): (&TableRules, usize),
+    event: TriggerEvent,
+) -> Result<()> {
+    if pipeline.events.has_events_of(rules.table.id) {
+        return Ok(());
+    }
+    pipeline.statement_triggers.fired_early.insert((rules.triggers[place].0.oid, event));
+    call_for_statement(execution, pipeline, (rules, place), event).await
+}
+
 impl StatementTriggers {
     /// How many AFTER STATEMENT triggers are still to fire.
     pub fn pending(&self) -> usize {
@@ -243,7 +274,9 @@ pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline,
     let (pending, events) = (&mut pipeline.statement_triggers.pending, &pipeline.events);
     let now: Vec<_> = pending.extract_if(..count, |(rules, ..)| !events.has_events_of(rules.table.id)).collect();
     for (rules, place, event) in now.iter().rev() {
-        call_for_statement(execution, pipeline, (rules, *place), *event).await?;
+        if !pipeline.statement_triggers.fired_early.remove(&(rules.triggers[*place].0.oid, *event)) {
+            call_for_statement(execution, pipeline, (rules, *place), *event).await?;
+        }
     }
     for (rules, _, event) in now {
         pipeline.transitions.forget(rules.table.id, event);

@@ -1,0 +1,391 @@
+//! One change of a statement: the main one, or a data-modifying WITH query. It goes a step at a time, so that the rows of other
+//! changes can come between its own.
+
+use super::{
+    Pipeline,
+    conflict::Upsert,
+    lookup::row_key,
+    output::Origin,
+    program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
+    row_locks::lock_first_rows,
+    rows::{Row, Stage, at_positions, by_position, with_failing_row, without_outdated},
+    run::Run,
+    triggers::{begin_change, queue_statement_triggers},
+};
+use crate::{
+    base::{
+        batch::{Batch, Column, ColumnData},
+        sqlstate::SqlState,
+        value::Value,
+    },
+    catalog::trigger::TriggerEvent,
+    coordinator::{
+        dml::insert::InsertInput,
+        execution::{Execution, kept::Kept, with_rows::WithRows, write::layout},
+    },
+    error::{Error, Result},
+    sql::{
+        execute::memory::Held,
+        expr::{is_too_much, project_at_once},
+        plan::{
+            JoinKind, Node,
+            expressions::RoutineCalls,
+            write::{Change, ChangeSource, MergeAction, Needs, RowProgram},
+        },
+    },
+};
+use std::collections::{BTreeSet, VecDeque};
+
+/// What it takes to remember a row, besides its key.
+const REMEMBERED_BYTES: usize = 64;
+
+/// What is planned for a part.
+#[derive(Clone, Copy)]
+pub struct PartPlan<'p> {
+    /// Its place in the prelude; `None` for the main statement.
+    pub place: Option<usize>,
+    pub change: &'p Change,
+    pub input: &'p Node,
+    pub needs: &'p Needs,
+}
+
+/// Where the rows of RETURNING go.
+pub enum Returned<'r> {
+    Result(&'r mut Kept),
+    With(&'r mut WithRows),
+}
+
+/// A change that has begun.
+pub struct Part {
+    /// `None` if the input is VALUES.
+    query: Option<InsertInput<'static>>,
+    /// How many rows of VALUES are computed.
+    computed: usize,
+    /// Rows of the input that were read ahead, and how many of the first batch are done.
+    ahead: VecDeque<Batch>,
+    done: usize,
+    stages: Vec<Stage>,
+    upsert: Option<Upsert>,
+    reader: RowReader,
+    /// The rows that it has changed.
+    pub count: u64,
+}
+
+impl Part {
+    /// Fires the BEFORE STATEMENT triggers, and sets up the input.
+    pub async fn begin(execution: &mut Execution<'_>, run: &Run, plan: PartPlan<'_>) -> Result<Part> {
+        let change = plan.change;
+        let (stages, upsert) = {
+            let pipeline = &mut *run.pipeline()?;
+            if !change.rules.triggers.is_empty() {
+                for (event, assigned) in change.events() {
+                    Box::pin(begin_change(execution, pipeline, &change.rules, event, &assigned)).await?;
+                }
+            }
+            pipeline.calls = change.row_calls;
+            let stages = stages(execution, pipeline, change);
+            let conflict = change.conflict.as_ref().filter(|_| !change.rules.is_view);
+            let upsert = conflict.map(|conflict| Upsert::new(execution, pipeline, conflict, &stages[0]));
+            pipeline.calls = RoutineCalls::None;
+            (stages, upsert)
+        };
+        run.provide(execution, &plan.needs.input).await?;
+        let (mut query, mut ahead) = (None, VecDeque::new());
+        if !matches!(plan.input, Node::Values { .. }) {
+            let input = query.insert(run.open(execution, plan.input, plan.place.is_none()).await?);
+            ahead = lock_first_rows(execution, run, (change, &stages[..]), input).await?;
+        }
+        let held = execution.connection.core.shard.scratch().budget().hold(0);
+        let reader = RowReader { seen: may_repeat_rows(plan.input).then(BTreeSet::new), held };
+        Ok(Part { query, computed: 0, ahead, done: 0, stages, upsert, reader, count: 0 })
+    }
+
+    /// Changes the next rows, with `singly` at most one. Returns false after the last.
+    pub async fn step(
+        &mut self,
+        execution: &mut Execution<'_>,
+        (run, plan): (&Run, PartPlan<'_>),
+        singly: bool,
+        returned: &mut Returned<'_>,
+    ) -> Result<bool> {
+        let change = plan.change;
+        let Some(batch) = self.next_input(execution, (run, plan), singly).await? else {
+            if run.has_prelude() {
+                queue_statement_triggers(&mut *run.pipeline()?, change)?;
+            }
+            return Ok(false);
+        };
+        // DO UPDATE is evaluated while this part has the pipeline, so what it reads must be complete.
+        run.provide(execution, &plan.needs.conflict).await?;
+        for (action, rows) in self.reader.rows(change, &batch)? {
+            let (stage, origin) = (&self.stages[action], run.origin_of(plan));
+            let mut lent = run.pipeline()?;
+            let pipeline = &mut *lent;
+            let rows = match &mut self.upsert {
+                Some(upsert) => upsert.apply(execution, pipeline, (stage, &run.scope()), rows, origin).await?,
+                None if stage.event == TriggerEvent::Insert => stage.apply(execution, pipeline, rows, None).await?,
+                None if origin.follows_with_query && !change.rules.is_view => {
+                    let rows = Box::pin(still_unchanged(execution, pipeline, (change, stage), rows, origin)).await?;
+                    stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
+                }
+                None => stage.apply(execution, pipeline, rows, Some(origin)).await?,
+            };
+            if rows.is_empty() {
+                continue;
+            }
+            self.count += rows.len() as u64;
+            if run.note_change(plan) {
+                note_rewritten(execution, pipeline, change, &rows)?;
+            }
+            drop(lent);
+            run.provide(execution, &plan.needs.rows).await?;
+            let scope = &run.scope();
+            let live = &change.rules.live;
+            let shown = |row: &Row, place: usize| match live.get(place) {
+                Some(position) => row.values()[*position].clone(),
+                // `xmax`, which is 0 for an inserted row.
+                None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
+                None => batch.columns[place].value(row.place),
+            };
+            if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete)
+            {
+                let results = Box::pin(evaluate_in(execution, program, input_of(program, &rows, shown), scope)).await?;
+                check_views(execution, change, views, &results, &rows)?;
+            }
+            if let Some(program) = &change.returning {
+                let input = input_of(program, &rows, shown);
+                match &mut *returned {
+                    Returned::With(rows) => Box::pin(push_with_rows(execution, program, input, scope, rows)).await?,
+                    Returned::Result(rows) => push_returned(execution, program, input, scope, rows).await?,
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    async fn next_input(
+        &mut self,
+        execution: &mut Execution<'_>,
+        (run, plan): (&Run, PartPlan<'_>),
+        singly: bool,
+    ) -> Result<Option<Batch>> {
+        let next = match self.ahead.pop_front() {
+            None => self.read(execution, (run, plan), singly).await?,
+            ahead => ahead,
+        };
+        let Some(batch) = next else { return Ok(None) };
+        let (start, count) = (std::mem::take(&mut self.done), if singly { 1 } else { batch.rows });
+        if start == 0 && count >= batch.rows {
+            return Ok(Some(batch));
+        }
+        let rows = batch.slice(start, count);
+        if start + count < batch.rows {
+            self.done = start + count;
+            self.ahead.push_front(batch);
+        }
+        Ok(Some(rows))
+    }
+
+    /// The next rows of the input. A routine that computes them finds the earlier rows written.
+    async fn read(
+        &mut self,
+        execution: &mut Execution<'_>,
+        (run, plan): (&Run, PartPlan<'_>),
+        singly: bool,
+    ) -> Result<Option<Batch>> {
+        let has_ended = match (&self.query, plan.input) {
+            (None, Node::Values { rows, .. }) => self.computed == rows.len(),
+            (query, _) => query.as_ref().is_none_or(InsertInput::has_ended),
+        };
+        if has_ended {
+            return Ok(None);
+        }
+        if plan.change.input_calls != RoutineCalls::None {
+            run.pipeline()?.output.flush(execution).await?;
+        }
+        let batch = match (&mut self.query, plan.input) {
+            (Some(query), _) => query.next(execution).await?,
+            (None, Node::Values { rows, types }) => {
+                let mut rest =
+                    InsertInput::Values { rows: &rows[self.computed..], types, context: run.scope().context };
+                rest.next_rows(execution, singly || plan.change.input_calls == RoutineCalls::Volatile).await?
+            }
+            (None, _) => None,
+        };
+        self.computed += batch.as_ref().map_or(0, |batch| batch.rows);
+        Ok(batch)
+    }
+}
+
+/// Drops the rows that another part of the statement has changed, before any trigger fires for them. MERGE fails instead.
+async fn still_unchanged(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (change, stage): (&Change, &Stage),
+    mut rows: Vec<Row>,
+    origin: Origin,
+) -> Result<Vec<Row>> {
+    let count = rows.len();
+    rows.retain(|row| !pipeline.rewritten.contains(&row.key));
+    let rows = without_outdated(execution, pipeline, stage, rows, origin).await?;
+    if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
+}
+
+/// Remembers the rows that were updated to the values that they had. Reading them again would not show that.
+fn note_rewritten(execution: &Execution<'_>, pipeline: &mut Pipeline, change: &Change, rows: &[Row]) -> Result<()> {
+    if change.rules.is_view {
+        return Ok(());
+    }
+    let catalog = execution.connection.catalog();
+    let layout = layout(&catalog, &change.rules.table)?;
+    for row in rows.iter().filter(|row| !row.old.is_empty() && !row.new.is_empty()) {
+        if layout.encode(&row.old) == layout.encode(&row.new) {
+            pipeline.held.grow(row.key.len() + REMEMBERED_BYTES)?;
+            pipeline.rewritten.insert(row.key.clone());
+        }
+    }
+    Ok(())
+}
+
+/// Adds the values of a program to the rows of a WITH query. Long values are computed, and spilled, for few rows at a time.
+async fn push_with_rows(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    input: Batch,
+    scope: &StatementScope,
+    with_rows: &mut WithRows,
+) -> Result<()> {
+    let (expressions, mut pending) = (&program.expressions, vec![input]);
+    while let Some(input) = pending.pop().filter(|input| input.rows > 0) {
+        let values = if program.query.is_some() {
+            evaluate_in(execution, program, input, scope).await?
+        } else {
+            let values =
+                execution.evaluate_for(expressions, || project_at_once(expressions, &input, &scope.context)).await;
+            if input.rows > 1 && values.as_ref().is_err_and(is_too_much) {
+                let half = input.rows / 2;
+                pending.extend([input.slice(half, input.rows), input.slice(0, half)]);
+                continue;
+            }
+            values?
+        };
+        let records = ColumnData::Values((0..values.rows).map(|row| record(&values, row)).collect());
+        with_rows.push(&Batch::from_columns(vec![Column { data: records, nulls: None }])).await?;
+    }
+    Ok(())
+}
+
+/// One stage for each action.
+fn stages(execution: &Execution<'_>, pipeline: &Pipeline, change: &Change) -> Vec<Stage> {
+    let stage = |event, assigned: &[usize]| Stage::new(execution, pipeline, &change.rules, event, assigned);
+    match &change.source {
+        ChangeSource::Insert => vec![stage(TriggerEvent::Insert, &[]).loading(change.may_load)],
+        ChangeSource::Update(assigned) => vec![stage(TriggerEvent::Update, assigned)],
+        ChangeSource::Delete => vec![stage(TriggerEvent::Delete, &[])],
+        ChangeSource::Merge(actions) => {
+            let of_action = |action: &MergeAction| match action {
+                MergeAction::Insert => stage(TriggerEvent::Insert, &[]),
+                MergeAction::Update(assigned) => stage(TriggerEvent::Update, assigned),
+                MergeAction::Delete => stage(TriggerEvent::Delete, &[]),
+            };
+            actions.iter().map(of_action).collect()
+        }
+    }
+}
+
+fn check_views(
+    execution: &Execution<'_>,
+    change: &Change,
+    views: &[String],
+    results: &Batch,
+    rows: &[Row],
+) -> Result<()> {
+    for (number, row) in rows.iter().enumerate() {
+        if let Some(place) = (0..views.len()).find(|place| !is_true(results, *place, number)) {
+            let message = format!("new row violates check option for view \"{}\"", views[place]);
+            let error = Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message);
+            return Err(with_failing_row(execution, error, &change.rules.table, row));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a plan may put out a row of its table more than once.
+fn may_repeat_rows(mut plan: &Node) -> bool {
+    loop {
+        plan = match plan {
+            Node::Scan(_) | Node::Values { .. } => return false,
+            Node::Gather(gather) => &gather.input,
+            Node::Filter { input, .. } | Node::Project { input, .. } | Node::Sort { input, .. } => input,
+            Node::HashJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
+            | Node::MergeJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
+            | Node::LoopJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. } => left,
+            _ => return true,
+        };
+    }
+}
+
+/// Turns the input of a change into rows.
+struct RowReader {
+    /// The keys of the old rows so far, where the input may repeat them.
+    seen: Option<BTreeSet<Vec<u8>>>,
+    held: Held,
+}
+
+impl RowReader {
+    /// The rows of a batch, in runs of the same action. A volatile routine in RETURNING gets each row before the next is written.
+    fn rows(&mut self, change: &Change, batch: &Batch) -> Result<Vec<(usize, Vec<Row>)>> {
+        let mut runs: Vec<(usize, Vec<Row>)> = Vec::new();
+        for place in 0..batch.rows {
+            let Some((action, row)) = self.row(change, batch, place)? else { continue };
+            match runs.last_mut().filter(|(other, _)| *other == action && change.row_calls != RoutineCalls::Volatile) {
+                Some((_, rows)) => rows.push(row),
+                None => runs.push((action, vec![row])),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// A row with the number of its action; `None` if it came before.
+    fn row(&mut self, change: &Change, batch: &Batch, place: usize) -> Result<Option<(usize, Row)>> {
+        let rules = &change.rules;
+        let (width, from) = (rules.live.len(), |start: usize| batch.columns[start..].iter().map(|it| it.value(place)));
+        let whole = |start| by_position(&rules.table, &rules.live, from(start));
+        let (action, assigned, new) = match &change.source {
+            ChangeSource::Insert => return Ok(Some((0, Row { new: whole(0), place, ..Row::default() }))),
+            ChangeSource::Delete => (0, None, Vec::new()),
+            ChangeSource::Update(assigned) => (0, Some(assigned), from(batch.columns.len() - assigned.len()).collect()),
+            ChangeSource::Merge(actions) => {
+                let number = batch.columns[width + 1].value(place).as_integer().and_then(|it| usize::try_from(it).ok());
+                let action = number.and_then(|number| Some((number, actions.get(number)?)));
+                match action.ok_or_else(|| Error::internal("a row of MERGE without an action"))? {
+                    (number, MergeAction::Insert) => {
+                        return Ok(Some((number, Row { new: whole(width + 2), place, ..Row::default() })));
+                    }
+                    (number, MergeAction::Delete) => (number, None, Vec::new()),
+                    (number, MergeAction::Update(assigned)) => {
+                        (number, Some(assigned), at_positions(&whole(width + 2), assigned))
+                    }
+                }
+            }
+        };
+        let key = if rules.is_view { Vec::new() } else { row_key(from(width).next())? };
+        if let Some(seen) = self.seen.as_mut().filter(|_| !rules.is_view) {
+            if !seen.insert(key.clone()) {
+                return if matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(None) };
+            }
+            self.held.grow(key.len() + REMEMBERED_BYTES)?;
+        }
+        let mut row = Row { key, old: whole(0), place, ..Row::default() };
+        if let Some(assigned) = assigned {
+            row.new.clone_from(&row.old);
+            assigned.iter().zip(new).for_each(|(position, value)| row.new[*position] = value);
+        }
+        Ok(Some((action, row)))
+    }
+}
+
+fn merged_twice() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+        .with_hint("Ensure that not more than one source row matches any one target row.")
+}
