@@ -35,7 +35,7 @@ fn point_write() -> Request {
         snapshot: Timestamp(1 << 60),
         statement: 3,
         writes: vec![Write { key: vec![7; 20], kind: WriteKind::Put(vec![9; 200]) }],
-        tables: vec![TableUse::new(TableId(20_000), 4)],
+        tables: vec![TableUse::new(TableId(20_000), 4)].into(),
         lock_timeout: None,
         expected: Expected::Nothing,
     })

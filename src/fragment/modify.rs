@@ -77,6 +77,7 @@ impl Modifier {
         }
         let keyspace = super::source::keyspace_of(&tablet, &modify.table, &context)?;
         let (positions, summary) = (scan.columns.clone(), Summary::default());
+        let writer = writer.using(&modify.tables);
         Ok(Modifier {
             tablet,
             modify,
@@ -101,7 +102,10 @@ impl Modifier {
     /// Locks the only row that is going to be changed; gives the snapshot to read it at.
     pub async fn lock(&mut self, key: &[u8]) -> Result<Timestamp> {
         let transactions = &self.tablet.transactions;
-        transactions.admit(&self.writer, &self.modify.tables).await.map_err(|failure| self.tablet.error(failure))?;
+        transactions
+            .admit(&self.writer, &self.modify.tables.uses)
+            .await
+            .map_err(|failure| self.tablet.error(failure))?;
         let locked = transactions.lock(&self.writer, key, self.view.snapshot, self.modify.may_move).await;
         let snapshot = locked.map_err(|failure| self.tablet.error(failure))?;
         self.summary.locked = true;
@@ -179,7 +183,7 @@ impl Modifier {
             }
         }
         self.summary.wrote |= !local.is_empty();
-        let written = self.tablet.transactions.write(&self.writer, local, &self.modify.tables).await;
+        let written = self.tablet.transactions.write(&self.writer, local, &self.modify.tables.uses).await;
         written.map_err(|failure| self.tablet.error(failure))?;
         if self.remote_bytes > REMOTE_BYTES_MAX {
             self.send_remote().await?;

@@ -94,7 +94,7 @@ async fn fill(shard: &Shard) -> Timestamp {
         }
     }
     for (target, writes) in by_shard {
-        let tables = vec![TableUse::new(table.id, 1)];
+        let tables = vec![TableUse::new(table.id, 1)].into();
         let request = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables };
         shard.router().call(target, request).await.unwrap();
     }
@@ -203,7 +203,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
                 kind,
                 transaction,
                 statement,
-                tables: vec![TableUse::new(TableId(20_000), 1)],
+                tables: vec![TableUse::new(TableId(20_000), 1)].into(),
                 patience: None,
                 may_move: false,
                 returning: Some(vec![Expr::Column { position: 0, data_type: DataType::of(TypeKind::Int8) }]),
@@ -233,7 +233,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
                     snapshot,
                     statement: 3,
                     writes,
-                    tables: vec![],
+                    tables: Default::default(),
                     lock_timeout: None,
                     expected: Expected::Nothing,
                 };
@@ -383,7 +383,8 @@ fn a_partition_is_read_with_all_its_indexes_and_then_what_has_changed() {
             Write { key: new, kind: WriteKind::Put(vec![7]) },
             Write { key: gone[0].key.clone(), kind: WriteKind::Delete },
         ];
-        let request = calls::CommitOne { snapshot: Timestamp::MAX, writes: changes.clone(), tables: Vec::new() };
+        let request =
+            calls::CommitOne { snapshot: Timestamp::MAX, writes: changes.clone(), tables: Default::default() };
         shard.router().call(TabletId(0), request).await.unwrap();
         let (mut found, _) = pages(&shard, 1, since).await;
         found.sort_by_key(|write| write.kind == WriteKind::Delete);

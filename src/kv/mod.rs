@@ -203,7 +203,7 @@ impl Kv {
     /// Commits one write after whatever its key holds, in one hop. `None` if nothing was done, because the key or its table is
     /// locked, or its partition is closed.
     pub async fn commit_blind(&self, tablet: TabletId, table: TableUse, write: Write) -> Result<Option<Timestamp>> {
-        let call = calls::CommitOne { snapshot: Timestamp::MAX, writes: vec![write], tables: vec![table] };
+        let call = calls::CommitOne { snapshot: Timestamp::MAX, writes: vec![write], tables: vec![table].into() };
         Ok(match self.router().call(tablet, call).await.map_err(outcome_unknown)? {
             calls::CommitResult::Committed(at) => Some(at),
             calls::CommitResult::Locked(_) => None,

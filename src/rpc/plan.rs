@@ -15,7 +15,7 @@ use crate::{
         expr::{Context, Expr, SettingChange},
         plan::{Node, table_of},
     },
-    txn::{ReadView, TableUse},
+    txn::{ReadView, TableUses},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -53,7 +53,7 @@ pub struct Modify {
     pub kind: ModifyKind,
     pub transaction: TransactionId,
     pub statement: u32,
-    pub tables: Vec<TableUse>,
+    pub tables: TableUses,
     /// How long it may wait for a lock (55P03).
     pub patience: Option<Duration>,
     /// The transaction has read nothing that others can change: a fragment that finds its only row changed since the

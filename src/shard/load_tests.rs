@@ -56,7 +56,7 @@ impl Loading {
             entries.for_each(|(at, row)| pack.push_write(&insert(&name(*row), &value(statement, *row)), at));
             let step = if (number + 1) * 100 >= rows.len() { LoadStep::Keep } else { LoadStep::More };
             let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
-            let tables = Vec::new();
+            let tables = Default::default();
             self.request(calls::Load {
                 transaction,
                 snapshot,
@@ -74,7 +74,7 @@ impl Loading {
 
     async fn write(&self, statement: u32, writes: Vec<Write>) -> crate::Result<()> {
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
-        let tables = Vec::new();
+        let tables = Default::default();
         let request = calls::BufferWrites {
             transaction,
             snapshot,
@@ -257,13 +257,13 @@ fn loads_and_writes_of_the_same_keys_wait_for_each_other() {
         let writes =
             third.until_it_waits(|third| async move { third.write(1, vec![insert(&name(5500), "")]).await }).await;
         let snapshot = shard.sequencer().now();
-        let alone = calls::CommitOne { snapshot, writes: vec![insert(&name(5999), "")], tables: Vec::new() };
+        let alone = calls::CommitOne { snapshot, writes: vec![insert(&name(5999), "")], tables: Default::default() };
         assert!(
             matches!(first.request(alone).await.unwrap(), calls::CommitResult::Locked(writes) if writes.len() == 1)
         );
         // More than is checked one by one.
         let many = (5990..6010).map(|row| insert(&name(row), "")).collect();
-        let alone = calls::CommitOne { snapshot, writes: many, tables: Vec::new() };
+        let alone = calls::CommitOne { snapshot, writes: many, tables: Default::default() };
         assert!(
             matches!(first.request(alone).await.unwrap(), calls::CommitResult::Locked(writes) if writes.len() == 20)
         );

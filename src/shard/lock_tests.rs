@@ -32,7 +32,7 @@ impl Client {
             snapshot: self.snapshot.timestamp(),
             statement,
             writes,
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout: self.patience,
             expected: crate::txn::Expected::Nothing,
         };
@@ -111,7 +111,7 @@ fn who_takes_no_locks_is_told_of_them_or_dooms_their_holder() {
     alone(dir.path().into(), |shard| async move {
         let holder = Client::begin(&shard);
         holder.write(0, 1, vec![put("a", "1")]).await.unwrap();
-        let whole = |snapshot| calls::CommitOne { snapshot, writes: vec![put("a", "2")], tables: Vec::new() };
+        let whole = |snapshot| calls::CommitOne { snapshot, writes: vec![put("a", "2")], tables: Default::default() };
         let answer = shard.router().call(TabletId(0), whole(shard.sequencer().now())).await.unwrap();
         assert!(matches!(answer, calls::CommitResult::Locked(writes) if writes.len() == 1));
         shard.router().call(TabletId(0), whole(Timestamp::MAX)).await.unwrap();

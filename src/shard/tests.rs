@@ -151,7 +151,7 @@ pub(crate) async fn get(shard: &Shard, target: u16, view: ReadView, name: &str) 
 
 pub(crate) async fn commit_one(shard: &Shard, target: u16, writes: Vec<Write>) -> crate::Result<Timestamp> {
     let snapshot = shard.begin_snapshot();
-    let request = calls::CommitOne { snapshot: snapshot.timestamp(), writes, tables: Vec::new() };
+    let request = calls::CommitOne { snapshot: snapshot.timestamp(), writes, tables: Default::default() };
     match shard.router().call(TabletId(target.into()), request).await? {
         calls::CommitResult::Committed(at) => Ok(at),
         other => panic!("{other:?}"),
@@ -199,7 +199,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
                 snapshot: snapshot.timestamp(),
                 statement,
                 writes,
-                tables: Vec::new(),
+                tables: Default::default(),
                 lock_timeout: None,
                 expected: crate::txn::Expected::Nothing,
             };
@@ -225,7 +225,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
         // Others keep off what was spilled: they have to wait.
         let snapshot_of_other = shard.begin_snapshot();
         let writes = vec![put("1-00", "other")];
-        let other = calls::CommitOne { snapshot: snapshot_of_other.timestamp(), writes, tables: Vec::new() };
+        let other = calls::CommitOne { snapshot: snapshot_of_other.timestamp(), writes, tables: Default::default() };
         assert!(
             matches!(shard.router().call(TabletId(0), other).await, Ok(calls::CommitResult::Locked(writes)) if writes.len() == 1)
         );
@@ -234,7 +234,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
             snapshot: snapshot.timestamp(),
             statement: 4,
             writes: vec![Write { key: user_key("1-00"), kind: WriteKind::Delete }, put("2-00", "new")],
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout: None,
             expected: crate::txn::Expected::Nothing,
         };
@@ -280,7 +280,7 @@ fn a_transaction_over_two_cores_is_there_as_a_whole() {
                 snapshot: snapshot.timestamp(),
                 statement: 1,
                 writes: vec![insert("a", "1")],
-                tables: Vec::new(),
+                tables: Default::default(),
                 lock_timeout: None,
                 expected: crate::txn::Expected::Nothing,
             };
@@ -327,7 +327,7 @@ fn undecided_prepares_are_decided_by_a_restart() {
                     snapshot: snapshot.timestamp(),
                     statement: 1,
                     writes: vec![insert("a", "1")],
-                    tables: Vec::new(),
+                    tables: Default::default(),
                     lock_timeout: None,
                     expected: crate::txn::Expected::Nothing,
                 };
@@ -358,7 +358,7 @@ fn many_calls_at_once_all_get_their_answers() {
                     let name = format!("{}", number % 100);
                     let target = number % 2;
                     let writes = vec![put(&name, &number.to_string())];
-                    let request = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: Vec::new() };
+                    let request = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: Default::default() };
                     shard.router().call(TabletId(target.into()), request).await.unwrap();
                     get(&shard, target, now(&shard), &name).await.unwrap()
                 };
@@ -480,7 +480,7 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
             snapshot: Timestamp::MAX,
             statement: 1,
             writes: vec![put(key, "1")],
-            tables: vec![TableUse::new(table, version)],
+            tables: vec![TableUse::new(table, version)].into(),
             lock_timeout: None,
             expected: crate::txn::Expected::Nothing,
         };

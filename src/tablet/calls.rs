@@ -12,7 +12,7 @@ use crate::{
     cluster::proto::{Median, MedianRequest, Proto},
     txn::{
         Decision, Expected, KeyState, LoadStep, LockRequest, MigrationToken, Outcome, Ownership, Page, ReadView, Span,
-        TableUse, Wanted,
+        TableUses, Wanted,
     },
 };
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
@@ -32,7 +32,7 @@ macro_rules! tablet_calls {
         ///
         /// With `snapshot` = [`Timestamp::MAX`] the writes are blind: they are ordered after the existing versions, and fail only
         /// where an insert meets a live version, or where a large transaction in flight has written.
-        3 CommitOne { snapshot: Timestamp, writes: Vec<Write>, tables: Vec<TableUse> } -> CommitResult, once;
+        3 CommitOne { snapshot: Timestamp, writes: Vec<Write>, tables: TableUses } -> CommitResult, once;
         /// Locks keys and buffers writes of an open transaction. The first call registers the transaction with the tablet.
         4 BufferWrites {
             transaction: TransactionId,
@@ -40,7 +40,7 @@ macro_rules! tablet_calls {
             /// Not lower than in any earlier call.
             statement: u32,
             writes: Vec<Write>,
-            tables: Vec<TableUse>,
+            tables: TableUses,
             /// Longest wait for a row lock before the write fails with 55P03. `None` waits without limit.
             lock_timeout: Option<Duration>,
             /// Set by the router. It must be the last field: its default takes no bytes.
@@ -53,7 +53,7 @@ macro_rules! tablet_calls {
             snapshot: Timestamp,
             statement: u32,
             writes: Pack,
-            tables: Vec<TableUse>,
+            tables: TableUses,
             step: LoadStep,
             /// As in [`BufferWrites`].
             lock_timeout: Option<Duration>,
@@ -81,7 +81,7 @@ macro_rules! tablet_calls {
             transaction: TransactionId,
             snapshot: Timestamp,
             writes: Vec<Write>,
-            tables: Vec<TableUse>,
+            tables: TableUses,
             participants: Vec<TabletId>,
         } -> Timestamp, once;
         /// Drops decisions that are durable on all participants.
@@ -111,7 +111,7 @@ macro_rules! tablet_calls {
             statement: u32,
             keys: Vec<Vec<u8>>,
             request: LockRequest,
-            tables: Vec<TableUse>,
+            tables: TableUses,
             lock_timeout: Option<Duration>,
             expected: Expected,
         } -> Vec<KeyState>, repeatable;

@@ -58,12 +58,12 @@ impl Tablet {
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                Started::Writing((writer, call.snapshot), call.writes, call.tables)
+                Started::Writing((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::Load(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                Started::Loading(writer, call.writes, call.tables, call.step)
+                Started::Loading(writer.using(&call.tables), call.writes, call.tables.uses, call.step)
             }
             TabletRequest::Decide(calls::Decide { transaction, decision: Decision::Abort, .. }) => {
                 transactions.abort(transaction);
@@ -91,7 +91,7 @@ impl Tablet {
             TabletRequest::LockKeys(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                Started::LockingKeys(writer, Box::new(call))
+                Started::LockingKeys(writer.using(&call.tables), Box::new(call))
             }
             TabletRequest::UnlockTable(call) => {
                 transactions.unfence(call.transaction, call.only);
@@ -171,7 +171,7 @@ impl Tablet {
             Started::LockingKeys(writer, call) => {
                 self.read_barrier_for(writer.transaction).await?;
                 let calls::LockKeys { keys, request, tables, .. } = *call;
-                let states = Box::pin(self.transactions.lock_keys(&writer, keys, request, &tables)).await;
+                let states = Box::pin(self.transactions.lock_keys(&writer, keys, request, &tables.uses)).await;
                 // Reporting a key as missing or taken is a read, which no commit proves.
                 if states.as_ref().is_ok_and(|states| states.iter().any(|state| *state != KeyState::Locked)) {
                     Box::pin(self.read_barrier()).await?;
@@ -293,7 +293,8 @@ impl Tablet {
     }
 
     async fn commit_one(&self, call: calls::CommitOne) -> Result<CommitResult, Failure> {
-        let committed = self.transactions.commit_one(call.snapshot, call.writes, &call.tables).await;
+        let calls::CommitOne { snapshot, writes, tables } = call;
+        let committed = self.transactions.commit_one_with(snapshot, writes, &tables.uses, tables.follows_locks).await;
         // Reporting a duplicate is a read.
         if let Err(Failure::Duplicate { .. }) = committed {
             Box::pin(self.read_barrier()).await?;

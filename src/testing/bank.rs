@@ -101,7 +101,8 @@ pub async fn open_accounts(shard: &Shard, options: Options) -> Result<()> {
             kind: WriteKind::Insert(OPENING_BALANCE.to_be_bytes().to_vec()),
         });
         let snapshot = shard.begin_snapshot();
-        let request = calls::CommitOne { snapshot: snapshot.timestamp(), writes: writes.collect(), tables: Vec::new() };
+        let request =
+            calls::CommitOne { snapshot: snapshot.timestamp(), writes: writes.collect(), tables: Default::default() };
         shard.router().call(target, request).await?;
     }
     Ok(())
@@ -308,7 +309,7 @@ impl<'a> Teller<'a> {
             snapshot: self.snapshot.timestamp(),
             statement: self.statement,
             writes,
-            tables: Vec::new(),
+            tables: Default::default(),
             step,
             lock_timeout: None,
             expected: Expected::Nothing,
@@ -332,7 +333,7 @@ impl<'a> Teller<'a> {
         let target = owner(self.shard.count(), row);
         let kind = WriteKind::Insert(self.transaction.0.to_be_bytes().to_vec());
         let writes = vec![Write { key: row_key(target, b'u', &row.to_be_bytes()), kind }];
-        let request = calls::CommitOne { snapshot: self.snapshot.timestamp(), writes, tables: Vec::new() };
+        let request = calls::CommitOne { snapshot: self.snapshot.timestamp(), writes, tables: Default::default() };
         let done = match self.shard.router().call(target, request).await {
             Ok(calls::CommitResult::Locked(writes)) => self.write_locked(target, writes).await,
             done => done.map(|_| ()),
@@ -345,7 +346,7 @@ impl<'a> Teller<'a> {
         self.statement += 1;
         self.writers.insert(target);
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
-        let (statement, tables) = (self.statement, Vec::new());
+        let (statement, tables) = (self.statement, Default::default());
         let request = calls::BufferWrites {
             transaction,
             snapshot,
@@ -384,7 +385,7 @@ impl<'a> Teller<'a> {
             snapshot: self.snapshot.timestamp(),
             statement: self.statement,
             writes: vec![Write { key: row_key(target, kind, name), kind: change }],
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout: None,
             expected: Expected::Nothing,
         };

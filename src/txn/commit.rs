@@ -55,8 +55,19 @@ impl Transactions {
     pub async fn commit_one(
         &self,
         snapshot: Timestamp,
+        writes: Vec<Write>,
+        tables: &[TableUse],
+    ) -> Result<Whole, Failure> {
+        self.commit_one_with(snapshot, writes, tables, false).await
+    }
+
+    /// The same with a choice of [`Writer::follows_locks`](super::Writer::follows_locks). Outdated writes are given back.
+    pub async fn commit_one_with(
+        &self,
+        snapshot: Timestamp,
         mut writes: Vec<Write>,
         tables: &[TableUse],
+        follows_locks: bool,
     ) -> Result<Whole, Failure> {
         writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
@@ -64,18 +75,19 @@ impl Transactions {
         self.admit_snapshot(snapshot)?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
-        if self.0.state.borrow().fences.outdates(snapshot, tables) {
-            return Ok(Whole::Locked(writes));
-        }
+        let is_outdated = || follows_locks && self.0.state.borrow().fences.outdates(snapshot, tables);
         let fits_one_record = writes.iter().filter_map(Write::value).map(<[u8]>::len).sum::<usize>() <= ROW_BYTES_MAX;
         if writes.len() > SHORT_COMMIT_WRITES_MAX || !fits_one_record || has_duplicates(&writes) {
             let is_kept_off = self.is_locked(snapshot, &writes) || self.is_closed(snapshot, &writes)?;
-            if is_kept_off || self.check_tables(None, tables)?.is_some() {
+            if is_kept_off || is_outdated() || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));
             }
             return self.commit_or_give_back(snapshot, writes, tables).await;
         }
         loop {
+            if is_outdated() {
+                return Ok(Whole::Locked(writes));
+            }
             match self.try_commit_one(snapshot, &mut writes, tables)? {
                 Tried::Done(ticket) => return self.applied(ticket).await.map(Whole::Committed),
                 Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_) | Obstacle::Fence { .. }) => {

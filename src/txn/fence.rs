@@ -160,9 +160,9 @@ impl Fences {
         }
     }
 
-    /// Whether a writer must run again to see what the owner of a fence has committed: see [`TableUse::follows_locks`].
+    /// Whether a writer must run again to see what the owner of a fence has committed: see [`Writer::follows_locks`].
     pub fn outdates(&self, snapshot: Timestamp, tables: &[TableUse]) -> bool {
-        tables.iter().any(|used| used.follows_locks && self.released.get(&used.table).is_some_and(|at| snapshot < *at))
+        tables.iter().any(|used| self.released.get(&used.table).is_some_and(|at| snapshot < *at))
     }
 
     /// The writers that wait for a fence, with their tables.
@@ -259,7 +259,7 @@ impl Transactions {
         let open = writer.open(&mut state)?;
         open.use_tables(tables, writer.statement);
         let snapshot = open.snapshot;
-        if state.fences.outdates(snapshot, tables) { Err(stale()) } else { Ok(()) }
+        if writer.follows_locks && state.fences.outdates(snapshot, tables) { Err(stale()) } else { Ok(()) }
     }
 
     /// What the writer of these tables must wait for, if anything.

@@ -180,9 +180,20 @@ impl ReadView {
 pub struct TableUse {
     pub table: TableId,
     pub version: u32,
-    /// The writer is stale if its snapshot is older than the last release of a lock of the table. PostgreSQL locks tables before it
-    /// takes the snapshot, so under READ COMMITTED a statement sees what the lock's holder has committed.
+}
+
+/// The tables of a call that writes or locks rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TableUses {
+    pub uses: Vec<TableUse>,
+    /// See [`Writer::follows_locks`].
     pub follows_locks: bool,
+}
+
+impl From<Vec<TableUse>> for TableUses {
+    fn from(uses: Vec<TableUse>) -> TableUses {
+        TableUses { uses, follows_locks: false }
+    }
 }
 
 /// Settings.

@@ -12,7 +12,7 @@
 //! refusal to nobody.
 
 use super::{
-    Broken, Failure, TableUse, Transactions,
+    Broken, Failure, TableUses, Transactions,
     failure::{conflict, gone},
 };
 use crate::base::{
@@ -31,7 +31,7 @@ impl Transactions {
         &self,
         transaction: TransactionId,
         snapshot: Timestamp,
-        (writes, tables): (Vec<Write>, &[TableUse]),
+        (writes, tables): (Vec<Write>, &TableUses),
         mut participants: Vec<TabletId>,
     ) -> Result<Timestamp, Failure> {
         self.check_accepts()?;
@@ -44,10 +44,10 @@ impl Transactions {
         if self.is_broken(Broken::PreparesAlone) {
             participants.retain(|tablet| Some(*tablet) == self.catalog().tablet_of_key(&writes[0].key));
         }
-        let writer = self.begin(transaction, 0, snapshot, Some(Duration::ZERO))?;
+        let writer = self.begin(transaction, 0, snapshot, Some(Duration::ZERO))?.using(tables);
         // A handover leaves it out: the call is sent again, with its writes.
         writer.open(&mut self.0.state.borrow_mut())?.has_session = false;
-        let prepared = match self.0.env.timeout(WRITE_MAX, self.write(&writer, writes, tables)).await {
+        let prepared = match self.0.env.timeout(WRITE_MAX, self.write(&writer, writes, &tables.uses)).await {
             Some(Ok(())) => self.prepare(transaction, participants).await,
             Some(Err(failure)) => Err(failure),
             None => Err(conflict()),

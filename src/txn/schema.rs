@@ -42,7 +42,7 @@ impl TableUse {
 
     /// A version of a table.
     pub fn new(table: TableId, version: u32) -> TableUse {
-        TableUse { table, version, follows_locks: false }
+        TableUse { table, version }
     }
 }
 

@@ -300,11 +300,11 @@ impl Open {
 
     /// Remembers the tables that writes were planned with.
     pub fn use_tables(&mut self, tables: &[TableUse], statement: u32) {
-        for table in tables.iter().map(|used| TableUse::new(used.table, used.version)) {
-            match self.tables.iter().zip(&mut self.table_statements).find(|(used, _)| **used == table) {
+        for table in tables {
+            match self.tables.iter().zip(&mut self.table_statements).find(|(used, _)| *used == table) {
                 Some((_, (first, last))) => (*first, *last) = (statement.min(*first), statement.max(*last)),
                 None => {
-                    self.tables.push(table);
+                    self.tables.push(*table);
                     self.table_statements.push((statement, statement));
                 }
             }

@@ -6,7 +6,7 @@
 //! snapshot and then meets nobody else. Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
 
 use super::{
-    Failure, ReadView, TableUse, Transactions,
+    Failure, ReadView, TableUse, TableUses, Transactions,
     applying::Work,
     buffer::Own,
     failure::{conflict, gone, stale, taken_over},
@@ -66,9 +66,17 @@ pub struct Writer {
     pub statement: u32,
     /// How long it waits for a lock; `None`: as long as it takes; nothing: it is stale instead.
     pub patience: Option<Duration>,
+    /// It is stale if its snapshot is older than the last release of a lock of its table. PostgreSQL locks tables before it takes
+    /// the snapshot, so under READ COMMITTED a statement sees what the lock's holder has committed.
+    pub follows_locks: bool,
 }
 
 impl Writer {
+    /// The same writer for a call with these tables.
+    pub fn using(self, tables: &TableUses) -> Writer {
+        Writer { follows_locks: tables.follows_locks, ..self }
+    }
+
     /// Its transaction, unless that has ended or the statement was rolled back.
     pub(super) fn open<'s>(&self, state: &'s mut State) -> Result<&'s mut Open, Failure> {
         if state.is_closed {
@@ -115,7 +123,7 @@ impl Transactions {
         }
         open.used = now;
         open.snapshot = snapshot;
-        Ok(Writer { transaction, statement, patience })
+        Ok(Writer { transaction, statement, patience, follows_locks: false })
     }
 
     /// Whether this replica is known to have led after a transaction began. Later leaders refuse transactions that are older

@@ -241,7 +241,7 @@ async fn put_rows(kv: &Kv, table: &Table, tablet: TabletId, rows: Vec<KeyValue>)
         }
         let may_lose = has_followers(&router.topology(), tablet);
         let keys: Vec<_> = writes.iter().filter(|_| may_lose).map(|write| (tablet, write.key.clone())).collect();
-        let commit = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: vec![TableUse::of(table)] };
+        let commit = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: vec![TableUse::of(table)].into() };
         if let CommitResult::Locked(_) = router.call(tablet, commit).await? {
             return Err(again("the partition is being moved"));
         }

@@ -62,6 +62,7 @@ pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, value
     'plan: for _ in 0..PLAN_TRIES_MAX {
         let statement = current_plan(execution, plan, values).await?;
         let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+        let mut is_current = true;
         for table in tables_to_hold(&statement, execution.connection) {
             match cancel.race(execution.transaction().use_table(&table, timeout)).await {
                 Err(error) if error.is_stale_catalog() => {
@@ -69,10 +70,13 @@ pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, value
                     execution.connection.open_transaction().kv.drop_snapshot();
                     continue 'plan;
                 }
-                used => used?,
+                used => is_current &= used?,
             }
         }
-        return Ok(statement);
+        if is_current {
+            return Ok(statement);
+        }
+        execution.connection.open_transaction().kv.drop_snapshot();
     }
     Err(catalog_keeps_changing())
 }

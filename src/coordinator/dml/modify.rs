@@ -86,7 +86,7 @@ async fn run_fragments(
     let (time_left, watched) = (execution.connection.time_left(), execution.state.watch.is_some());
     let transaction = execution.transaction();
     let (id, statement, may_move) = (transaction.id(), transaction.statement(), transaction.has_read_nothing());
-    let used = transaction.table_use(table);
+    let tables = transaction.reading_tables(transaction.table_use(table).into_iter().collect());
     let request = |positions| FragmentRequest {
         plan: input.input.clone(),
         context: context.clone(),
@@ -97,7 +97,7 @@ async fn run_fragments(
             kind: kind(),
             transaction: id,
             statement,
-            tables: used.into_iter().collect(),
+            tables: tables.clone(),
             patience,
             may_move,
             returning: returning.map(<[Expr]>::to_vec),

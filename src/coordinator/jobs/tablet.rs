@@ -55,7 +55,7 @@ impl TabletClient<'_> {
     pub async fn commit(&self, mut row: OwnershipRow, change: impl FnOnce(&mut Ownership)) -> Result<()> {
         change(&mut row.ownership);
         let writes = vec![row.ownership.to_write()?];
-        match self.ask(calls::CommitOne { snapshot: row.read_at, writes, tables: Vec::new() }).await? {
+        match self.ask(calls::CommitOne { snapshot: row.read_at, writes, tables: Default::default() }).await? {
             CommitResult::Committed(_) => Ok(()),
             CommitResult::Locked(_) => Err(changed()),
         }

@@ -57,7 +57,7 @@ pub async fn try_write(kv: &Kv, layout: &RecordLayout, changes: &[Change<'_>], s
 }
 
 async fn commit_elsewhere(kv: &Kv, layout: &RecordLayout, tablet: TabletId, writes: Vec<Write>) -> Result<()> {
-    let call = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: layout.tables().to_vec() };
+    let call = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: layout.tables().to_vec().into() };
     match kv.router().call(tablet, call).await? {
         CommitResult::Committed(_) => Ok(()),
         CommitResult::Locked(_) => {

@@ -121,7 +121,7 @@ fn write(transaction: &Transaction, snapshot: Timestamp, writes: Vec<Write>) -> 
         snapshot,
         statement,
         writes,
-        tables: Vec::new(),
+        tables: Default::default(),
         lock_timeout: None,
         expected: Expected::Nothing,
     }

@@ -140,7 +140,7 @@ impl Loader {
         let (snapshot, statement) = (transaction.view().snapshot, transaction.statement);
         let snapshot = if self.ignores_snapshot { Timestamp::MAX } else { snapshot };
         transaction.participants.insert(tablet);
-        let (tables, bytes) = (self.tables.clone(), writes.bytes());
+        let (tables, bytes) = (transaction.written_tables(self.tables.clone()), writes.bytes());
         let call = calls::Load {
             transaction: transaction.id,
             snapshot,

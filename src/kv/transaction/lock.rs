@@ -29,6 +29,7 @@ impl Transaction {
             by_tablet.entry(route(&catalog, key)?).or_default().push(position);
         }
         self.contacted.extend(by_tablet.keys());
+        let tables = self.reading_tables(tables);
         let (transaction, snapshot, statement, kv) = (self.id, self.view().snapshot, self.statement, self.kv.clone());
         let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
         let parts: Vec<(TabletId, &[usize])> = parts.collect();
@@ -79,7 +80,7 @@ impl Transaction {
             statement: self.statement,
             keys: vec![target.name()],
             request: LockRequest { mode, waits, skips_changed: false, is_covered: false },
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout,
             expected: Expected::Nothing,
         };

@@ -54,10 +54,18 @@ use crate::{
     env::TaskClass,
     error::{Error, Result},
     rpc::calls,
-    txn::{Decision, Snapshot, TableUse},
+    txn::{Decision, Snapshot, TableUse, TableUses},
 };
 use futures_lite::future;
-use std::{collections::BTreeSet, mem::take, ops::RangeInclusive, pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+    ops::RangeInclusive,
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 /// An isolation level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,8 +104,8 @@ pub struct Transaction {
     shared_tables: BTreeSet<TableId>,
     /// Those that were asked for again while they were held, so that earlier statements may have relied on them.
     relocked_tables: BTreeSet<TableId>,
-    /// See [`Transaction::use_table`].
-    used_tables: BTreeSet<TableId>,
+    /// The tables of [`Transaction::use_table`], each with the statement that holds it.
+    used_tables: BTreeMap<TableId, u32>,
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
@@ -148,7 +156,7 @@ impl Transaction {
             lock_tablets: BTreeSet::new(),
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
-            used_tables: BTreeSet::new(),
+            used_tables: BTreeMap::new(),
             placed_under: moves::catalog_version(kv),
             level: Level::Snapshot,
             catalog_statement: 0,
@@ -273,6 +281,7 @@ impl Transaction {
         let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
         let statements = savepoint.statement..=self.statement;
         self.savepoints.truncate(position + 1);
+        self.used_tables.retain(|_, statement| !statements.contains(statement));
         self.undo_statements(statements, false).await?;
         // What was read under the released locks may change from here on.
         self.reads.pin();
@@ -356,10 +365,21 @@ impl Transaction {
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
     pub fn table_use(&self, table: &Table) -> Option<TableUse> {
+        (!self.has_locked_table(table.id)).then(|| TableUse::of(table))
+    }
+
+    /// The tables of a call that reads the rows which it writes or locks. Under READ COMMITTED its statement runs again if another
+    /// transaction's lock of one of them has ended since the snapshot.
+    pub fn reading_tables(&self, uses: Vec<TableUse>) -> TableUses {
         let follows_locks = self.level == Level::ReadCommitted
-            && !self.used_tables.contains(&table.id)
+            && uses.iter().any(|used| !self.used_tables.contains_key(&used.table))
             && self.kv.router().is_enabled(Feature::IntegrityChecks);
-        (!self.has_locked_table(table.id)).then(|| TableUse { follows_locks, ..TableUse::of(table) })
+        TableUses { uses, follows_locks }
+    }
+
+    /// The same for writes that the coordinator has computed. If it has read nothing, another attempt would write the same.
+    fn written_tables(&self, uses: Vec<TableUse>) -> TableUses {
+        if self.reads.is_empty() { uses.into() } else { self.reading_tables(uses) }
     }
 
     /// Begins a statement that changes the catalog: locks it as [`Transaction::lock_table`] locks a table, and gives the transaction

@@ -13,7 +13,7 @@ use crate::{
     error::{Effect, Result},
     kv::Kv,
     rpc::calls,
-    txn::TableUse,
+    txn::TableUses,
 };
 
 /// The commit timestamp; `None` if nothing has happened. The future must be run to its end.
@@ -21,7 +21,7 @@ pub(super) async fn commit(
     kv: &Kv,
     snapshot: Timestamp,
     writes: Vec<(TabletId, &[Write])>,
-    tables: &[TableUse],
+    tables: &TableUses,
 ) -> Result<Option<Timestamp>> {
     let router = kv.router();
     // While one participant is looked for, the keys on the others would be pending, and their readers would wait.
@@ -33,7 +33,7 @@ pub(super) async fn commit(
     let transaction = registration.id();
     let participants: Vec<TabletId> = writes.iter().map(|(tablet, _)| *tablet).collect();
     let calls = writes.into_iter().map(|(tablet, writes)| {
-        let (writes, tables, participants) = (writes.to_vec(), tables.to_vec(), participants.clone());
+        let (writes, tables, participants) = (writes.to_vec(), tables.clone(), participants.clone());
         Box::pin(router.call(tablet, calls::PrepareWrites { transaction, snapshot, writes, tables, participants }))
     });
     let prepared = combine(join_all(calls.collect()).await);

@@ -7,7 +7,7 @@ use super::{
     Loader, Transaction,
     commit::{dismiss_bystanders, outcome_unknown},
     one_round,
-    ordered::conflict_first,
+    ordered::{conflict_first, is_conflict},
     route,
 };
 use crate::{
@@ -165,11 +165,7 @@ impl Transaction {
         };
         while let Some((tablet, Pending { writes, .. })) = next() {
             self.participants.insert(tablet);
-            let mut tables = batch.tables.clone();
-            if self.reads.is_empty() {
-                // Another attempt would write the same.
-                tables.iter_mut().for_each(|used| used.follows_locks = false);
-            }
+            let tables = self.written_tables(batch.tables.clone());
             let call = calls::BufferWrites {
                 transaction,
                 snapshot,
@@ -201,7 +197,8 @@ impl Transaction {
         }
         let Some(tablet) = batch.only_tablet() else { return Box::pin(self.commit_in_one_round(batch)).await };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
-        let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables: batch.tables.clone() };
+        let tables = self.written_tables(batch.tables.clone());
+        let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables };
         let at = match self.kv.router().call(tablet, call).await.map_err(outcome_unknown)? {
             calls::CommitResult::Committed(at) => at,
             calls::CommitResult::Locked(writes) => {
@@ -221,7 +218,8 @@ impl Transaction {
         }
         let snapshot = self.view().snapshot;
         let writes = batch.pending.iter().map(|(tablet, pending)| (*tablet, pending.writes.as_slice())).collect();
-        let committed = one_round::commit(&self.kv, snapshot, writes, &batch.tables).await?;
+        let tables = self.written_tables(batch.tables.clone());
+        let committed = one_round::commit(&self.kv, snapshot, writes, &tables).await?;
         if committed.is_some() {
             dismiss_bystanders(self);
             self.contacted.clear();
@@ -284,20 +282,30 @@ impl Transaction {
     }
 
     /// Becomes a writer of a table without writing, as one statement. Schema changes wait for the writers on every tablet, so one is
-    /// enough to keep them out. Later statements need not run again for a lock of the table that was released before.
-    pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<()> {
-        self.used_tables.insert(table.id);
+    /// enough to keep them out. False if the snapshot may lack what the holder of a lock of the table has committed: the caller takes
+    /// a new one, and later statements need not run again for that lock.
+    pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<bool> {
         let first =
             self.catalog().keyspace(table.keyspace).and_then(|keyspace| keyspace.tablets().next().map(|it| it.0));
-        let (Some(tablet), Some(used)) = (first, self.table_use(table)) else { return Ok(()) };
-        let mut batch = WriteBatch::new(self.catalog(), vec![used]);
-        batch.pending.insert(tablet, Pending::default());
+        let (Some(tablet), Some(used)) = (first, self.table_use(table)) else { return Ok(true) };
         self.begin_statement();
         self.contacted.insert(tablet);
-        let participants = self.participants.clone();
-        let sent = self.send(&mut batch, None, lock_timeout).await;
-        self.participants = participants;
-        sent
+        let call = calls::BufferWrites {
+            transaction: self.id,
+            snapshot: self.view().snapshot,
+            statement: self.statement,
+            writes: Vec::new(),
+            tables: self.reading_tables(vec![used]),
+            lock_timeout,
+            expected: Expected::Nothing,
+        };
+        let is_current = match self.kv.router().call(tablet, call).await {
+            Ok(()) => true,
+            Err(error) if is_conflict(&error) => false,
+            Err(error) => return Err(error),
+        };
+        self.used_tables.entry(table.id).or_insert(self.statement);
+        Ok(is_current)
     }
 
     /// Writes rows that the catalog does not route, such as a tablet's ownership row, as part of the running statement. Fails at once
@@ -310,7 +318,7 @@ impl Transaction {
             snapshot: read_at,
             statement,
             writes,
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout,
             expected: Expected::Nothing,
         };

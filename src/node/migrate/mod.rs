@@ -152,7 +152,7 @@ async fn commit(
     writes: Vec<Write>,
     tables: &[TableUse],
 ) -> Result<()> {
-    match shard.router().call(tablet, calls::CommitOne { snapshot, writes, tables: tables.to_vec() }).await? {
+    match shard.router().call(tablet, calls::CommitOne { snapshot, writes, tables: tables.to_vec().into() }).await? {
         CommitResult::Committed(_) => Ok(()),
         CommitResult::Locked(_) => Err(stale_snapshot()),
     }

@@ -33,7 +33,8 @@ use crate::{
     tablet::raft::{Ailing, Ailment},
     testing::any_bytes,
     txn::{
-        Decision, Expected, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, TableUse, WaitsFor, Wanted,
+        Decision, Expected, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, TableUse, TableUses,
+        WaitsFor, Wanted,
     },
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -112,7 +113,7 @@ pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
         kind,
         transaction: TransactionId(9),
         statement: 4,
-        tables: vec![TableUse::new(TableId(1), 2)],
+        tables: vec![TableUse::new(TableId(1), 2)].into(),
         patience: Some(Duration::from_millis(1500)),
         may_move: true,
         returning: returning.clone(),
@@ -227,7 +228,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let view =
         ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema, expected: Expected::Nothing };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
-    let tables = vec![TableUse::new(TableId(7), 8)];
+    let tables = TableUses { uses: vec![TableUse::new(TableId(7), 8)], follows_locks: transaction.0.is_multiple_of(2) };
     let writes = list(random, write);
     let mut pack = Pack::default();
     (1..).zip(&writes).for_each(|(row, write)| pack.push_write(write, row));
@@ -284,7 +285,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
                 skips_changed: false,
                 is_covered: false,
             },
-            tables: Vec::new(),
+            tables: Default::default(),
             lock_timeout: None,
             expected: Expected::Nothing,
         }),
@@ -294,7 +295,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             transaction,
             snapshot,
             writes: Vec::new(),
-            tables: Vec::new(),
+            tables: Default::default(),
             participants: vec![TabletId(2)],
         }),
         Request::of(calls::GetVouched {

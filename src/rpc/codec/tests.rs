@@ -58,6 +58,7 @@ fn requests_and_answers_come_back() {
                     Request::Tablet(TabletRequest::BufferWrites(back)),
                 ) => {
                     assert_eq!((&sent.writes, sent.lock_timeout), (&back.writes, back.lock_timeout));
+                    assert_eq!(sent.tables, back.tables);
                 }
                 (Request::Tablet(TabletRequest::Load(sent)), Request::Tablet(TabletRequest::Load(back))) => {
                     assert!(sent.writes.iter().eq(back.writes.iter()));

@@ -13,7 +13,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    txn::{Decision, Expected, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, WaitsFor},
+    txn::{Decision, Expected, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, TableUses, WaitsFor},
 };
 
 /// The form of a newtype is that of what it holds.
@@ -82,20 +82,28 @@ impl Form for Expected {
 /// No table has so many versions. The bit is set only with the feature `integrity_checks`.
 const FOLLOWS_LOCKS: u32 = 1 << 31;
 
-impl Form for TableUse {
+/// The flag is a bit of each version, so that without it the bytes are those of a plain list.
+impl Form for TableUses {
     fn write(&self, to: &mut Writer<'_>) {
-        let TableUse { table, version, follows_locks } = self;
-        table.write(to);
-        (version | if *follows_locks { FOLLOWS_LOCKS } else { 0 }).write(to);
+        let flag = if self.follows_locks { FOLLOWS_LOCKS } else { 0 };
+        to.number(self.uses.len() as u64);
+        for used in &self.uses {
+            TableUse::new(used.table, used.version | flag).write(to);
+        }
     }
 
-    fn read(from: &mut Reader<'_>) -> Result<TableUse> {
-        let (table, word): (TableId, u32) = (Form::read(from)?, Form::read(from)?);
-        Ok(TableUse { table, version: word & !FOLLOWS_LOCKS, follows_locks: word & FOLLOWS_LOCKS != 0 })
+    fn read(from: &mut Reader<'_>) -> Result<TableUses> {
+        let mut uses: Vec<TableUse> = Form::read(from)?;
+        let follows_locks = uses.iter().any(|used| used.version & FOLLOWS_LOCKS != 0);
+        for used in &mut uses {
+            used.version &= !FOLLOWS_LOCKS;
+        }
+        Ok(TableUses { uses, follows_locks })
     }
 }
 
 record!(SchemaVersion { catalog, table });
+record!(TableUse { table, version });
 record!(WaitsFor { serial, waiter, holder });
 record!(Write { key, kind });
 

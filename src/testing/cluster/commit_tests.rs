@@ -218,7 +218,7 @@ fn deposed_leader_answers(adjust: Adjust) -> [bool; 2] {
         let (transaction, snapshot, router) = (begun.id(), snapshot.timestamp(), shard.router());
         let view = ReadView { transaction: Some(transaction), ..ReadView::at(snapshot) };
         let reads = router.call(tablet, calls::Get { view, key: key.clone() }).await.is_ok();
-        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Default::default());
         let write = calls::BufferWrites {
             transaction,
             snapshot,
@@ -260,7 +260,7 @@ fn late_writes_prepare(adjust: Adjust) -> bool {
         let (transaction, snapshot, router) = (begun.id(), snapshot.timestamp(), shard.router());
         assert_eq!(router.call(tablet, calls::GetOutcome { transaction }).await.unwrap(), Outcome::Unknown);
         (1..=ABORTED_REMEMBERED_MAX as u64).for_each(|other| transactions.abort(TransactionId(other)));
-        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Default::default());
         let call = calls::PrepareWrites { transaction, snapshot, writes, tables, participants: vec![tablet] };
         prepares.set(router.call(tablet, call).await.is_ok());
     });

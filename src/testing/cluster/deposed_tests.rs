@@ -69,7 +69,7 @@ fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
         let (transaction, snapshot) = (begun.id(), snapshot.timestamp());
         let write = |last: u8| {
             let key = super::tests::key_in(&catalog, table, tablet, &[last]);
-            let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+            let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Default::default());
             shard.router().call(
                 tablet,
                 calls::BufferWrites {

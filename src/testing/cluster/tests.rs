@@ -210,7 +210,7 @@ async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<
         let write =
             Write { key: key_in(&catalog, table, tablet, &transaction.0.to_be_bytes()), kind: WriteKind::Delete };
         let snapshot = shard.begin_snapshot().timestamp();
-        let (statement, writes, tables, patience) = (1, vec![write], Vec::new(), None);
+        let (statement, writes, tables, patience) = (1, vec![write], Default::default(), None);
         shard
             .router()
             .call(
