@@ -10,6 +10,7 @@
 mod acl;
 mod address;
 pub(crate) mod constraint;
+pub mod control_rows;
 mod descriptor;
 mod divergent;
 mod duplicate;

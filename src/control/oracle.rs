@@ -13,13 +13,13 @@
 
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
+        ids::PartitionId,
         key,
         limits::OWN_EPOCHS_MAX,
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::SYSTEM_STORAGE,
+    catalog::{SYSTEM_STORAGE, control_rows},
     env::signal::Signal,
     error::{Error, Result},
     tablet::{Tablet, raft::FollowerTerm},
@@ -58,7 +58,7 @@ impl Drop for ReservationGuard<'_> {
 
 pub(super) fn reservation_key() -> Vec<u8> {
     // The catalog's rows have another index number.
-    [&key::prefix(SYSTEM_STORAGE, IndexId(1), PartitionId(0)), &b"epochs"[..]].concat()
+    [&key::prefix(SYSTEM_STORAGE, control_rows::EPOCHS, PartitionId(0)), &b"epochs"[..]].concat()
 }
 
 impl Oracle {

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, Seat, ShardId},
+        ids::{PartitionId, Seat, ShardId},
         key,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::SYSTEM_STORAGE,
+    catalog::{SYSTEM_STORAGE, control_rows},
     cluster::{Change, Topology},
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
@@ -38,8 +38,7 @@ const LOCKED_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 const REPLACE_TRIES_MAX: u32 = 3;
 
 pub(super) fn row_key() -> Vec<u8> {
-    // The catalog's rows and the reservation of epochs have other index numbers.
-    [&key::prefix(SYSTEM_STORAGE, IndexId(2), PartitionId(0)), &b"topology"[..]].concat()
+    [&key::prefix(SYSTEM_STORAGE, control_rows::TOPOLOGY, PartitionId(0)), &b"topology"[..]].concat()
 }
 
 /// A core's access to the stored topology.

@@ -9,11 +9,11 @@
 use super::gate::Gate;
 use crate::{
     base::{
-        ids::{IndexId, StorageId, TransactionId},
+        ids::{StorageId, TransactionId},
         key,
         time::Timestamp,
     },
-    catalog::SYSTEM_STORAGE,
+    catalog::control_rows::is_control_row,
     storage::lsm::DeletedRange,
 };
 use std::{
@@ -185,9 +185,9 @@ impl PendingTable {
         if exact.is_some() || self.spilled == 0 {
             return exact;
         }
-        let (storage, index, ..) = key::split(key)?;
-        // Resolving a transaction needs leaders, and so the epochs and the topology, which no large transaction writes.
-        let is_control_row = storage == SYSTEM_STORAGE && index != IndexId::PRIMARY;
+        let (storage, ..) = key::split(key)?;
+        // Resolving a transaction needs these rows, so they must not wait for one whose storages are unknown.
+        let is_control_row = is_control_row(key);
         let spilled = |pending: &&Rc<Pending>| {
             let may_have = pending.range.as_ref().is_none_or(|range| range.has(key));
             let may_write =
@@ -243,7 +243,7 @@ pub fn storages_of<'k>(keys: impl Iterator<Item = &'k [u8]>, known: &[StorageId]
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ids::PartitionId;
+    use crate::base::ids::{IndexId, PartitionId};
 
     fn user_key(storage: u32, name: &str) -> Vec<u8> {
         let mut bytes = key::prefix(StorageId(storage), IndexId::PRIMARY, PartitionId(0)).to_vec();

@@ -14,8 +14,8 @@ use super::{
     write::{Obstacle, Tried},
 };
 use crate::{
-    base::{hash::HashSet, ids::TransactionId, key, time::Timestamp},
-    catalog::SYSTEM_STORAGE,
+    base::{hash::HashSet, ids::TransactionId, time::Timestamp},
+    catalog::control_rows::is_control_row,
     storage::lsm::Resolution,
 };
 
@@ -44,7 +44,7 @@ impl Transactions {
             if open.doomed.is_some() {
                 return Err(conflict());
             }
-            if open.buffer.is_empty() || open.buffer.keys().any(is_never_spilled) {
+            if open.buffer.is_empty() || open.buffer.keys().any(is_control_row) {
                 return Ok(Tried::Done(()));
             }
             // From the spill on, the tree says that the keys are taken; who was before us must be through.
@@ -100,12 +100,6 @@ impl Transactions {
         self.0.lsm.apply(pairs(changes), at, applied);
         Ok(())
     }
-}
-
-/// Whether it is the row of the epochs, the topology or the tablet's ownership. Replicas notice a change of these among the writes of a
-/// commit record, and readers wait for them by key. The transactions that write them have a bounded size.
-fn is_never_spilled(key: &[u8]) -> bool {
-    key::split(key).is_some_and(|(storage, index, ..)| storage == SYSTEM_STORAGE && (1..=3).contains(&index.0))
 }
 
 /// Changes as the log and the tree take them.
