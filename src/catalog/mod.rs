@@ -287,6 +287,12 @@ impl Catalog {
         changed.into_values().filter(|keyspace| base.keyspace(keyspace.id).is_none()).cloned().collect()
     }
 
+    /// Whether any position of a keyspace belongs to another tablet than in `base`.
+    pub fn has_moved_rows_since(&self, base: &Catalog) -> bool {
+        let [_, changed] = base.keyspaces.unshared(&self.keyspaces);
+        changed.into_values().any(|now| base.keyspace(now.id).is_some_and(|then| then.tablets().ne(now.tablets())))
+    }
+
     /// A table by id.
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables.get(&id)

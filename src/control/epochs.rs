@@ -96,8 +96,7 @@ impl Epochs {
     }
 
     pub fn has_missed_catalog(&self) -> bool {
-        self.router.tablets().own().with_catalog(|catalog| catalog.version() < self.catalog.get())
-            && self.missed() < OVERDUE
+        self.router.catalog_version() < self.catalog.get() && self.missed() < OVERDUE
     }
 
     pub async fn missing_for(&self, time: Duration) {

@@ -463,6 +463,11 @@ impl Router {
     pub fn catalog(&self) -> Arc<Catalog> {
         self.0.tablets.catalog()
     }
+
+    /// Its version.
+    pub fn catalog_version(&self) -> u64 {
+        self.0.tablets.own().with_catalog(Catalog::version)
+    }
 }
 
 /// The router as the core's multi-leader replicas hold it. It owns them, so the reference is weak.

@@ -283,6 +283,8 @@ pub struct Common {
     pub snapshots: Rc<Snapshots>,
     /// The newest catalog the core knows.
     pub catalog: Rc<RefCell<Arc<Catalog>>>,
+    /// See [`Transactions::last_move`].
+    last_move: Rc<Cell<u64>>,
     /// Of all tablets together, so that the counts outlast a change of leaders.
     counters: Rc<state::Counters>,
 }
@@ -298,6 +300,7 @@ impl Common {
             sequencer,
             snapshots,
             catalog: Rc::new(RefCell::new(catalog)),
+            last_move: Rc::default(),
             counters: Rc::default(),
         }
     }
@@ -323,6 +326,7 @@ struct Inner {
     snapshots: Rc<Snapshots>,
     retained: Rc<Retained>,
     catalog: Rc<RefCell<Arc<Catalog>>>,
+    last_move: Rc<Cell<u64>>,
     state: RefCell<State>,
     /// Where log records are put together.
     record: RefCell<Vec<u8>>,
@@ -391,6 +395,11 @@ impl Transactions {
         look(&self.0.catalog.borrow())
     }
 
+    /// The version of the newest catalog in which a partition may have changed its tablet.
+    pub fn last_move(&self) -> u64 {
+        self.0.last_move.get()
+    }
+
     /// Makes a catalog the current one, unless the current one is newer.
     pub fn install_catalog(&self, catalog: Arc<Catalog>) {
         self.0.sequencer.newest_catalog().offer(&catalog);
@@ -399,6 +408,10 @@ impl Transactions {
             // A copy of the core's own: every statement takes and gives back shares of it, and of one for all cores each would
             // count them in the same cache line.
             let before = std::mem::replace(&mut *current, Arc::new(Catalog::clone(&catalog)));
+            // A partition may have moved and come back in the versions that this core has missed.
+            if catalog.version() > before.version() + 1 || catalog.has_moved_rows_since(&before) {
+                self.0.last_move.set(catalog.version());
+            }
             // A storage keeps its engine, and its number is never used again: only the new ones need a look.
             let memory = self.0.lsm.memory();
             let new = (before.storages_end().0..catalog.storages_end().0).map(StorageId);

@@ -19,7 +19,7 @@ impl Routes<'_> {
     /// It grows with every change of a partition map or of the membership.
     pub fn version(self) -> u64 {
         let router = self.0.shard().router();
-        router.tablets().own().with_catalog(|catalog| catalog.version()) + router.topology().version
+        router.catalog_version() + router.topology().version
     }
 
     /// This node's id among the members.

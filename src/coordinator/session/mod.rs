@@ -10,6 +10,7 @@ mod aside;
 mod cursor;
 pub(crate) mod ending;
 pub mod lookahead;
+mod own_writes;
 mod portals;
 pub mod prepared;
 pub mod protocol;

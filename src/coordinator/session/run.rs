@@ -7,7 +7,7 @@ use super::{
     Session, after_lock,
     aside::put_unnamed_aside,
     cursor::{Fetching, next_of_cursor},
-    lookahead,
+    lookahead, own_writes,
     prepared::Prepared,
     protocol::{Fetch, Started},
     retry::Retry,
@@ -126,6 +126,7 @@ impl Session {
             };
             let Err(error) = attempt else { return attempt };
             self.state.take_cursors();
+            let error = Box::pin(own_writes::explain(self, error)).await;
             let error = without_unreadable_values(error, &statement, &self.connection);
             if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
                 return Err(error);
@@ -299,7 +300,10 @@ impl Session {
             limit if self.rows_in_run >= limit => return Box::pin(self.suspend()).await,
             limit => limit - self.rows_in_run,
         };
-        let fetched = self.fetch_next(left).await?;
+        let fetched = match self.fetch_next(left).await {
+            Ok(fetched) => fetched,
+            Err(error) => return Err(Box::pin(own_writes::explain(self, error)).await),
+        };
         if let Fetch::Batch(batch) = &fetched {
             self.rows_in_run += batch.rows;
         }
@@ -363,6 +367,7 @@ impl Session {
 
     /// Puts the running portal aside after its row limit was met.
     async fn suspend(&mut self) -> Result<Fetch> {
+        own_writes::check(self).await?;
         // The rest may never be asked for, and what the rows so far have done must count.
         if let Run::Query(query) = &self.run {
             query.note_seen(&self.connection.core).await?;
@@ -405,12 +410,8 @@ impl Session {
         after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
         // A commit checks the same.
-        if let Some(open) = &mut self.connection.transaction
-            && !open.failed
-            && (open.explicit || !self.state.last_in_batch)
-            && open.kv.may_have_lost_writes()
-        {
-            self.connection.cancel.race(Box::pin(open.kv.check_own_writes())).await?;
+        if !self.state.last_in_batch || self.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
+            own_writes::check(self).await?;
         }
         let cursors = self.state.take_cursors();
         if !cursors.is_empty() {

@@ -157,7 +157,7 @@ impl Transaction {
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
             used_tables: BTreeMap::new(),
-            placed_under: moves::catalog_version(kv),
+            placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
             needs_full_commit: false,
