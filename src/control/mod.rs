@@ -11,6 +11,7 @@
 //! | `locator.rs` | finds members whose addresses have changed |
 //! | `placement.rs` | moves replicas to where the topology wants them |
 //! | `handover.rs` | planned changes of leaders, which keep the open transactions |
+//! | `removal.rs` | keeps a node that has hints from being removed |
 //! | `renewal.rs` | rebuilds the replicas of an older copy of the data directory |
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `repair.rs` | gets damaged replicas a sound copy, and announces a full disk |
@@ -38,6 +39,7 @@ mod oracle;
 mod ping;
 mod placement;
 mod promotion;
+mod removal;
 mod renewal;
 mod repair;
 mod takeover;

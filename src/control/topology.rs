@@ -7,7 +7,7 @@
 use super::{
     catalog_sync::CatalogSync,
     heartbeat::{self, Heartbeats},
-    topology_file,
+    removal, topology_file,
 };
 use crate::{
     base::{
@@ -136,6 +136,11 @@ impl TopologyStore {
                     continue;
                 }
                 checked => checked?,
+            }
+            if let Change::Leave { name } = change
+                && let Some((node, _)) = before.member(name)
+            {
+                removal::await_hints(self, node, name).await?;
             }
             let row = rmp_serde::to_vec_named(&after)
                 .map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;

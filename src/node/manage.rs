@@ -11,7 +11,6 @@ use crate::{
     cluster::{self, Change, Place, Seat, Topology},
     coordinator::NodeInfo,
     error::{Error, Result},
-    kv::quorum::await_hints_of,
     rpc::{Status, calls},
     server::http::{Command, LocalFuture},
     shard::Shard,
@@ -211,7 +210,6 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                 Ok(json!({ "token": token }))
             }
             Command::RemoveNode { node } => {
-                await_hints_of(shard.kv(), &node).await?;
                 let after = shard.control().change_topology(Change::Leave { name: node }).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }

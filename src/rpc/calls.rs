@@ -233,6 +233,8 @@ family! {
     191 ReadHints { keys: Vec<Vec<u8>> } -> Vec<Option<Vec<u8>>>, idempotent;
     /// The hints that the first core has not delivered yet.
     192 GetHintCounts -> Proto<HintCounts>, idempotent;
+    /// Their number. If there are none, the first core takes no more for a while. Needs the feature `integrity_checks`.
+    193 CloseHints -> u64, idempotent;
     /// The keys that the core has used most.
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
     /// Fences a replica of a leader-follower tablet for a vacant epoch, and reports its log.

@@ -305,6 +305,7 @@ impl Shard {
             }
             CoreRequest::ReadHints(call) => Box::pin(self.kv().hints().read(call.keys)).await.map(CoreReply::ReadHints),
             CoreRequest::GetHintCounts(_) => Ok(CoreReply::GetHintCounts(Proto(self.kv().hints().counts()))),
+            CoreRequest::CloseHints(_) => self.kv().hints().close().map(CoreReply::CloseHints),
             CoreRequest::ListLog(call) => {
                 Ok(CoreReply::ListLog(Proto(Box::pin(inspect::log(self.tablets(), call.limit)).await?)))
             }

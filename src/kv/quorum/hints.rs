@@ -52,8 +52,8 @@ const PAGE_BYTES: usize = TRANSACTION_BUFFER_BYTES_MAX;
 
 /// The pause between two attempts to deliver.
 const DELIVERY_PAUSE: Duration = Duration::from_millis(250);
-/// How long the removal of a node waits for the delivery of its hints.
-const REMOVAL_WAIT: Duration = Duration::from_secs(3);
+/// How long a node that is about to be removed refuses hints. By then it knows that it is leaving, or the removal has failed.
+const CLOSED_FOR: Duration = Duration::from_secs(60);
 /// The pause between two attempts to read the stored hints.
 const OPEN_PAUSE: Duration = Duration::from_secs(10);
 
@@ -91,31 +91,13 @@ pub async fn hint_counts(kv: &Kv) -> Vec<HintCount> {
     join_all(asking.collect()).await.into_iter().flatten().collect()
 }
 
-/// Precedes the removal of a node, whose hints may be the only copies of acknowledged writes: waits briefly until it has delivered
-/// them, and fails with 55000 otherwise. A node that does not answer is taken for lost.
-pub async fn await_hints_of(kv: &Kv, name: &str) -> Result<()> {
-    let (env, topology) = (kv.router().env(), kv.router().topology());
-    let Some((node, _)) = topology.member(name) else { return Ok(()) };
-    let until = env.now() + REMOVAL_WAIT;
-    loop {
-        let waiting: u64 = hint_counts(kv).await.iter().filter(|count| count.node == node).map(|count| count.ops).sum();
-        if waiting == 0 {
-            return Ok(());
-        }
-        if env.now() >= until {
-            let message = format!("node \"{name}\" keeps {waiting} writes for replicas that have not taken them");
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("Start or replace the nodes that system.hints names, and try again."));
-        }
-        env.sleep(DELIVERY_PAUSE).await;
-    }
-}
-
 /// The hints that this node keeps. Only that of the first core is used.
 pub struct HintStore {
     router: Router,
     /// The stored hints have been counted. No new ones are taken before.
     is_open: Cell<bool>,
+    /// See [`HintStore::close`].
+    closed_until: Cell<Duration>,
     counts: RefCell<BTreeMap<Target, u64>>,
     bytes: Cell<u64>,
     arrived: Signal,
@@ -124,8 +106,8 @@ pub struct HintStore {
 
 impl HintStore {
     pub(in crate::kv) fn new(router: Router) -> HintStore {
-        let (is_open, counts, bytes, arrived, save_late) = Default::default();
-        HintStore { router, is_open, counts, bytes, arrived, save_late }
+        let (is_open, closed_until, counts, bytes, arrived, save_late) = Default::default();
+        HintStore { router, is_open, closed_until, counts, bytes, arrived, save_late }
     }
 
     /// Sets where records go that come too late. Their hints stay until then.
@@ -138,7 +120,8 @@ impl HintStore {
         // A tablet that this node has not heard of yet would be taken for one that is gone.
         let is_known = !self.router.replicas_of(TabletId(hint.tablet)).is_empty();
         let is_staying = self.router.topology().members.get(&self.router.node()).is_some_and(|own| !own.is_leaving);
-        if !is_known || !is_staying || !self.is_open.get() || self.router.tablets().multi().is_paused() {
+        let is_open = self.is_open.get() && self.router.env().now() >= self.closed_until.get();
+        if !is_known || !is_staying || !is_open || self.router.tablets().multi().is_paused() {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "this node takes no hints now"));
         }
         let bytes = hint.operation.len();
@@ -195,6 +178,18 @@ impl HintStore {
             ops: *ops,
         };
         HintCounts { counts: self.counts.borrow().iter().map(count).collect() }
+    }
+
+    /// Handles [`calls::CloseHints`], which precedes the removal of this node. The count includes hints that are being stored.
+    pub fn close(&self) -> Result<u64> {
+        if !self.is_open.get() {
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "this node has not counted its hints yet"));
+        }
+        let hints: u64 = self.counts.borrow().values().sum();
+        if hints == 0 {
+            self.closed_until.set(self.router.env().now() + CLOSED_FOR);
+        }
+        Ok(hints)
     }
 
     /// Counts the stored hints, and then delivers hints until it is cancelled.

@@ -14,7 +14,7 @@ mod read;
 mod salting;
 mod write;
 
-pub use hints::{HintCount, HintStore, SaveLate, await_hints_of, hint_counts};
+pub use hints::{HintCount, HintStore, SaveLate, hint_counts};
 pub use write::{Receipt, WriteOptions, partly_written};
 
 use super::Kv;

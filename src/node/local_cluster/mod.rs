@@ -24,7 +24,6 @@ use crate::{
     },
     env::shutdown,
     error::{Effect, Error, Result},
-    kv::quorum::await_hints_of,
 };
 use std::{
     collections::BTreeMap,
@@ -435,7 +434,6 @@ async fn define(coordinator: Coordinator, namespaces: Vec<(&'static str, Namespa
 
 async fn leave(coordinator: Coordinator, name: String) -> Result<()> {
     let (env, control) = (coordinator.shard().env(), coordinator.shard().control());
-    await_hints_of(coordinator.shard().kv(), &name).await?;
     control.change_topology(Change::Leave { name: name.clone() }).await?;
     let left = async {
         while control.topology().member(&name).is_some() {

@@ -365,6 +365,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::StoreHint { hint: Default::default() }),
         Request::of(calls::ReadHints { keys: vec![random.bytes(9)] }),
         Request::of(calls::GetHintCounts),
+        Request::of(calls::CloseHints),
         Request::of(calls::FindMedian { request: Default::default() }),
         Request::of(calls::Sweep { span: span(), from: random.bytes(9) }),
         Request::of(calls::Flush),

@@ -15,7 +15,6 @@ use crate::{
     catalog::SYSTEM_STORAGE,
     cluster::Change,
     coordinator::{PartitionAction, Session, TableName},
-    kv::quorum::await_hints_of,
     replication::multi::{AppliedSet, proto::ReplicaStatus},
     storage::lsm::Direction,
     txn::ReadView,
@@ -284,11 +283,6 @@ fn hand_off(tampering: Tampering, expected: &'static str) {
             let upsert = format!("INSERT INTO t VALUES ({key}, '') ON CONFLICT (k) DO UPDATE SET v = excluded.v");
             run_all(&mut session(holders[key % 2]), &[&upsert]).await;
         }
-        let mut refusals = Vec::new();
-        for holder in holders {
-            refusals.extend(await_hints_of(shard(holders[0]).kv(), &holder.name()).await.err().map(|it| it.state()));
-        }
-        assert_eq!(refusals.first(), Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE), "a holder may not be removed");
         if tampering != Tampering::None {
             assert!(tamper_with_a_hint(holders[0], tampering).await || tamper_with_a_hint(holders[1], tampering).await);
         }
@@ -298,9 +292,6 @@ fn hand_off(tampering: Tampering, expected: &'static str) {
         env.sleep(Duration::from_secs(20)).await;
         let mut own = session(holders[0]);
         assert_eq!([count(&mut own, "system.hints").await, count(&mut own, "t").await], ["Int8(0)", expected]);
-        for holder in holders {
-            await_hints_of(shard(holders[0]).kv(), &holder.name()).await.unwrap();
-        }
     });
 }
 
