@@ -48,10 +48,13 @@ def starts(events: list[Event], event: Event) -> list[int]:
 
 
 def may_move_snapshot(event: Event) -> bool:
-    """A query may do so only if it locks rows or calls a routine. COMMIT may, for its deferred triggers. An open cursor forbids it."""
+    """A query may do so only if it locks rows or calls a routine. COMMIT may, for its deferred triggers.
+
+    Under an open cursor only a conflict over a row does, and a table lock does not.
+    """
     sql = event.step.sql
     so_far = event.transaction[:event.transaction.index(event) + 1]
-    if sql != 'COMMIT' and any(it.outcome.tag == 'DECLARE CURSOR' for it in so_far):
+    if sql.startswith(('LOCK', 'ALTER', 'CREATE', 'DROP', 'TRUNCATE', 'REINDEX')) and any(it.outcome.tag == 'DECLARE CURSOR' for it in so_far):
         return False
     if sql.startswith('SELECT'):
         return ' FOR ' in sql or bool(set(re.findall(r'(\w+)\(', sql)) - {'count', 'sum', 'current_setting'})
