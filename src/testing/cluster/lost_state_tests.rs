@@ -2,11 +2,15 @@
 
 use super::{
     commit_tests::small,
+    snapshot_tests::{done, told},
     statement_tests::{BALANCED, ask, session},
     tests::with_table_of,
     *,
 };
-use crate::txn::Broken;
+use crate::{
+    coordinator::{PartitionAction, TableName},
+    txn::Broken,
+};
 
 const GROUPS: usize = 12;
 
@@ -70,6 +74,26 @@ fn what_calls_expect_protects_it_when_the_tablet_has_forgotten() {
 #[test]
 fn the_tablet_protects_it_when_calls_state_nothing() {
     assert_eq!(torn(|options| forgetful(&mut options.transactions, Some(Broken::IgnoresExpected))), (0, 0));
+}
+
+#[test]
+fn a_statement_fails_after_a_move_has_left_earlier_writes_behind() {
+    with_table_of(small(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (machine, create) = (&machines.all[0], "CREATE TABLE r (k INT PRIMARY KEY) PARTITION BY RANGE (k)");
+        done(&mut session(machine), create).await;
+        // The second query fails by itself without its row. The row of the third stays where it is.
+        let cases = [(7, "count(*)", "40001"), (8, "1 / count(*)", "40001"), (1, "count(*)", "Int8(1)")];
+        let mut writers = cases.map(|_| session(machine));
+        for ((key, ..), writer) in cases.iter().zip(&mut writers) {
+            done(writer, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO r VALUES ({key})")).await;
+        }
+        let (door, split) = (machine.door(0).unwrap(), PartitionAction::Split { pid: 0, key: Some("5".into()) });
+        door.coordinator.partitions().run(&TableName::table("r"), split, true).await.unwrap();
+        for ((key, value, expected), writer) in cases.into_iter().zip(&mut writers) {
+            assert_eq!(told(writer, &format!("SELECT {value} FROM r WHERE k = {key}")).await, expected, "{key}");
+        }
+    });
 }
 
 /// The plans are those of the soak, with nothing chosen for this fault.
