@@ -84,8 +84,13 @@ impl Fragments {
                 Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateReads(same)))
             }
             FragmentCall::ValidateCommit(call) => {
-                let validating = super::validate::validate_commit(tablet, call);
+                let validating = super::validate::validate(tablet, call, false);
                 Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateCommit(same)))
+            }
+            FragmentCall::ValidateFirstRows(calls::ValidateFirstRows { transaction, reads, from, to }) => {
+                let call = calls::ValidateCommit { transaction, reads, storages: Vec::new(), from, to };
+                let validating = super::validate::validate(tablet, call, true);
+                Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateFirstRows(same)))
             }
             FragmentCall::ReadShort(call) => Handling::pending(super::short::read(tablet, call), |rows| {
                 Response::Fragment(FragmentReply::ReadShort(rows))

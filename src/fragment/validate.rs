@@ -1,4 +1,5 @@
-//! Validates the reads of a serializable transaction at its commit timestamp (`kv/transaction/serializable.rs`).
+//! Validates the reads of a serializable transaction at its commit timestamp (`kv/transaction/serializable.rs`), and reads
+//! after a lock (`kv/transaction/after_lock.rs`).
 //!
 //! Unlike `reread.rs` it has no bound on the rows, and does not wait for the transaction's own pending writes.
 
@@ -6,7 +7,9 @@ use super::{owner::TabletContext, reread::is_outdated, source::Source};
 use crate::{
     base::{
         ids::{IndexId, PartitionId, StorageId},
-        key, row,
+        key,
+        limits::BATCH_ROWS,
+        row,
     },
     error::Result,
     rpc::{Reread, calls::ValidateCommit},
@@ -21,11 +24,14 @@ use crate::{
 use std::{ops::Bound, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;
 
+/// How many rows beyond a LIMIT are compared, since the query may have passed over some.
+const ROWS_BEYOND_LIMIT: usize = 256;
+
 /// The snapshot and the commit timestamp, both without the transaction's own writes.
 type Views = [ReadView; 2];
 
-/// Whether the reads give the same in both views.
-pub(super) async fn validate_commit(tablet: TabletContext, call: ValidateCommit) -> Result<bool> {
+/// Whether the reads give the same in both views. With `stops_early` only the first rows count of a scan under a LIMIT.
+pub(super) async fn validate(tablet: TabletContext, call: ValidateCommit, stops_early: bool) -> Result<bool> {
     tablet.transactions.sequencer().saw(call.to);
     tablet.read_barrier().await?;
     let views = [call.from, call.to].map(|at| ReadView { transaction: Some(call.transaction), ..ReadView::at(at) });
@@ -38,7 +44,7 @@ pub(super) async fn validate_commit(tablet: TabletContext, call: ValidateCommit)
                 // The coordinator has sent the scans of other sources to their own tablets.
                 for source in executor.sources() {
                     if let execute::Source::Scan(scan) = source
-                        && !is_same_scan(&tablet, scan, context, views).await?
+                        && !is_same_scan(&tablet, scan, context, views, stops_early).await?
                     {
                         return Ok(false);
                     }
@@ -67,26 +73,37 @@ async fn is_same_value(tablet: &TabletContext, key: &[u8], [before, after]: View
         && tablet.value_at(&before, key).await? == tablet.value_at(&after, key).await?)
 }
 
-async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context>, views: Views) -> Result<bool> {
+async fn is_same_scan(
+    tablet: &TabletContext,
+    scan: &Scan,
+    context: &Arc<Context>,
+    views: Views,
+    stops_early: bool,
+) -> Result<bool> {
     let catalog = tablet.fragments.catalog();
     if catalog.table_of_storage(scan.table.storage).is_none() {
         return Ok(!is_outdated(&catalog, scan));
     }
     let owned = tablet.owned_throughout(scan.table.keyspace, views).await?;
     let Some(positions) = owned else { return Ok(false) };
+    let wanted =
+        if stops_early && scan.first_rows < BATCH_ROWS { scan.first_rows + ROWS_BEYOND_LIMIT } else { usize::MAX };
     let mut digests = [0; 2];
     for (view, digest) in views.into_iter().zip(&mut digests) {
         // A digest, since the same rows may come in other batches.
         let mut source = Source::new(tablet.clone(), scan.clone(), &positions, context, view)?;
-        let (mut hasher, mut bytes) = (Box::new(Xxh3::new()), Vec::new());
-        while let Some(batch) = source.next().await? {
+        let (mut hasher, mut bytes, mut left) = (Box::new(Xxh3::new()), Vec::new(), wanted);
+        while left > 0
+            && let Some(batch) = source.next().await?
+        {
             let matching = || scan.filter.as_ref().map(|filter| predicate(filter, &batch, context)).transpose();
             // The condition may fail on rows that the query has not come to. All of these count as read.
             let mask = tablet.env().run_preemptible(matching).await.ok().flatten();
             bytes.clear();
-            (0..batch.rows)
-                .filter(|number| mask.as_ref().is_none_or(|mask| mask[*number]))
-                .for_each(|number| row::encode_batch_row(0, &batch.columns, number, &mut bytes));
+            for number in (0..batch.rows).filter(|number| mask.as_ref().is_none_or(|mask| mask[*number])).take(left) {
+                row::encode_batch_row(0, &batch.columns, number, &mut bytes);
+                left -= 1;
+            }
             hasher.update(&bytes);
             tablet.env().yield_if_needed().await;
         }

@@ -27,8 +27,8 @@ pub use locks::{Link, SessionId};
 pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
-    AfterLock, CatalogChange, Fencing, InFlight, InnerReads, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction,
-    WriteBatch, is_conflict,
+    AfterLock, CatalogChange, Fencing, FullScans, InFlight, InnerReads, Level, Loader, Mark, ReadSet, Recorder, Scan,
+    Transaction, WatchedReads, WriteBatch, is_conflict,
 };
 
 use self::{

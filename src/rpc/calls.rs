@@ -93,6 +93,8 @@ family! {
         from: Timestamp,
         to: Timestamp,
     } -> bool, repeatable;
+    /// [`ValidateCommit`] that compares only the first rows of a scan under a LIMIT. Needs the feature `integrity_checks`.
+    197 ValidateFirstRows { transaction: TransactionId, reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, repeatable;
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
     /// the row of RETURNING.
     36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;

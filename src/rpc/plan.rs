@@ -118,6 +118,11 @@ impl Reread {
         storages
     }
 
+    /// Whether its fragment aggregates the rows, and so has read all of them.
+    pub fn is_aggregated(&self) -> bool {
+        matches!(self, Reread::Scans { plan, .. } if matches!(**plan, Node::Aggregate { .. }))
+    }
+
     /// What its fragment has had other tablets read, each with the table.
     pub fn brought(&self) -> Vec<(Arc<Table>, Reread)> {
         let mut brought = Vec::new();

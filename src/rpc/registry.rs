@@ -99,7 +99,9 @@ impl Registry {
                 FragmentCall::ScanFirst(call) => {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
                 }
-                FragmentCall::ValidateReads(_) | FragmentCall::ValidateCommit(_) => {}
+                FragmentCall::ValidateReads(_)
+                | FragmentCall::ValidateCommit(_)
+                | FragmentCall::ValidateFirstRows(_) => {}
             },
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => {}
         }

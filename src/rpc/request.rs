@@ -90,6 +90,7 @@ impl Request {
             Request::Tablet(request) => request.timestamp(),
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
             Request::Fragment(FragmentCall::ValidateCommit(call)) => call.to,
+            Request::Fragment(FragmentCall::ValidateFirstRows(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
             Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.time(),
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),

@@ -427,3 +427,27 @@ fn statements_on_several_nodes_lock_their_rows() {
     // A new cluster still moves its leaders, which fails the transactions that hold table locks.
     check_all(&start_all(&plan), 3);
 }
+
+/// PostgreSQL stores the second booking at this level.
+#[test]
+fn a_copy_fails_if_its_trigger_has_read_outdated_rows_after_a_lock() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let (mut loader, mut other) = (node.connect(), node.connect());
+    let schema = "CREATE TABLE room (id int PRIMARY KEY); INSERT INTO room VALUES (1), (2), (3); CREATE TABLE booking (room int);
+        CREATE FUNCTION vacant() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM FROM room WHERE id = NEW.room FOR UPDATE;
+            IF EXISTS (SELECT FROM booking WHERE room = NEW.room) THEN RAISE 'full'; END IF;
+            RETURN NEW; END $$;
+        CREATE TRIGGER vacant BEFORE INSERT ON booking FOR EACH ROW EXECUTE FUNCTION vacant()";
+    other.batch_execute(schema).unwrap();
+    for (booked, loaded, expected) in [(1, 1, Some("40001")), (2, 3, None)] {
+        loader.batch_execute("BEGIN; SELECT * FROM room").unwrap();
+        other.batch_execute(&format!("INSERT INTO booking VALUES ({booked})")).unwrap();
+        let mut copy = loader.copy_in("COPY booking FROM STDIN").unwrap();
+        writeln!(copy, "{loaded}").unwrap();
+        assert_eq!(copy.finish().as_ref().err().and_then(|error| Some(error.code()?.code())), expected);
+        loader.batch_execute("COMMIT").unwrap();
+    }
+    assert_eq!(rows(&mut other, "SELECT room FROM booking ORDER BY 1"), [["1"], ["2"], ["3"]]);
+}

@@ -259,6 +259,9 @@ async fn enter(execution: &mut Execution<'_>) -> Result<StatementState> {
     visibility::next_statement(execution);
     before_nested_reads(execution).await?;
     execution.connection.open_transaction();
+    if execution.connection.granted.is_new() && execution.state.visibility.is_volatile() {
+        Box::pin(execution.connection.watch_reads()).await?;
+    }
     Ok(state)
 }
 

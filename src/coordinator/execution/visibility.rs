@@ -45,6 +45,11 @@ impl Visibility {
         }
     }
 
+    /// Whether it is that of the body of a volatile routine.
+    pub(super) fn is_volatile(self) -> bool {
+        self.scope == Scope::Volatile
+    }
+
     /// The command number of the running statement.
     pub(super) fn command(self) -> Option<u32> {
         self.command

@@ -3,12 +3,12 @@
 
 use super::{Session, prepared::Prepared};
 use crate::{
-    error::Result,
+    base::sqlstate::SqlState,
+    error::{Effect, Error, Result},
     sql::{
         plan::{Body, MultiUse},
         utility::Utility,
     },
-    txn::stale_snapshot,
 };
 
 /// Precedes a client's statement. The one before it has not come to its end if a row limit has suspended it.
@@ -33,22 +33,38 @@ pub(super) async fn after_statement(session: &mut Session, is_unseen: bool) -> R
         return Ok(());
     }
     let state = &session.state;
-    let has_committed = state.has_ended_transaction.as_ref().is_some_and(|has_ended| has_ended.get());
-    let may_run_again = is_unseen && !has_committed && state.multi_use == MultiUse::None;
+    let may_run_again = is_unseen && can_be_undone(session);
     let is_last = state.last_in_batch && session.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
     // Boxed: every statement would have to have room for it.
     Box::pin(follow(session, may_run_again, is_last)).await
 }
 
+/// The error for a change that has failed. If it has read outdated rows after a lock, these may be the cause, and it runs again.
+pub(super) async fn explain(session: &mut Session, error: Error) -> Error {
+    let is_of_data = !error.is_retryable()
+        && !error.has_lost_leader()
+        && error.effect() == Effect::NotDone
+        && error.state() != SqlState::LOCK_NOT_AVAILABLE;
+    if !is_of_data || !can_be_undone(session) || session.portals.has_open_cursor() {
+        return error;
+    }
+    session.connection.check_reads_after_lock().await.err().filter(Error::is_stale_snapshot).unwrap_or(error)
+}
+
+fn can_be_undone(session: &Session) -> bool {
+    let has_committed = session.state.has_ended_transaction.as_ref().is_some_and(|has_ended| has_ended.get());
+    !has_committed && session.state.multi_use == MultiUse::None
+}
+
 async fn follow(session: &mut Session, may_run_again: bool, is_last: bool) -> Result<()> {
+    // The writes of such a statement are stored already.
+    if session.state.multi_use == MultiUse::Only {
+        session.connection.transaction.iter_mut().for_each(|open| open.kv.forget_statement_locks());
+    }
     if session.portals.has_open_cursor() {
-        session.connection.granted.dismiss();
-        return session.connection.check_own_indexes().await;
+        return session.connection.keep_snapshot().await;
     }
     // Rows that a pipeline has read ahead belong to the old snapshot.
     session.state.ahead.clear();
-    match session.connection.follow_locks(may_run_again, is_last).await? {
-        true => Err(stale_snapshot().with_detail("Rows that the statement had read changed before it got its lock.")),
-        false => Ok(()),
-    }
+    session.connection.follow_locks(may_run_again, is_last).await
 }

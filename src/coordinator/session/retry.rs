@@ -100,7 +100,8 @@ impl Retry {
         self.conflicts += u32::from(is_free);
         connection.cancel.check()?;
         self.start.restore(connection).await?;
-        if is_free && !self.is_autocommit {
+        // In autocommit a new transaction would do, but would have to wait for its table locks again.
+        if is_free && !self.is_autocommit || is_conflict && connection.granted.has_run_again() {
             self.start.undo_definitions(connection).await?;
         }
         // A damaged leader interrupts every try until it has handed over.

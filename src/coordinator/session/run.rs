@@ -127,6 +127,7 @@ impl Session {
             let Err(error) = attempt else { return attempt };
             self.state.take_cursors();
             let error = Box::pin(own_writes::explain(self, error)).await;
+            let error = if retry.is_read() { error } else { Box::pin(after_lock::explain(self, error)).await };
             let error = without_unreadable_values(error, &statement, &self.connection);
             if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
                 return Err(error);
@@ -172,7 +173,8 @@ impl Session {
     async fn attempt_change(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
         let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
         if let Body::Explain(explain) = &statement.body {
-            return Box::pin(self.start_explain(explain, values, prepared)).await;
+            let started = Box::pin(self.start_explain(explain, values, prepared)).await?;
+            return after_lock::after_statement(self, true).await.map(|()| started);
         }
         if let Body::Utility(Utility::Copy(copy)) = &statement.body {
             return Box::pin(self.begin_copy(copy, values)).await;

@@ -4,7 +4,7 @@
 use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, settings::SettingValues};
 use crate::{
     error::Result,
-    kv::{CatalogChange, Level, Mark},
+    kv::{CatalogChange, Mark},
 };
 use std::rc::Rc;
 
@@ -38,10 +38,9 @@ impl Checkpoint {
         }
     }
 
-    /// Under READ COMMITTED, takes back the schema changes of a statement that has met a conflict. Otherwise it could not run again.
+    /// Takes back the schema changes of a statement that has met a conflict. Otherwise it could not run again.
     pub async fn undo_definitions(&self, connection: &mut Connection) -> Result<()> {
         if let Some(open) = &mut connection.transaction
-            && open.kv.level() == Level::ReadCommitted
             && open.kv.has_defined_since(self.mark)
         {
             Box::pin(open.kv.undo_definitions(self.mark, self.catalog.as_deref().cloned())).await?;

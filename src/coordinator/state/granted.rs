@@ -4,8 +4,9 @@
 //! lock, the snapshot moves forward if all that the transaction has read is unchanged (`kv/transaction/refresh.rs`). If only that
 //! statement's own reads have changed, it runs once more. `session/after_lock.rs` decides when either is allowed.
 //!
-//! Not every routine can run again: it may commit or change the schema. But a transaction that has read nothing has not used its
-//! snapshot yet, so it takes a new one as soon as a routine is granted an advisory lock or a table lock.
+//! Not every routine can run again: it may commit, or be a trigger of COPY. But a transaction that has read nothing has not used its
+//! snapshot yet, so it takes a new one as soon as a routine is granted an advisory lock or a table lock. Otherwise such a statement
+//! fails with 40001 if it has read outdated rows after its lock (`kv/transaction/after_lock.rs`).
 //!
 //! If the snapshot stays, a locked table may have rows that it does not show. An index that the transaction builds has the entries
 //! of those rows, so its statements do not read that index.
@@ -13,8 +14,9 @@
 use super::connection::Connection;
 use crate::{
     base::ids::TableId,
-    error::Result,
-    kv::{AfterLock, CatalogChange, Level, Mark},
+    error::{Error, Result},
+    kv::{AfterLock, CatalogChange, FullScans, Level, Mark, WatchedReads},
+    txn::stale_snapshot,
 };
 use std::collections::BTreeMap;
 
@@ -24,6 +26,12 @@ pub struct Granted {
     is_pending: bool,
     /// The running statement was granted a lock without SKIP LOCKED, whose result is not meant to be complete anyway.
     is_exact: bool,
+    /// It was granted a table lock.
+    has_table_lock: bool,
+    /// It was granted a row lock or an advisory lock, which may guard any table.
+    guards_any_table: bool,
+    /// No statement of a routine has begun since its last lock.
+    is_new: bool,
     /// Where the transaction stood before the client's statement; `None` if that has begun the transaction.
     before: Option<Mark>,
     has_run_again: bool,
@@ -37,16 +45,28 @@ impl Granted {
         self.is_pending
     }
 
-    /// The snapshot does not follow the locks so far.
-    pub fn dismiss(&mut self) {
-        (self.is_pending, self.is_exact) = (false, false);
+    fn dismiss(&mut self) {
+        (self.is_pending, self.is_exact, self.is_new) = (false, false, false);
+        (self.has_table_lock, self.guards_any_table) = (false, false);
     }
 
-    pub(super) fn start_statement(&mut self, before: Option<Mark>) {
+    /// Whether [`Connection::watch_reads`] is due.
+    pub fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    /// Whether the statement runs a second time, because of its locks.
+    pub fn has_run_again(&self) -> bool {
+        self.has_run_again
+    }
+
+    /// Precedes a statement of the client, or the deferred triggers.
+    pub fn start_statement(&mut self, before: Option<Mark>) {
         (self.before, self.has_run_again) = (before, false);
+        self.is_new = false;
     }
 
-    /// The snapshot is later than all locks so far, or the transaction has ended.
+    /// The snapshot is later than all locks so far.
     pub(super) fn clear(&mut self) {
         self.dismiss();
         self.tables.clear();
@@ -68,19 +88,32 @@ fn own_indexes(change: &CatalogChange, id: TableId) -> impl Iterator<Item = u32>
     indexes.map(|index| index.oid)
 }
 
+/// Makes a statement run again, or fails one that cannot.
+fn outdated_reads() -> Error {
+    stale_snapshot()
+        .with_detail("Rows that the statement has read were changed before it got its lock.")
+        .with_hint("Run the transaction again, or use READ COMMITTED.")
+}
+
 impl Connection {
     /// Records an explicit lock. Under READ COMMITTED the next statement has a new snapshot anyway.
     pub fn note_lock(&mut self, skips_locked: bool) {
         if self.settings.level() != Level::ReadCommitted {
             self.granted.is_pending = true;
             self.granted.is_exact |= !skips_locked;
+            self.granted.is_new |= !skips_locked;
+            self.granted.guards_any_table |= !skips_locked;
         }
     }
 
     /// Records the lock of a table.
     pub(super) fn note_table_lock(&mut self, table: TableId) {
-        self.note_lock(false);
-        if self.granted.is_pending && self.kv().is_some_and(|kv| kv.snapshot().is_some()) {
+        if self.settings.level() == Level::ReadCommitted {
+            return;
+        }
+        let granted = &mut self.granted;
+        (granted.is_pending, granted.is_exact, granted.is_new, granted.has_table_lock) = (true, true, true, true);
+        if self.kv().is_some_and(|kv| kv.snapshot().is_some()) {
             self.granted.tables.entry(table).or_insert(false);
         }
     }
@@ -93,39 +126,86 @@ impl Connection {
         }
         let (made, cancel) = (self.made_by_now(), self.cancel.clone());
         let open = self.open_transaction();
-        if cancel.race(open.kv.follow_lock(None, open.made == made)).await? == AfterLock::Moved {
+        if cancel.race(open.kv.follow_lock(None, FullScans::None, open.made == made)).await? == AfterLock::Moved {
             open.made = made;
+            (self.granted.is_new, self.granted.guards_any_table) = (false, false);
         }
         Ok(())
     }
 
-    /// Moves the snapshot past the locks that were granted. Returns true if the client's statement must run again for that, which
-    /// needs `may_run_again`. With `is_last` the transaction commits after the statement.
-    pub async fn follow_locks(&mut self, may_run_again: bool, is_last: bool) -> Result<bool> {
+    /// Precedes the first statement of a volatile routine after a lock.
+    pub async fn watch_reads(&mut self) -> Result<()> {
+        self.granted.is_new = false;
+        // The second attempt has held its locks since before its snapshot.
+        if self.granted.has_run_again {
+            return Ok(());
+        }
         let (made, cancel) = (self.made_by_now(), self.cancel.clone());
-        let Granted { is_exact, before, has_run_again, .. } = self.granted;
+        let open = self.open_transaction();
+        cancel.race(open.kv.watch_reads(open.made == made)).await
+    }
+
+    /// Fails as stale if the running statement has read outdated rows after a lock, and earlier statements have read none.
+    pub async fn check_reads_after_lock(&mut self) -> Result<()> {
+        match self.transaction.as_mut().and_then(|open| open.kv.take_watched_reads()) {
+            Some(watched) => Box::pin(self.check_watched(watched, self.granted.guards_any_table)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Without `of_any_table` only the reads of locked tables count, or a job that empties and refills tables from a busy one would
+    /// never succeed.
+    async fn check_watched(&mut self, watched: WatchedReads, of_any_table: bool) -> Result<()> {
+        let (Some(kv), catalog) = (self.kv(), self.core.shard.catalog()) else { return Ok(()) };
+        let locked = Vec::from_iter(self.granted.tables.keys().filter_map(|id| Some(catalog.table(*id)?.storage)));
+        let (only, mark) = ((!of_any_table).then_some(&locked[..]), self.granted.before.unwrap_or_default());
+        if !self.cancel.race(kv.has_missed_commits(watched, only, mark)).await? {
+            return Ok(());
+        }
+        self.granted.has_run_again = true;
+        Err(outdated_reads())
+    }
+
+    /// Moves the snapshot past the locks that were granted. Fails as stale if the client's statement must run again for that. Without
+    /// `may_run_again` it does so only for outdated reads after a lock. With `is_last` the transaction commits after the statement.
+    pub async fn follow_locks(&mut self, may_run_again: bool, is_last: bool) -> Result<()> {
+        let (made, cancel) = (self.made_by_now(), self.cancel.clone());
+        let Granted { is_exact, has_table_lock, guards_any_table, before, has_run_again, .. } = self.granted;
         self.granted.dismiss();
-        let Some(open) = self.transaction.as_mut().filter(|open| !open.failed) else { return Ok(false) };
-        let mark = before.unwrap_or_default();
-        // A schema change is undone only together with its transaction, and a write to a multi-leader table not at all.
-        let can_undo = (is_last && before.is_none() || !open.kv.has_defined_since(mark)) && open.deferred.is_empty();
-        let again_from = (may_run_again && is_exact && !has_run_again && can_undo).then_some(mark);
-        if is_last && (again_from.is_none() || open.kv.has_read_nothing()) {
-            return Ok(false);
-        }
-        let outcome = cancel.race(open.kv.follow_lock(again_from, open.made == made)).await?;
-        match outcome {
-            AfterLock::Moved => {
-                open.made = made;
-                self.granted.clear();
+        let Some(open) = self.transaction.as_mut().filter(|open| !open.failed) else { return Ok(()) };
+        let watched = open.kv.take_watched_reads();
+        let again_from = (may_run_again && is_exact && !has_run_again && open.deferred.is_empty())
+            .then(|| before.unwrap_or_default());
+        let full_scans = match (is_exact && !is_last, has_table_lock) {
+            (false, _) => FullScans::None,
+            (true, false) => FullScans::Aggregated,
+            (true, true) => FullScans::All,
+        };
+        if !is_last || again_from.is_some() && !open.kv.has_read_nothing() {
+            match cancel.race(open.kv.follow_lock(again_from, full_scans, open.made == made)).await? {
+                AfterLock::Moved => {
+                    open.made = made;
+                    self.granted.clear();
+                    return Ok(());
+                }
+                AfterLock::RunAgain => {
+                    self.granted.has_run_again = true;
+                    return Err(outdated_reads());
+                }
+                AfterLock::Stays => {}
             }
-            AfterLock::RunAgain => {
-                self.granted.has_run_again = true;
-                return Ok(true);
-            }
-            AfterLock::Stays => self.check_own_indexes().await?,
         }
-        Ok(false)
+        if let Some(watched) = watched {
+            self.check_watched(watched, guards_any_table || again_from.is_some()).await?;
+        }
+        if is_last { Ok(()) } else { self.check_own_indexes().await }
+    }
+
+    /// The snapshot does not follow the locks so far.
+    pub async fn keep_snapshot(&mut self) -> Result<()> {
+        self.granted.dismiss();
+        self.transaction.iter_mut().for_each(|open| open.kv.forget_statement_locks());
+        self.check_own_indexes().await
     }
 
     /// Lets statements read the transaction's own indexes on the locked tables that have not changed since its snapshot.

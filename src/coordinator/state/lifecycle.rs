@@ -33,6 +33,7 @@ impl Connection {
         self.granted.start_statement(self.transaction.as_ref().map(|open| open.kv.mark()));
         let Some(open) = &mut self.transaction else { return };
         open.kv.set_level(self.settings.level());
+        open.kv.forget_statement_locks();
         open.earlier_statements = open.kv.statement();
         open.end_statement_snapshot();
     }
@@ -50,7 +51,7 @@ impl Connection {
                 tables_needing(statement, &[Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE]).peekable();
             self.writes_only_temporary = written.peek().is_some() && written.all(is_temporary);
         }
-        if self.settings.level() == Level::Serializable {
+        if self.settings.level() == Level::Serializable || self.kv().is_some_and(|kv| kv.recorder().is_recording()) {
             let catalog = self.catalog();
             let tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
             self.statement_storages.extend(tables.map(|table| table.storage));
@@ -84,7 +85,7 @@ impl Connection {
     }
 
     fn note_end(&mut self, has_committed: bool) {
-        self.granted.clear();
+        self.granted = Default::default();
         self.settings.end_transaction(has_committed);
         self.activity.end_transaction(has_committed);
         self.temporary.end_transaction(has_committed, self.core.shard.temporary_storages());

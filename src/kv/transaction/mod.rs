@@ -8,6 +8,7 @@
 //!   cancelled by dropping its future, after which the caller rolls back, wholly or to a savepoint.
 //! - A transaction that has changed the catalog holds the catalog's lock until it ends.
 
+mod after_lock;
 mod by_core;
 mod catalog_change;
 mod commit;
@@ -27,12 +28,13 @@ mod table_lock;
 mod tests;
 mod write;
 
+pub use after_lock::{AfterLock, FullScans, WatchedReads};
 pub use catalog_change::CatalogChange;
 pub(super) use commit::{Forgettable, outcome_unknown};
 pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
-pub use refresh::{AfterLock, Mark, ReadSet};
+pub use refresh::{Mark, ReadSet};
 pub use scan::Scan;
 pub use serializable::Recorder;
 pub use table_lock::Fencing;
@@ -58,6 +60,7 @@ use crate::{
 };
 use futures_lite::future;
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     mem::take,
     ops::RangeInclusive,
@@ -106,6 +109,8 @@ pub struct Transaction {
     relocked_tables: BTreeSet<TableId>,
     /// The tables of [`Transaction::use_table`], each with the statement that holds it.
     used_tables: BTreeMap<TableId, u32>,
+    /// How often [`Transaction::table_use`] was called, which precedes every write and row lock of SQL.
+    row_uses: Cell<u64>,
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
@@ -120,6 +125,7 @@ pub struct Transaction {
 struct Savepoint {
     /// The first statement after it.
     statement: u32,
+    row_uses: u64,
     catalog_change: Option<CatalogChange>,
 }
 
@@ -157,6 +163,7 @@ impl Transaction {
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
             used_tables: BTreeMap::new(),
+            row_uses: Cell::new(0),
             placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
@@ -267,7 +274,11 @@ impl Transaction {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
                 .with_hint("RELEASE those that are not needed any more."));
         }
-        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: self.catalog_change.clone() });
+        self.savepoints.push(Savepoint {
+            statement: self.statement + 1,
+            row_uses: self.row_uses.get(),
+            catalog_change: self.catalog_change.clone(),
+        });
         Ok(self.savepoints.len() - 1)
     }
 
@@ -280,21 +291,32 @@ impl Transaction {
     pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
         let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
         let statements = savepoint.statement..=self.statement;
+        let has_used_rows = savepoint.row_uses != self.row_uses.get();
         self.savepoints.truncate(position + 1);
         self.used_tables.retain(|_, statement| !statements.contains(statement));
+        // What was read under the released row locks may change from here on.
+        if has_used_rows {
+            self.reads.pin();
+        }
         self.undo_statements(statements, false).await?;
-        // What was read under the released locks may change from here on.
-        self.reads.pin();
         catalog_change::undo_to_savepoint(self).await;
         Ok(())
     }
 
     /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
-    /// `before` is the transaction's copy of the catalog at the mark. Row locks stay for the next attempt.
+    /// `before` is the transaction's copy of the catalog at the mark. Row locks and table locks stay for the next attempt.
     pub async fn undo_definitions(&mut self, mark: Mark, before: Option<CatalogChange>) -> Result<()> {
         let first = mark.next_statement();
         self.undo_statements(first..=self.statement, true).await?;
-        self.savepoints.push(Savepoint { statement: first, catalog_change: before });
+        if let Some(CatalogChange { base, current, .. }) = &self.catalog_change {
+            let is_created = |table: TableId| base.table(table).is_none() && current.table(table).is_some();
+            self.table_locks.retain(|table, by| *by < first || !is_created(*table));
+        }
+        self.savepoints.push(Savepoint {
+            statement: self.statement + 1,
+            row_uses: self.row_uses.get(),
+            catalog_change: before,
+        });
         catalog_change::undo_to_savepoint(self).await;
         self.savepoints.pop();
         self.catalog_statement = first - 1;
@@ -365,6 +387,7 @@ impl Transaction {
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
     pub fn table_use(&self, table: &Table) -> Option<TableUse> {
+        self.row_uses.set(self.row_uses.get() + 1);
         (!self.has_locked_table(table.id)).then(|| TableUse::of(table))
     }
 

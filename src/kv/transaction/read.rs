@@ -1,6 +1,6 @@
 //! The reads of a transaction, and the snapshot that they see.
 
-use super::{AfterLock, Level, Mark, ReadSet, Recorder, Transaction, refresh, route, scan, serializable};
+use super::{Level, Mark, ReadSet, Recorder, Transaction, refresh, route, scan, serializable};
 use crate::{
     base::{
         ids::{IndexId, TableId, TabletId},
@@ -64,7 +64,7 @@ impl Transaction {
 
     /// Whether a read under a row lock must be recorded all the same, because a rollback to a savepoint may release the lock.
     pub fn records_locked_reads(&self) -> bool {
-        self.reads.recorder.is_recording() && !self.savepoints.is_empty()
+        self.level == Level::Serializable && !self.savepoints.is_empty()
     }
 
     /// The value of a user key.
@@ -174,13 +174,6 @@ impl Transaction {
     /// Between two statements: moves the snapshot to this core's time, unless something that was read has changed.
     pub async fn move_snapshot_to_now(&mut self) -> Result<bool> {
         refresh::move_to_now(self).await
-    }
-
-    /// After a statement that was granted a lock: moves the snapshot past what the previous holder has committed, unless something
-    /// that was read has changed. `again_from` is the mark before that statement, if it could run again. For `without_epoch` see
-    /// [`Transaction::refresh`].
-    pub async fn follow_lock(&mut self, again_from: Option<Mark>, without_epoch: bool) -> Result<AfterLock> {
-        refresh::follow_lock(self, again_from, without_epoch).await
     }
 
     /// Whether a statement after `mark` has changed the catalog, which [`Transaction::refresh`] cannot undo.

@@ -10,7 +10,7 @@
 //!   more was read than is remembered, the snapshot stays.
 //! - What was read under a lock (an UPDATE by key) has had no newer version when it was read, and none has come since:
 //!   whoever writes it takes the lock first, and who takes none dooms the holder. A rollback to a savepoint gives locks
-//!   back; after one the snapshot stays.
+//!   back; after one that may have released a row the snapshot stays.
 //! - Own writes lie over both snapshots alike. Each key written had no version after S when it was written, and none has
 //!   come since, for the same reason. So none of them was written by anybody between S and the commit, and so not between T
 //!   and the commit: the first committer wins as ever.
@@ -24,7 +24,12 @@
 //! many who change one row, each would be overtaken by the others.
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
-use super::{InnerReads, Recorder, Transaction, all};
+use super::{
+    InnerReads, Recorder, Transaction,
+    after_lock::Following,
+    all,
+    serializable::{Extent, Recorded, are_unchanged},
+};
 use crate::{
     base::{
         ids::{StorageId, TabletId},
@@ -58,17 +63,7 @@ pub struct ReadSet {
     pub(super) recorder: Recorder,
     /// The committed catalog when the snapshot was taken or last moved.
     pub(super) catalog: Option<Arc<Catalog>>,
-    /// The snapshot could not follow a lock, so later locks do not try again.
-    has_stayed: bool,
-}
-
-/// What became of the snapshot in [`Transaction::follow_lock`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AfterLock {
-    Moved,
-    /// It can move if the last statement runs again.
-    RunAgain,
-    Stays,
+    pub(super) following: Following,
 }
 
 impl ReadSet {
@@ -106,7 +101,7 @@ impl ReadSet {
     }
 
     /// The remembered reads before a mark, or all of them. Those of `list` come first, at the same positions.
-    fn before(&self, mark: Option<Mark>) -> Vec<(TabletId, Reread)> {
+    pub(super) fn before(&self, mark: Option<Mark>) -> Vec<(TabletId, Reread)> {
         let (listed, inner) = mark.map_or((usize::MAX, usize::MAX), |mark| (mark.reads, mark.inner));
         let mut reads: Vec<(TabletId, Reread)> = self.list.iter().take(listed).cloned().collect();
         for query in self.inner.iter().take(inner) {
@@ -115,17 +110,14 @@ impl ReadSet {
         reads
     }
 
-    /// From here on the snapshot stays.
+    /// From here on the snapshot stays, unless the running statement is undone.
     pub(super) fn pin(&mut self) {
         self.unknown = true;
-        (self.list, self.inner) = (Vec::new(), Vec::new());
     }
 
     /// Forgets what was read since a mark; false if more was read before it than is remembered.
     fn go_back(&mut self, mark: Mark) -> bool {
-        if mark.reads == 0 && mark.inner == 0 && !mark.unknown {
-            self.unknown = false;
-        }
+        self.unknown = mark.unknown;
         self.recorder.truncate(mark.recorded);
         self.list.truncate(mark.reads);
         self.inner.truncate(mark.inner);
@@ -145,7 +137,7 @@ impl ReadSet {
     }
 
     /// Whether all reads are remembered that a later snapshot must agree with.
-    fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         !self.unknown && self.hold.strong_count() == 0 && self.inner.iter().all(InnerReads::is_complete)
     }
 }
@@ -161,6 +153,11 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// Whether the read set had not overflowed by then.
+    pub(super) fn has_all_reads(self) -> bool {
+        !self.unknown
+    }
+
     /// The number of the first statement after it.
     pub fn next_statement(self) -> u32 {
         self.statement + 1
@@ -200,32 +197,6 @@ pub(super) fn has_defined_since(transaction: &Transaction, mark: Mark) -> bool {
     transaction.catalog_change.is_some() && transaction.catalog_statement > mark.statement
 }
 
-/// See [`Transaction::follow_lock`].
-pub(super) async fn follow_lock(
-    transaction: &mut Transaction,
-    again_from: Option<Mark>,
-    without_epoch: bool,
-) -> Result<AfterLock> {
-    let Some(from) = transaction.snapshot.as_ref().map(|old| old.timestamp()) else { return Ok(AfterLock::Moved) };
-    if !transaction.reads.is_complete() || transaction.reads.has_stayed {
-        return Ok(AfterLock::Stays);
-    }
-    catch_up_with_writes(transaction, without_epoch).await?;
-    let now = transaction.kv.router().tablets().own().begin_snapshot();
-    if now.timestamp() == from || move_to_now(transaction).await? {
-        return Ok(AfterLock::Moved);
-    }
-    if again_from.is_some()
-        && compare(transaction, &transaction.reads.before(again_from), from, now.timestamp()).await?.is_some()
-        // A tablet also reports a change if it has too many rows to compare. The statement's reads may then be unchanged.
-        && compare(transaction, &transaction.reads.before(None), from, from).await?.is_some()
-    {
-        return Ok(AfterLock::RunAgain);
-    }
-    transaction.reads.has_stayed = true;
-    Ok(AfterLock::Stays)
-}
-
 /// See [`Transaction::restart_statement`].
 pub(super) async fn restart(transaction: &mut Transaction, mark: Mark) -> Result<bool> {
     // Table locks do not outlast a change of leaders.
@@ -239,7 +210,7 @@ pub(super) async fn restart(transaction: &mut Transaction, mark: Mark) -> Result
 }
 
 /// Advances the clock past the versions that the transaction's writes have met.
-async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) -> Result<()> {
+pub(super) async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) -> Result<()> {
     let kv = &transaction.kv;
     let by_tablets = async {
         kv.control().without_epoch_for(OVERDUE).await;
@@ -265,20 +236,21 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
         return Ok(false);
     };
     transaction.snapshot = Some(Rc::new(new));
-    (transaction.reads.catalog, transaction.reads.has_stayed) = (Some(catalog), false);
+    (transaction.reads.catalog, transaction.reads.following.has_stayed) = (Some(catalog), false);
+    transaction.forget_statement_locks();
     moved.into_iter().for_each(|(number, owner)| transaction.reads.list[number].0 = owner);
     Ok(true)
 }
 
 /// Repeats reads at two times. If all give the same, returns the numbers of those whose keys have moved, with their new tablets.
-async fn compare(
+pub(super) async fn compare(
     transaction: &Transaction,
     reads: &[(TabletId, Reread)],
     from: Timestamp,
     to: Timestamp,
 ) -> Result<Option<Vec<(usize, TabletId)>>> {
     let router = transaction.kv.router();
-    let (catalog, mut moved) = (router.catalog(), Vec::new());
+    let (catalog, mut moved, mut in_full) = (router.catalog(), Vec::new(), Vec::new());
     if transaction.reads.is_redefined(&catalog, || reads.iter().flat_map(|(_, read)| read.storages()).collect()) {
         return Ok(None);
     }
@@ -294,12 +266,17 @@ async fn compare(
                 return Ok(None);
             }
             moved.push((number, owner));
+        } else if transaction.reads.following.full_scans.include(read) {
+            in_full.push((*tablet, read.clone()));
         } else {
             by_tablet.entry(*tablet).or_default().push(read.clone());
         }
     }
     let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
     let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
+    let is_same = is_same
+        && (in_full.is_empty()
+            || Box::pin(are_unchanged(transaction, Recorded::of(in_full), Extent::AllRows, from, to)).await?);
     Ok(is_same.then_some(moved))
 }
 

@@ -16,6 +16,7 @@ use crate::{
         features::Feature,
         ids::{KeyspaceId, StorageId, TableId, TabletId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::{Catalog, Table},
     error::{Effect, Error, Result},
@@ -32,12 +33,12 @@ use std::{
 const READS_MAX: usize = 10_000;
 const READS_PER_CALL: usize = 256;
 
-/// Records the reads of a serializable transaction. Clones share the record. At other levels it does nothing.
+/// Records the reads of a serializable transaction. Clones share the record. At other levels it records only for `after_lock.rs`.
 #[derive(Clone, Default)]
 pub struct Recorder(Option<Rc<RefCell<Recorded>>>);
 
 #[derive(Default)]
-struct Recorded {
+pub(super) struct Recorded {
     reads: Vec<(TabletId, Reread)>,
     /// Storages that count as read in full.
     whole: BTreeSet<StorageId>,
@@ -45,12 +46,32 @@ struct Recorded {
     in_statement: BTreeSet<StorageId>,
 }
 
+impl Recorded {
+    pub fn of(reads: Vec<(TabletId, Reread)>) -> Recorded {
+        Recorded { reads, ..Recorded::default() }
+    }
+
+    /// Forgets the reads that concern none of these storages.
+    pub fn keep_only(&mut self, storages: &[StorageId]) {
+        self.reads.retain(|(_, read)| read.storages().iter().any(|storage| storages.contains(storage)));
+        self.whole.retain(|storage| storages.contains(storage));
+    }
+}
+
+/// How much of a scan under a LIMIT is compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    AllRows,
+    /// Those that the query is likely to have used. This is not enough to move a snapshot.
+    FirstRows,
+}
+
 impl Recorder {
     pub(super) fn recording() -> Recorder {
         Recorder(Some(Rc::default()))
     }
 
-    /// Whether the transaction is serializable.
+    /// Whether it keeps the reads that it is given.
     pub fn is_recording(&self) -> bool {
         self.0.is_some()
     }
@@ -75,6 +96,10 @@ impl Recorder {
     /// Names the storages that the running statement may read, for [`Recorder::give_up`].
     pub fn set_statement_storages(&self, storages: &BTreeSet<StorageId>) {
         self.0.iter().for_each(|recorded| recorded.borrow_mut().in_statement.clone_from(storages));
+    }
+
+    pub(super) fn take(&self) -> Recorded {
+        self.0.as_ref().map(|recorded| recorded.take()).unwrap_or_default()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -112,25 +137,17 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     if transaction.reads.is_redefined(&catalog, read) {
         return Err(not_serializable());
     }
-    let (from, by_tablet) = (snapshot.timestamp(), by_tablet(recorded, &catalog)?);
+    let from = snapshot.timestamp();
     let reserve = |tablet: &TabletId, least| router.call(*tablet, calls::ReserveCommit { transaction: id, least });
     let reserved = all(transaction.participants.iter().map(|tablet| reserve(tablet, from)).collect()).await?;
     let to = reserved.iter().copied().max().unwrap_or(from);
     router.tablets().clock().shared().saw(to);
     let lower = transaction.participants.iter().zip(reserved).filter(|(_, at)| *at < to);
     let raising = all(lower.map(|(tablet, _)| reserve(tablet, to)).collect());
-    let mut checks = Vec::new();
-    for (tablet, (reads, storages)) in by_tablet {
-        let call = |reads, storages| calls::ValidateCommit { transaction: id, reads, storages, from, to };
-        checks.extend(reads.chunks(READS_PER_CALL).map(|some| router.call(tablet, call(some.to_vec(), Vec::new()))));
-        if !storages.is_empty() {
-            checks.push(router.call(tablet, call(Vec::new(), storages)));
-        }
-    }
-    let (raised, checked) = future::zip(raising, all(checks)).await;
+    let (raised, checked) = future::zip(raising, are_unchanged(transaction, recorded, Extent::AllRows, from, to)).await;
     raised?;
     let is_broken = router.tablets().own().options().skip_read_validation;
-    if checked?.into_iter().all(|is_same| is_same) || is_broken { Ok(()) } else { Err(not_serializable()) }
+    if checked? || is_broken { Ok(()) } else { Err(not_serializable()) }
 }
 
 /// See [`Transaction::is_table_unchanged`].
@@ -144,11 +161,33 @@ pub(super) async fn is_table_unchanged(transaction: &Transaction, table: TableId
     transaction.kv.catch_up().await?;
     let now = router.tablets().own().begin_snapshot();
     let whole = Recorded { whole: [table.storage].into(), ..Recorded::default() };
-    let check = |(tablet, (reads, storages))| {
-        let call = calls::ValidateCommit { transaction: transaction.id, reads, storages, from, to: now.timestamp() };
-        router.call(tablet, call)
+    are_unchanged(transaction, whole, Extent::AllRows, from, now.timestamp()).await
+}
+
+/// Whether reads of any size give the same committed rows at two times.
+pub(super) async fn are_unchanged(
+    transaction: &Transaction,
+    recorded: Recorded,
+    extent: Extent,
+    from: Timestamp,
+    to: Timestamp,
+) -> Result<bool> {
+    let (router, transaction) = (transaction.kv.router(), transaction.id);
+    let stops_early = extent == Extent::FirstRows && router.is_enabled(Feature::IntegrityChecks);
+    let check = |tablet, reads, storages: Vec<StorageId>| async move {
+        match stops_early && storages.is_empty() {
+            true => router.call(tablet, calls::ValidateFirstRows { transaction, reads, from, to }).await,
+            false => router.call(tablet, calls::ValidateCommit { transaction, reads, storages, from, to }).await,
+        }
     };
-    Ok(all(by_tablet(whole, &catalog)?.into_iter().map(check).collect()).await?.into_iter().all(|is_same| is_same))
+    let mut checks = Vec::new();
+    for (tablet, (reads, storages)) in by_tablet(recorded, &router.catalog())? {
+        checks.extend(reads.chunks(READS_PER_CALL).map(|some| check(tablet, some.to_vec(), Vec::new())));
+        if !storages.is_empty() {
+            checks.push(check(tablet, Vec::new(), storages));
+        }
+    }
+    Ok(all(checks).await?.into_iter().all(|is_same| is_same))
 }
 
 type Checks = BTreeMap<TabletId, (Vec<Reread>, Vec<StorageId>)>;

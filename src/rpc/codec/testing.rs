@@ -325,6 +325,12 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             holders: vec![transaction, TransactionId(1)],
         }),
         Request::of(calls::DrainWriters { table: TableId(3), transaction }),
+        Request::of(calls::ValidateFirstRows {
+            transaction,
+            reads: Vec::new(),
+            from: Timestamp::MIN,
+            to: Timestamp::MAX,
+        }),
         Request::of(calls::CheckOwnWrites { transaction, expected: Expected::Nothing }),
         Request::of(calls::UnlockTable { transaction, only: None }),
         Request::of(calls::UnlockTable { transaction, only: Some(TableId(3)) }),

@@ -145,9 +145,9 @@ fn a_transaction_reads_its_own_index_only_if_that_fits_its_snapshot() {
             done(&mut pair.one, "COMMIT").await;
             assert_eq!(told(&mut pair.one, "SELECT id FROM seats WHERE price = 5").await, "Int4(9)", "{index}");
 
-            // The snapshot stays after a rollback to a savepoint, but the table has not changed.
+            // The snapshot stays under a cursor, but the table has not changed.
             pair.reset(SEATS).await;
-            done(&mut pair.one, &format!("BEGIN; SELECT 1 FROM seats; SAVEPOINT s; ROLLBACK TO s; {index}")).await;
+            done(&mut pair.one, &format!("BEGIN; DECLARE c CURSOR FOR SELECT 1; SELECT 1 FROM seats; {index}")).await;
             assert!(is_read(&mut pair.one).await, "{index}");
         }
     });
@@ -199,6 +199,8 @@ fn the_snapshot_follows_a_lock_unless_something_read_has_changed() {
 
             for (first, expected) in [
                 ("SELECT * FROM notes", "Int8(1)"),
+                ("SELECT * FROM notes; SAVEPOINT s; ALTER TABLE notes ADD n INT; ROLLBACK TO s", "Int8(1)"),
+                ("SAVEPOINT s; INSERT INTO notes VALUES (1); ROLLBACK TO s", "Int8(0)"),
                 (COUNT_LOANS, "Int8(0)"),
                 ("SELECT (SELECT max(id) FROM notes WHERE id >= books.id + 0 * random()) FROM books", "Int8(1)"),
                 ("SELECT (SELECT max(id) FROM loans WHERE id >= books.id + 0 * random()) FROM books", "Int8(0)"),
@@ -234,23 +236,60 @@ fn a_routine_that_cannot_run_again_and_begins_with_a_lock_sees_the_previous_hold
     });
 }
 
-#[test]
-fn a_statement_that_locks_and_then_reads_runs_again() {
-    with_pair(async |pair| {
-        let guard = "CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN \
+const GUARD: &str = "CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN \
                      PERFORM FROM books WHERE id = NEW.book FOR UPDATE; \
-                     IF EXISTS (SELECT FROM loans WHERE book = NEW.book) THEN RAISE 'lent'; END IF; RETURN NEW; END$$; \
-                     CREATE TRIGGER guard BEFORE INSERT ON loans FOR EACH ROW EXECUTE FUNCTION guard()";
-        for begin in ["", "BEGIN; SELECT * FROM notes;"] {
-            pair.reset(&format!("{LOANS}; {guard}")).await;
-            done(&mut pair.two, "BEGIN; INSERT INTO loans VALUES (1, 1)").await;
-            assert_eq!(pair.after_commit(&format!("{begin} INSERT INTO loans VALUES (2, 1)")).await, "P0001");
+                     IF EXISTS (SELECT FROM loans WHERE book = NEW.book AND id <> NEW.id) THEN RAISE 'lent'; END IF; \
+                     RETURN NEW; END$$";
+const BEFORE: &str = "CREATE TRIGGER guard BEFORE INSERT ON loans FOR EACH ROW EXECUTE FUNCTION guard()";
+const DEFERRED: &str = "CREATE CONSTRAINT TRIGGER guard AFTER INSERT ON loans INITIALLY DEFERRED \
+                        FOR EACH ROW EXECUTE FUNCTION guard()";
+const LOCK_BOOK: &str = "BEGIN; SELECT FROM books FOR UPDATE";
+/// More rows on each tablet than `REREAD_ROWS_MAX`.
+const MANY_LOANS: &str = "INSERT INTO loans SELECT -g, 0 FROM generate_series(1, 15000) g";
+
+#[test]
+fn a_statement_that_locks_and_then_reads_runs_again_or_fails() {
+    with_pair(async |pair| {
+        let lend = "INSERT INTO loans VALUES (2, 1)";
+        let caught = "BEGIN INSERT INTO books VALUES (1 + 1); RAISE 'no'; EXCEPTION WHEN OTHERS THEN END";
+        for (setup, statement, expected) in [
+            (BEFORE, lend.to_owned(), "P0001"),
+            (BEFORE, format!("BEGIN; SELECT * FROM notes; {lend}"), "P0001"),
+            (BEFORE, format!("BEGIN; SELECT * FROM notes; DO $$BEGIN {caught}; {lend}; END$$"), "P0001"),
+            (BEFORE, format!("EXPLAIN ANALYZE {lend}"), "P0001"),
+            (BEFORE, format!("DO $$BEGIN {lend}; COMMIT; END$$"), "P0001"),
+            (BEFORE, format!("DO $$BEGIN COMMIT; {lend}; END$$"), "40001"),
+            (format!("{MANY_LOANS}; {BEFORE}").as_str(), lend.to_owned(), "P0001"),
+            (DEFERRED, lend.to_owned(), "P0001"),
+            (DEFERRED, format!("BEGIN; {lend}; SET CONSTRAINTS ALL IMMEDIATE"), "40001"),
+        ] {
+            pair.reset(&format!("{LOANS}; {GUARD}; {setup}")).await;
+            done(&mut pair.two, &format!("{LOCK_BOOK}; INSERT INTO loans VALUES (1, 1)")).await;
+            assert_eq!(pair.after_commit(&statement).await, expected, "{setup}; {statement}");
         }
-        pair.reset(LOANS).await;
-        done(&mut pair.two, "BEGIN; INSERT INTO loans VALUES (1, 1)").await;
-        let copy = "DO $$BEGIN INSERT INTO notes VALUES (0); ALTER TABLE loans RENAME TO former; \
-                    INSERT INTO notes SELECT id FROM former; DROP TABLE former; END$$";
-        assert_eq!(pair.after_commit(copy).await, "");
-        assert_eq!(told(&mut pair.two, "SELECT count(*) FROM notes").await, "Int8(2)");
+        // The first attempt fails because of a row that is gone.
+        pair.reset(&format!("{LOANS}; {GUARD}; {BEFORE}; INSERT INTO loans VALUES (1, 1)")).await;
+        done(&mut pair.two, &format!("{LOCK_BOOK}; DELETE FROM loans")).await;
+        assert_eq!(pair.after_commit(lend).await, "");
+    });
+}
+
+#[test]
+fn a_migration_copies_the_rows_of_the_writers_that_it_waited_for() {
+    with_pair(async |pair| {
+        let steps = "INSERT INTO notes VALUES (0); ALTER TABLE loans RENAME TO former; \
+                     INSERT INTO notes SELECT id FROM former WHERE book = 1; DROP TABLE former";
+        let routine = format!("DO $$BEGIN PERFORM FROM books; CREATE TABLE own (k INT); {steps}; END$$");
+        for (rows, migration) in [
+            ("", routine.clone()),
+            ("", format!("BEGIN; SELECT * FROM books; {routine}; COMMIT")),
+            (MANY_LOANS, routine.clone()),
+            (MANY_LOANS, format!("BEGIN; SELECT FROM loans WHERE book = 9; {steps}; COMMIT")),
+        ] {
+            pair.reset(&format!("{LOANS}; {rows}")).await;
+            done(&mut pair.two, "BEGIN; INSERT INTO loans VALUES (1, 1)").await;
+            assert_eq!(pair.after_commit(&migration).await, "", "{rows}; {migration}");
+            assert_eq!(told(&mut pair.two, "SELECT count(*) FROM notes").await, "Int8(2)", "{rows}; {migration}");
+        }
     });
 }

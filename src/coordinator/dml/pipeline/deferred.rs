@@ -17,7 +17,13 @@ const TRIES_MAX: usize = 100;
 
 /// Runs all deferred checks and triggers of the transaction. After an error it must be rolled back.
 pub async fn run_deferred(execution: &mut Execution<'_>) -> Result<()> {
-    run_pending(execution, true).await
+    if execution.state.depth == 0 {
+        let mark = execution.connection.mark();
+        execution.connection.granted.start_statement(Some(mark));
+    }
+    run_pending(execution, true).await?;
+    // A procedure commits before its statement ends.
+    execution.connection.check_reads_after_lock().await
 }
 
 async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
@@ -59,7 +65,7 @@ async fn attempt(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
         let deferred = &mut execution.connection.open_transaction().constraints;
         let events = deferred.take(&mut next, EVENTS_AT_ONCE, is_commit, statement);
         if events.is_empty() {
-            return Ok(());
+            return if is_commit { execution.connection.check_reads_after_lock().await } else { Ok(()) };
         }
         events::run(execution, &mut pipeline, events).await?;
     }
