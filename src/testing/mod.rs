@@ -14,3 +14,8 @@ pub mod random;
 
 #[cfg(test)]
 mod tests;
+
+/// Simulations spend much of their time allocating, so the unit tests use the node's allocator.
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

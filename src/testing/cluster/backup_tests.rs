@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{ids::StorageId, time::Timestamp},
+    cluster::Settings,
     coordinator::{Contents, Export, RestoreStep},
     error::Result,
 };

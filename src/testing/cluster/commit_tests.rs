@@ -15,6 +15,7 @@ use crate::{
         value::Value,
         write::{Write, WriteKind},
     },
+    cluster::Settings,
     coordinator::{PartitionAction, TableName},
     rpc::calls,
     sql::modify::Layout,

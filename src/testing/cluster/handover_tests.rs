@@ -6,8 +6,8 @@ use super::{
     *,
 };
 use crate::{
-    base::value::Value,
-    cluster::Change,
+    base::{ids::NodeId, value::Value},
+    cluster::{Change, Reads, Settings},
     coordinator::{DEFAULT_NAMESPACE, RecordKey, Session, TransactionOptions},
     node::client::run_script,
 };

@@ -293,6 +293,13 @@ fn random_runs_find_a_forgotten_storage() {
 }
 
 #[test]
+fn random_runs_find_a_forgotten_storage_of_a_leader_table() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    let is_tried = |plan: &Plan| plan.leader_tables && plan.long_partition.is_some_and(|time| time.as_secs() > 10);
+    found_unaided(is_tried, adjust, &["of led_async is neither there nor listed"]);
+}
+
+#[test]
 fn rows_from_before_a_truncate_are_not_listed() {
     with_table_of(plan(1), |scenario| async move {
         let (all, create) = (&scenario.machines.all, format!("CREATE TABLE t (k INT PRIMARY KEY, v INT) {LOOSE}"));

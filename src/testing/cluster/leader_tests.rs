@@ -16,7 +16,6 @@ use crate::{
     base::value::Value,
     cluster::Change,
     coordinator::{PartitionAction, TableName},
-    tablet::leader::Appointee,
 };
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -185,18 +184,7 @@ impl Run {
     /// Whether every replica is in sync, so that all divergent rows are saved.
     fn is_at_rest(&self) -> bool {
         self.scenario.machines.all.iter().filter(|machine| machine.part.get() == Part::Member).all(|machine| {
-            machine.door(0).is_some()
-                && machine.doors().all(|door| {
-                    let (shard, topology) = (door.coordinator.shard(), door.coordinator.shard().control().topology());
-                    let mut replicas = shard.tablets().raft().into_iter().flat_map(Appointee::all);
-                    replicas.all(|replica| replica.divergence().is_none())
-                        && topology.tablets.values().all(|tablet| {
-                            let state = tablet.leadership.as_ref();
-                            state.is_none_or(|it| {
-                                it.vacancy.is_none() && it.in_sync.len() + 1 == tablet.places().count()
-                            })
-                        })
-                })
+            machine.door(0).is_some() && machine.doors().all(|door| members::are_followers_in_sync(&door))
         })
     }
 

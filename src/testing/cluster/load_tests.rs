@@ -14,6 +14,7 @@ use crate::{
     txn::Broken,
 };
 use std::{cell::RefCell, ops::Range};
+use tracing::Level;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS loads (k INT PRIMARY KEY, batch INT, v TEXT)";
 /// Rows of a load in the workload: enough for several SSTables on each tablet.

@@ -15,6 +15,7 @@ use crate::{
     error::Result,
     node::{backup::Holds, manage},
     server::http::Command,
+    tablet::leader::Appointee,
     testing::random::Random,
 };
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
@@ -232,8 +233,22 @@ pub fn unfinished(topology: &Topology, machines: &Machines) -> Vec<String> {
             left.push(format!("{name} knows of partitions that have yet to move or merge"));
         }
         left.extend(machine.doors().flat_map(|door| strays(topology, &door)));
+        if part == Part::Member && !machine.doors().all(|door| are_followers_in_sync(&door)) {
+            left.push(format!("{name} knows of a leader-follower replica that is not in sync"));
+        }
     }
     left
+}
+
+/// Whether all leader-follower replicas are in sync as far as a core knows, so that all divergent rows are saved.
+pub fn are_followers_in_sync(door: &Door) -> bool {
+    let shard = door.coordinator.shard();
+    let mut replicas = shard.tablets().raft().into_iter().flat_map(Appointee::all);
+    replicas.all(|replica| replica.divergence().is_none())
+        && shard.control().topology().tablets.values().all(|tablet| {
+            let state = tablet.leadership.as_ref();
+            state.is_none_or(|it| it.vacancy.is_none() && it.in_sync.len() + 1 == tablet.places().count())
+        })
 }
 
 /// Replicas of a core that should be elsewhere, and groups led there that have members they should not have.

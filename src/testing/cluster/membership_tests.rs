@@ -15,6 +15,7 @@ use crate::{
     txn::Broken,
 };
 use std::{net::IpAddr, sync::Arc};
+use tracing::Level;
 
 fn topology(machine: &Machine) -> Arc<Topology> {
     shard(machine).control().topology()

@@ -60,6 +60,7 @@ mod outage_tests;
 mod outcome_tests;
 #[cfg(test)]
 mod page_tests;
+mod plan;
 #[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
@@ -100,13 +101,13 @@ pub use faults::Fault;
 pub use limits::Limits;
 pub use machines::Adjust;
 pub use members::Errand;
+pub use plan::Plan;
 pub use restarts::Restart;
 pub use workload::{Enforcement, Tables};
 
 use super::random::Random;
 use crate::{
-    base::{ids::NodeId, sqlstate::SqlState},
-    cluster::{Reads, Settings},
+    base::sqlstate::SqlState,
     env::{
         Env, Task, TaskClass,
         sim::{Disk, Simulation, WallClock},
@@ -119,7 +120,6 @@ use machines::{Machine, Machines, Part};
 use members::Operator;
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 use trace::Trace;
-use tracing::Level;
 use workload::Workload;
 
 /// Steps after which a run counts as hung.
@@ -131,176 +131,6 @@ pub const HEALED_MAX: Duration = Duration::from_secs(60);
 
 /// Clients of the tables with foreign keys, in the runs that have them.
 const FAMILY_CLIENTS: u64 = 4;
-
-/// What to run.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub seed: u64,
-    pub nodes: u32,
-    pub cores: u16,
-    /// They begin with `--join`, not with `--cluster-nodes`.
-    pub by_address: bool,
-    /// Unless this is empty, the first node begins alone and is restarted in these ways. The others join it during the faults.
-    pub restarts: Vec<Restart>,
-    /// For a control: the node that grows drops its logs without flushing its trees.
-    pub grows_without_flush: bool,
-    /// How the tables are partitioned.
-    pub tables: Tables,
-    /// Their partitions are split, merged and rebalanced meanwhile.
-    pub repartitions: bool,
-    pub clients: u64,
-    /// Further clients, which run key-value transactions.
-    pub booking_clients: u64,
-    /// Further clients, which use multi-leader tables.
-    pub multi_clients: u64,
-    /// Further clients, which run serializable transactions.
-    pub serializable_clients: u64,
-    /// Further clients, which keep transactions open for seconds.
-    pub ledger_clients: u64,
-    /// If set, further clients delete parents and insert their children.
-    pub families: Option<Enforcement>,
-    /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
-    pub sync_latency: Duration,
-    /// The timers of a machine gain or lose up to so much in every second.
-    pub drift_micros: u16,
-    /// Faults, one after the other, and which there may be.
-    pub faults: u64,
-    pub kinds: &'static [Fault],
-    /// By how much they, and the times between them, are shorter than usual.
-    pub haste: u32,
-    /// From when on the system tablet has no majority, until all heals.
-    pub outage_after: Option<Duration>,
-    /// After the faults, one node is cut off from the others for so long while its clients go on.
-    pub long_partition: Option<Duration>,
-    /// What is done to the cluster's nodes meanwhile, in any order.
-    pub errands: Vec<Errand>,
-    /// The machine that stays off when the others have healed: first they must do without it.
-    pub away: Option<NodeId>,
-    /// Groups that had nothing to do for so long sleep.
-    pub sleep_ticks: u32,
-    pub settings: Settings,
-    pub limits: Limits,
-    /// Leaves rules out, for controls.
-    pub adjust: Adjust,
-    /// What nodes log from this level on stands in the trace.
-    pub log: Level,
-}
-
-impl Plan {
-    /// Seeds from here on stand for small runs, of which thousands can be tried in minutes.
-    pub const SMALL_FROM: u64 = 10_u64.pow(18);
-
-    /// What a seed stands for.
-    pub fn of(seed: u64) -> Plan {
-        let mut random = Random::new(seed, 1);
-        let nodes = if random.one_in(4) { 5 } else { 3 + random.below(2) as u32 };
-        let cores = if random.one_in(8) { 3 + random.below(2) } else { 1 + random.below(2) } as u16;
-        let faults = 6 + random.below(6);
-        let away = random.one_in(3).then(|| NodeId(1 + random.below(nodes.into()) as u32));
-        let sync_latency = Duration::from_millis([0, 0, 1, 10][random.below(4) as usize]);
-        let sleep_ticks = [2, 10, 40][random.below(3) as usize];
-        let (clients, kinds, log, adjust): (_, _, _, Adjust) = (5, Fault::ALL, Level::INFO, |_| {});
-        let errands = Plan::errands(seed);
-        let reads = if random.one_in(4) { Reads::Lease } else { Reads::Quorum };
-        let (settings, haste) = (Settings { reads, ..Settings::default() }, 1);
-        let plan = Plan {
-            seed,
-            nodes,
-            cores,
-            by_address: Random::new(seed, 7).one_in(4),
-            restarts: Vec::new(),
-            grows_without_flush: false,
-            tables: Plan::tables(seed),
-            repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
-            clients,
-            booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
-            multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
-            serializable_clients: if seed >= 1000 && Random::new(seed, 60).one_in(5) { 3 } else { 0 },
-            families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
-            ledger_clients: 0,
-            sync_latency,
-            drift_micros: 10_000,
-            faults,
-            kinds,
-            outage_after: Plan::outage_after(seed),
-            long_partition: None,
-            errands,
-            away,
-            sleep_ticks,
-            settings,
-            limits: Limits::default(),
-            haste,
-            adjust,
-            log,
-        };
-        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing().at_limits()
-    }
-
-    /// Every third run has tiny limits and long transactions, but for the lowest seeds. Half of these have a partition that outlasts
-    /// the time-outs, and a node to rebuild the missing replicas on.
-    fn at_limits(self) -> Plan {
-        let mut random = Random::new(self.seed, 70);
-        if self.seed < 1000 || !random.one_in(3) {
-            return self;
-        }
-        let plan = Plan { limits: Limits::draw(&mut random), ledger_clients: 3, ..self };
-        if random.one_in(2) {
-            return plan;
-        }
-        let seconds = [5, 15, 15, 35][random.below(4) as usize];
-        let multi_clients = if random.one_in(2) { 3 } else { plan.multi_clients };
-        Plan { long_partition: Some(Duration::from_secs(seconds)), nodes: plan.nodes.max(4), multi_clients, ..plan }
-    }
-
-    /// Every fourth run begins with a single node, but for the lowest seeds. No node can stay away or lose the system tablet's
-    /// majority then, because the tablets may not have their replicas yet.
-    fn growing(self) -> Plan {
-        let mut random = Random::new(self.seed, 11);
-        if self.seed < 1000 || !random.one_in(4) {
-            return self;
-        }
-        Plan { restarts: Restart::draw(&mut random, self.cores), away: None, outage_after: None, ..self }
-    }
-
-    /// Far less work: fewer cores and tablets, and faults that follow each other before the cluster has got over them.
-    fn small(self, mut random: Random) -> Plan {
-        let (nodes, cores, errands) = match random.below(16) {
-            0 => (self.nodes, 1, self.errands),
-            1 => (3, 2, Vec::new()),
-            _ => (3, 1, Vec::new()),
-        };
-        let (away, settings) =
-            (self.away.filter(|away| away.0 <= nodes), Settings { tablets_per_core: 1, ..self.settings });
-        Plan { nodes, cores, errands, away, settings, faults: 7, kinds: Fault::EACH, haste: 3, ..self }
-    }
-
-    /// In every other run nodes come and go. Seeds that were kept before there was such a thing go on without.
-    fn errands(seed: u64) -> Vec<Errand> {
-        let mut random = Random::new(seed, 4);
-        if seed < 1000 || !random.one_in(2) {
-            return Vec::new();
-        }
-        let (joins, removals) = (1 + random.below(2) as usize, random.below(3) as usize);
-        [vec![Errand::Join; joins], vec![Errand::Remove; removals], vec![Errand::Lead; 2]].concat()
-    }
-
-    /// In every fifth run, but for the lowest seeds: those of tests and controls.
-    fn outage_after(seed: u64) -> Option<Duration> {
-        let mut random = Random::new(seed, 10);
-        (seed >= 1000 && random.one_in(5)).then(|| Duration::from_millis(random.below(2000)))
-    }
-
-    /// A third of the runs each, but for the lowest seeds.
-    fn tables(seed: u64) -> Tables {
-        let kinds = [Tables::Default, Tables::Range, Tables::Ring];
-        kinds[if seed < 1000 { 0 } else { Random::new(seed, 13).below(3) as usize }]
-    }
-
-    /// Machines that join.
-    fn newcomers(&self) -> u32 {
-        self.errands.iter().filter(|errand| **errand == Errand::Join).count() as u32
-    }
-}
 
 /// What came of it.
 #[derive(Debug)]
@@ -450,6 +280,9 @@ impl Scenario {
         if self.plan.ledger_clients > 0 {
             workload.check_ledgers(client).await;
         }
+        if self.plan.leader_tables {
+            workload.check_failovers(client).await;
+        }
         if self.plan.families.is_some() {
             workload.check_families(client).await;
         }
@@ -471,6 +304,9 @@ impl Scenario {
         if self.plan.ledger_clients > 0 {
             setup.extend(workload::ledgers::setup(tables));
         }
+        if self.plan.leader_tables {
+            setup.extend(workload::failovers::setup());
+        }
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
@@ -478,10 +314,10 @@ impl Scenario {
         let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
         let mut tasks: Vec<_> =
             (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect();
-        let nodes = self.machines.all.iter().map(|machine| Some(machine.id)).chain([None]);
-        for (number, only) in (300..).zip(nodes).filter(|_| multi_clients > 0) {
-            let mut client = self.client(number);
-            client.only = only;
+        for client in self.clients_by_node(400).filter(|_| self.plan.leader_tables) {
+            tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_to_leaders(client)));
+        }
+        for client in self.clients_by_node(300).filter(|_| multi_clients > 0) {
             tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_late(client)));
         }
         if multi_clients > 0 {
@@ -533,6 +369,16 @@ impl Scenario {
 
     fn client(&self, number: u64) -> Client {
         Client::new(&self.env, &self.machines, Random::new(self.plan.seed, number), number)
+    }
+
+    /// For each machine a client that stays with it, and then one that connects to any.
+    fn clients_by_node(&self, first_number: u64) -> impl Iterator<Item = Client> {
+        let nodes = self.machines.all.iter().map(|machine| Some(machine.id)).chain([None]);
+        (first_number..).zip(nodes).map(|(number, only)| {
+            let mut client = self.client(number);
+            client.only = only;
+            client
+        })
     }
 
     /// Runs statements on every node that stays, each until it succeeds. False, and a violation, if time is up before.

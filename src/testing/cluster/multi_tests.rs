@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
+        ids::{IndexId, NodeId, PartitionId},
         key,
         write::{Write, WriteKind},
     },

@@ -11,9 +11,11 @@ use super::{
 };
 use crate::{
     base::{
+        ids::NodeId,
         value::Value,
         write::{Write, WriteKind},
     },
+    cluster::{Reads, Settings},
     coordinator::{Fetch, Lookahead, Session, Startup},
     env::sim::NetworkFaults,
     error::Result,

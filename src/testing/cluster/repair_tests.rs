@@ -7,8 +7,9 @@ use super::{
     *,
 };
 use crate::{
-    base::time::Timestamp,
+    base::{ids::NodeId, time::Timestamp},
     catalog::CLUSTER_SYSTEM_TABLET,
+    cluster::Settings,
     coordinator::StopCheck,
     env::sim::Faults,
     storage::lsm::{self, Direction, View},
@@ -18,6 +19,7 @@ use std::{
     ops::Bound,
     path::{Path, PathBuf},
 };
+use tracing::Level;
 
 const ROWS: u64 = 1500;
 const REPAIR_MAX: Duration = Duration::from_secs(60);

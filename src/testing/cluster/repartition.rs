@@ -1,6 +1,9 @@
 //! An operator who splits, merges and rebalances the partitions of the workload's tables, at any node.
 
-use super::machines::{Door, Machines};
+use super::{
+    machines::{Door, Machines},
+    workload::failovers,
+};
 use crate::{
     coordinator::{PartitionAction, TableName},
     env::{Env, TaskClass},
@@ -42,6 +45,10 @@ pub async fn run(env: Env, machines: Rc<Machines>, plan: super::Plan) {
         let (table, keys) = match has_multi && !random.one_in(4) {
             true => MULTI_TABLES[random.below(MULTI_TABLES.len() as u64) as usize],
             false => (table, keys),
+        };
+        let table = match plan.leader_tables && random.one_in(4) {
+            true => failovers::TABLES[random.below(3) as usize],
+            false => table,
         };
         let (what, action) = match random.below(8) {
             0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),

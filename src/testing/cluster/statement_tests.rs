@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{join::join_all, time::Timestamp, value::Value},
-    cluster::Change,
+    cluster::{Change, Reads, Settings},
     coordinator::{Session, Startup},
     error::Result,
     node::client::run_script,

@@ -8,7 +8,7 @@ use crate::{
         key,
         write::{Write, WriteKind},
     },
-    cluster::{Change, Topology},
+    cluster::{Change, Settings, Topology},
     node,
     replication::raft::{self, Broken},
     rpc::calls,
@@ -35,6 +35,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         limits: Limits::default(),
         long_partition: None,
         ledger_clients: 0,
+        leader_tables: false,
         ..Plan::of(seed)
     }
 }

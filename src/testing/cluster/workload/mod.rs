@@ -10,6 +10,7 @@
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
+//! - `failovers`, in some runs: leader-follower tables, whose acknowledged rows are kept or listed.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //! - `late`, in the same runs: writes to one replica, which are kept or listed however long its node is cut off.
 //! - `real_time`, with `multi`: a write at overlapping quorums wins over those that were acknowledged before it began.
@@ -19,6 +20,7 @@
 mod accounts;
 mod bookings;
 mod events;
+pub(super) mod failovers;
 mod families;
 mod generations;
 mod late;
@@ -97,6 +99,7 @@ pub struct Workload {
     accounts: accounts::Accounts,
     bookings: bookings::Bookings,
     events: events::Events,
+    failovers: failovers::Failovers,
     families: families::Families,
     generations: generations::Generations,
     ledgers: ledgers::Ledgers,
@@ -117,6 +120,7 @@ impl Workload {
             accounts: Default::default(),
             bookings: Default::default(),
             events: Default::default(),
+            failovers: Default::default(),
             families: Default::default(),
             generations: Default::default(),
             ledgers: Default::default(),
@@ -208,6 +212,22 @@ impl Workload {
         self.multi.check(client, &self.trace).await;
         self.late.check(client, &self.trace).await;
         self.real_time.check(client, &self.trace).await;
+    }
+
+    /// The life of a client that writes to leader-follower tables through one node. Without a node, it changes their schemas.
+    pub async fn write_to_leaders(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(400))).await;
+            match client.only {
+                Some(_) => self.failovers.insert(self.next(), &mut client).await,
+                None => failovers::change_schema(&mut client).await,
+            }
+        }
+    }
+
+    /// Compares the leader-follower tables with what their clients were told.
+    pub async fn check_failovers(&self, client: &mut Client) {
+        self.failovers.check(client, &self.trace).await;
     }
 
     /// The life of a client that runs serializable transactions.
