@@ -58,8 +58,12 @@ impl<'a> Quorums<'a> {
 
     /// W among so many replicas.
     fn write_quorum(self, replicas: usize) -> usize {
+        self.write_rule().of(replicas)
+    }
+
+    fn write_rule(self) -> Quorum {
         let of_table = self.table.multi.as_ref().map(|options| options.write_quorum);
-        self.consistency.write.or(of_table).unwrap_or_default().of(replicas)
+        self.consistency.write.or(of_table).unwrap_or_default()
     }
 
     /// R among so many replicas.

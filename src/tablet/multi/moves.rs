@@ -49,10 +49,8 @@ fn stays(layout: &Layout, name: ReplicaName) -> bool {
 /// Stops originating once the replicas that are added have copied the tablet, and begins again if the move was undone.
 pub(super) async fn retire_if_due(replica: &Rc<Replica>) -> Result<()> {
     let (layout, is_retired) = (replica.layout(), replica.state.borrow().is_retired);
-    let mut added = layout.peers.iter().filter(|peer| !layout.is_established(peer.place.id()));
-    let are_ready = added.all(|peer| peer.is_ready() || !stays(&layout, peer.place.id()));
     let is_listed = layout.topology.places(replica.tablet.id).any(|place| place.id() == replica.name);
-    let must_retire = !is_listed || !stays(&layout, replica.name) && (is_retired || are_ready);
+    let must_retire = !is_listed || !stays(&layout, replica.name) && (is_retired || layout.are_added_ready());
     if must_retire != is_retired && layout.topology.is_multi(replica.tablet.id) {
         replica.queue.submit(Work::Retire(must_retire)).await?;
     }
@@ -63,6 +61,13 @@ pub(super) async fn retire_if_due(replica: &Rc<Replica>) -> Result<()> {
 pub(super) fn is_complete(replica: &Rc<Replica>, replace_after: Duration) -> bool {
     let layout = replica.layout();
     if layout.next.is_empty() || !stays(&layout, replica.name) || !replica.is_ready() {
+        return false;
+    }
+    // An only replica is a quorum by itself until it knows that the second has its copy. So only it can tell what to hand over.
+    if let [only] = &layout.established[..]
+        && stays(&layout, only.id())
+        && (only.id() != replica.name || !layout.are_added_ready())
+    {
         return false;
     }
     let summary = replica.summary();

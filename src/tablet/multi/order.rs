@@ -93,7 +93,7 @@ pub(super) async fn latest_of_quorum(replica: &Rc<Replica>, request: &MutateRequ
         }
         // The peers that have answered last are the quickest.
         live.sort_by_key(|peer| Reverse(peer.clock_reads.served.get()));
-        let needed = if asks_all || !quorum.layout.next.is_empty() { live.len() } else { quorum.wanted - 1 };
+        let needed = if asks_all || !quorum.layout.next.is_empty() { live.len() } else { quorum.wanted() - 1 };
         for reads in live.iter().take(needed).map(|peer| &peer.clock_reads) {
             reads.wanted.update(|wanted| wanted.max(number));
             reads.asked.set();

@@ -19,7 +19,7 @@ use crate::{
         features::Feature,
         ids::{NodeId, StorageId},
         merge,
-        modes::{Conflict, Links},
+        modes::{self, Conflict, Links},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -216,12 +216,25 @@ fn paused() -> Error {
 pub(super) struct Quorum<'a> {
     replica: &'a Replica,
     pub layout: Rc<Layout>,
-    pub wanted: usize,
+    /// W by the coordinator's topology, which may be older.
+    acks: usize,
+    rule: modes::Quorum,
 }
 
 impl<'a> Quorum<'a> {
     pub fn of(replica: &'a Rc<Replica>, request: &MutateRequest) -> Quorum<'a> {
-        Quorum { replica, layout: replica.layout(), wanted: request.acks as usize }
+        let rule = match request.is_majority {
+            true => modes::Quorum::Majority,
+            false => modes::Quorum::Count(u8::try_from(request.uncapped_acks).unwrap_or(u8::MAX)),
+        };
+        Quorum { replica, layout: replica.layout(), acks: request.acks as usize, rule }
+    }
+
+    /// W. A tablet that gets one more replica needs the larger quorum once that has its copy: the move may end at any time then.
+    pub fn wanted(&self) -> usize {
+        let Layout { established, next, .. } = &*self.layout;
+        let has_grown = next.len() > established.len() && self.layout.are_added_ready();
+        self.acks.max(self.rule.of(if has_grown { next.len() } else { established.len() }))
     }
 
     fn count(&self, places: &[Place], selects: impl Fn(&Peer) -> bool) -> usize {
@@ -232,7 +245,7 @@ impl<'a> Quorum<'a> {
     /// Whether this replica and the selected peers are a quorum. During a move they must be one before and after it.
     pub fn is_met(&self, selects: impl Fn(&Peer) -> bool) -> bool {
         let sets = [&self.layout.established, &self.layout.next];
-        sets.into_iter().all(|places| self.count(places, &selects) >= self.wanted.min(places.len()))
+        sets.into_iter().all(|places| self.count(places, &selects) >= self.wanted().min(places.len()))
     }
 
     pub fn is_live(&self, peer: &Peer) -> bool {
@@ -245,12 +258,13 @@ impl<'a> Quorum<'a> {
     }
 
     pub fn too_few(&self, is_live: impl Fn(&Peer) -> bool) -> Error {
-        let (all, tablet) = (&self.layout.established, self.replica.tablet.id);
+        let (Layout { established, next, .. }, tablet) = (&*self.layout, self.replica.tablet.id);
+        let all = if self.wanted() > established.len() && !next.is_empty() { next } else { established };
         let live = self.count(all, is_live);
         unavailable(format!(
             "{live} of {} replicas of tablet {tablet} are live, and the write needs {}",
             all.len(),
-            self.wanted
+            self.wanted()
         ))
         .with_hint("Nothing was written. Start or resume the other nodes, or ask for a lower write quorum.")
     }
@@ -263,7 +277,7 @@ impl<'a> Quorum<'a> {
         let is_linked = |peer: &Peer| linked.as_ref().is_none_or(|nodes| nodes.contains(&peer.place.seat.node));
         let mut targets = Vec::from_iter(peers.iter().filter(|peer| self.is_live(peer) && is_linked(peer)));
         targets.sort_by_key(|peer| peer.place.seat.node.0.wrapping_sub(own.0));
-        let needed = if self.layout.next.is_empty() { self.wanted.saturating_sub(1) } else { peers.len() };
+        let needed = if self.layout.next.is_empty() { self.wanted().saturating_sub(1) } else { peers.len() };
         for peer in targets.into_iter().take(needed) {
             let mut outbox = peer.outbox.borrow_mut();
             if !outbox.operations.is_empty() && !std::mem::replace(&mut outbox.is_awaited, true) {
@@ -296,17 +310,18 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
     if !is_sloppy && !quorum.is_met(|peer| quorum.is_live(peer)) {
         return Err(quorum.too_few(|peer| quorum.is_live(peer)));
     }
-    if quorum.wanted > 1 && !request.follows_read && !replica.host.controls.stamps_alone {
+    let follows_read = request.follows_read && quorum.wanted() == quorum.acks;
+    if quorum.wanted() > 1 && !follows_read && !replica.host.controls.stamps_alone {
         request.after = request.after.max(order::latest_of_quorum(replica, &request).await?.0);
     }
-    if quorum.wanted > 1 && quorum.layout.topology.is_enabled(Feature::IntegrityChecks) {
+    if quorum.wanted() > 1 && quorum.layout.topology.is_enabled(Feature::IntegrityChecks) {
         clocks.compared(replica.env()).await;
     }
     let mut outcome = replica.queue.submit(Work::Mutate(request)).await?;
     let operation = outcome.operations.pop().ok_or_else(|| Error::internal("a write has made no operation"))?;
     let (env, id) = (replica.env(), operation.id.unwrap_or_default());
     let until = env.recently() + QUORUM_WAIT_MAX;
-    if quorum.wanted > 1 {
+    if quorum.wanted() > 1 {
         quorum.hurry(&operation);
     }
     let is_met = loop {
@@ -324,7 +339,7 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
     };
     let acks = quorum.count(&quorum.layout.established, |peer| quorum.has_synced(peer, id)) as u32;
     if !is_met && !is_sloppy {
-        let message = format!("{acks} replicas have synced the write in time, and it needs {}", quorum.wanted);
+        let message = format!("{acks} replicas have synced the write in time, and it needs {}", quorum.wanted());
         return Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
             .with_hint("The write is not undone, and may still reach the other replicas.")
             .with_effect(Effect::Unknown));

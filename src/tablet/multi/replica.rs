@@ -71,6 +71,12 @@ impl Layout {
     pub fn is_established(&self, name: ReplicaName) -> bool {
         self.established.iter().any(|place| place.id() == name)
     }
+
+    /// Whether the peers that a move adds have copied the tablet.
+    pub fn are_added_ready(&self) -> bool {
+        let added = self.next.iter().filter(|place| !self.is_established(place.id()));
+        added.filter_map(|place| self.peer(place.id())).all(|peer| peer.is_ready())
+    }
 }
 
 /// A replica.

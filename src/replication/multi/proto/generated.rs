@@ -95,6 +95,12 @@ pub struct MutateRequest {
     /// The coordinator has just read all keys from W replicas or more, so `after` covers their stamps.
     #[prost(bool, tag = "15")]
     pub follows_read: bool,
+    /// W is a majority, also of more replicas than the coordinator knows.
+    #[prost(bool, tag = "16")]
+    pub is_majority: bool,
+    /// Otherwise W before it was capped at the number of replicas that the coordinator knows.
+    #[prost(uint32, tag = "17")]
+    pub uncapped_acks: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MutateReply {
