@@ -132,11 +132,18 @@ impl DeferredWrites {
         }
     }
 
-    /// Fails before the commit if the writes are known to fail after it: with 57P03 if too few replicas are live, and with 23502
-    /// if another session has made a column NOT NULL.
+    /// Fails before the commit if the writes are known to fail after it: with 57P03 if too few replicas are live, with 23502
+    /// if another session has made a column NOT NULL, and with 40001 if it has truncated or dropped a table.
     pub fn check(&self, kv: &Kv) -> Result<()> {
         let Some(buffer) = self.buffer() else { return Ok(()) };
+        let committed = kv.router().catalog();
         for StatementWrites { table, access, .. } in &buffer.statements {
+            if committed.is_gone(table.storage) {
+                let message = format!("table \"{}\" was truncated or dropped during the transaction", table.name);
+                return Err(
+                    Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
+                );
+            }
             access.quorums(kv, table).check_writable().map_err(for_client)?;
         }
         buffer.check_definitions(kv)

@@ -234,3 +234,21 @@ fn a_null_that_is_written_during_the_check_takes_the_constraint_back() {
         });
     }
 }
+
+#[test]
+fn a_mixed_transaction_fails_if_another_session_has_truncated_its_table() {
+    for plan in plans() {
+        with_table_of(plan, |Scenario { machines, .. }| async move {
+            let (node, mut own) = (&machines.all[0], session(&machines.all[0]));
+            run_on(node, &[CREATE, "CREATE TABLE r (k INT)"]).await;
+            let writes = format!("{MIXED}; INSERT INTO r VALUES (1); INSERT INTO t VALUES (1, 1)");
+            ask(&mut own, &format!("{writes}; TRUNCATE t; COMMIT")).await.unwrap();
+            for change in ["TRUNCATE t", "DROP TABLE t"] {
+                ask(&mut own, &writes).await.unwrap();
+                run_on(node, &[change]).await;
+                assert_eq!(outcome(&mut own, "COMMIT").await, "40001", "{change}");
+            }
+            assert_eq!(outcome(&mut own, "SELECT count(*) FROM r").await, "Int8(1)\nSELECT 1");
+        });
+    }
+}
