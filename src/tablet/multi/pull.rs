@@ -125,7 +125,7 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
             }
         }
     };
-    let until = replica.env().now() + CATCH_UP_MAX;
+    let (until, held_back) = (replica.env().now() + CATCH_UP_MAX, replica.held_back.get());
     let has_asked_all = replica.env().timeout(CATCH_UP_MAX, pulling).await.is_some();
     if lacking > 0 {
         let message =
@@ -142,7 +142,8 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
         let missing = session.difference(&replica.state.borrow().applied);
         !missing.is_empty() && live.fold(missing, |rest, peer| rest.difference(&peer.applied.borrow())).is_empty()
     };
-    while is_coming() && replica.env().now() < until {
+    // Operations from a clock that was ahead may be held back for hours, and their origin can answer at once.
+    while is_coming() && replica.held_back.get() == held_back && replica.env().now() < until {
         layout.peers.iter().for_each(|peer| peer.wake.set());
         replica.env().sleep(MOVING_ROUND).await;
     }

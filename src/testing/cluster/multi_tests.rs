@@ -261,6 +261,11 @@ fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
         env.sleep(Duration::from_secs(10)).await;
         assert_eq!(count(&mut session(other), "t").await, "Int8(0)");
         assert!(statuses(other).iter().any(|status| status.held_back > 0));
+        let mut reader = session(other);
+        run_all(&mut reader, &["SET statement_timeout = '4s'", "SET distdb.read_quorum = 'all'"]).await;
+        for _ in 0..2 {
+            assert_eq!(count(&mut reader, "t").await, "Int8(1)", "no replica waits for what it holds back");
+        }
         converge(&env, &machines).await;
     });
 }
