@@ -17,11 +17,15 @@ use crate::{
         ids::{DatabaseId, IndexId, PartitionId, StorageId, TabletId},
         key,
         time::Timestamp,
+        types::{DataType, EnumLabel, RowField, TypeCatalog},
     },
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 const RETIRED: IndexId = IndexId(20);
 /// A retired storage is remembered for at least so many versions of the catalog.
@@ -33,6 +37,34 @@ pub struct NamedTable {
     pub database: DatabaseId,
     pub schema: String,
     pub table: Table,
+    /// The enums and composite types of its columns by oid, since they may be dropped after it.
+    #[serde(default)]
+    labels: BTreeMap<u32, Vec<EnumLabel>>,
+    #[serde(default)]
+    fields: BTreeMap<u32, Vec<RowField>>,
+}
+
+/// Only what printing the table's values needs.
+impl TypeCatalog for NamedTable {
+    fn type_name(&self, _: u32) -> Option<String> {
+        None
+    }
+
+    fn labels(&self, oid: u32) -> Option<&[EnumLabel]> {
+        self.labels.get(&oid).map(Vec::as_slice)
+    }
+
+    fn composite_fields(&self, oid: u32) -> Option<Arc<[RowField]>> {
+        self.fields.get(&oid).map(|fields| fields.as_slice().into())
+    }
+
+    fn database_of_type(&self, _: u32) -> Option<DatabaseId> {
+        Some(self.database)
+    }
+
+    fn base_type(&self, oid: u32) -> Option<DataType> {
+        DataType::from_oid(oid)
+    }
 }
 
 /// What the replicas of a multi-leader tablet had written when a schema change began to commit.
@@ -85,7 +117,18 @@ impl Catalog {
     /// A table with its place. `None` for an internal one, which is in no schema.
     pub fn named(&self, table: &Table) -> Option<NamedTable> {
         let schema = self.schema(table.schema)?;
-        Some(NamedTable { database: schema.database, schema: schema.name.clone(), table: table.clone() })
+        let types = BTreeSet::from_iter(
+            table.live_columns().flat_map(|(_, column)| self.types_within(column.data_type.into())),
+        );
+        let labels = types.iter().filter_map(|&oid| Some((oid, self.labels(oid)?.to_vec()))).collect();
+        let fields = types.iter().filter_map(|&oid| Some((oid, self.composite_fields(oid)?.to_vec()))).collect();
+        Some(NamedTable {
+            database: schema.database,
+            schema: schema.name.clone(),
+            table: table.clone(),
+            labels,
+            fields,
+        })
     }
 
     /// The leader-follower and multi-leader tables of `base`, from which this catalog was made, whose storages it does not have.

@@ -39,6 +39,7 @@ use crate::{
 use std::{
     collections::BTreeMap,
     rc::{Rc, Weak},
+    sync::Arc,
 };
 
 /// Rows that are saved in one transaction.
@@ -49,13 +50,17 @@ const KEYS_BETWEEN_YIELDS: usize = 64;
 const KEY_TEXT_BYTES_MAX: usize = KEY_BYTES_MAX / 2;
 const DATA_BYTES_MAX: usize = ROW_BYTES_MAX / 2;
 
+/// The `epoch` and `data` of a row that stands for writes which could not be read.
+const UNREADABLE_EPOCH: i64 = -1;
+const UNREADABLE_DATA: &str = "\"unreadable: the replica was damaged\"";
+
 const UPSERT: &str = "INSERT INTO system.divergent_ops (schema_name, table_name, node, epoch, key, data, written_at) \
     VALUES ($1, $2, $3, $4, $5, $6::text::jsonb, $7) ON CONFLICT (schema_name, table_name, node, epoch, key) \
     DO UPDATE SET data = excluded.data, written_at = excluded.written_at";
 
 /// The replica's newest version of a row.
 struct RowVersion {
-    table: Rc<NamedTable>,
+    table: Arc<NamedTable>,
     /// Where the row belongs now; `None` if its storage is retired.
     tablet: Option<TabletId>,
     epoch: u64,
@@ -104,17 +109,17 @@ pub(super) async fn retired(core: &Core, storage: StorageId) -> Result<Option<Re
 struct Tables<'a> {
     core: &'a Core,
     catalog: &'a Catalog,
-    last: Option<(StorageId, Option<Rc<NamedTable>>)>,
+    last: Option<(StorageId, Option<Arc<NamedTable>>)>,
 }
 
 impl Tables<'_> {
-    async fn of(&mut self, storage: StorageId) -> Result<Option<Rc<NamedTable>>> {
+    async fn of(&mut self, storage: StorageId) -> Result<Option<Arc<NamedTable>>> {
         if self.last.as_ref().is_none_or(|(last, _)| *last != storage) {
             let table = match self.catalog.is_gone(storage) {
                 true => retired(self.core, storage).await?.map(|retired| retired.table),
                 false => self.catalog.table_of_storage(storage).and_then(|table| self.catalog.named(table)),
             };
-            self.last = Some((storage, table.map(Rc::new)));
+            self.last = Some((storage, table.map(Arc::new)));
         }
         Ok(self.last.as_ref().and_then(|(_, table)| table.clone()))
     }
@@ -139,7 +144,7 @@ async fn save(core: &Rc<Core>, tree: &Transactions, divergence: Divergence) -> R
         let is_lost =
             |version: &&RowVersion| version.tablet.is_none() || current.next().is_none_or(|row| version.row != row);
         let lost: Vec<&RowVersion> = page.iter().filter(is_lost).collect();
-        saved += save_rows(core, &catalog, lost).await?;
+        saved += save_rows(core, lost).await?;
     }
 }
 
@@ -162,21 +167,47 @@ pub(super) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result
         }
     }
     for page in versions.chunks(PAGE_ROWS_MAX) {
-        saved += save_rows(core, &catalog, page.iter().collect()).await?;
+        saved += save_rows(core, page.iter().collect()).await?;
     }
     Ok(saved)
 }
 
+/// Lists the user keys that a damaged replica of a tablet cannot read. `None` stands for unknown keys of a storage. Returns the
+/// number of rows.
+pub(super) async fn save_unreadable(
+    core: &Rc<Core>,
+    tablet: TabletId,
+    keys: Vec<(StorageId, Option<Vec<u8>>)>,
+) -> Result<usize> {
+    let (catalog, mut rows) = (core.shard.catalog(), Vec::new());
+    let mut tables = Tables { core, catalog: &catalog, last: None };
+    for (storage, key) in keys {
+        let Some(table) = tables.of(storage).await? else { continue };
+        let key = match key {
+            Some(key) => listed_key(&table, &key),
+            None => format!("(unknown keys of tablet {tablet})"),
+        };
+        let now = Value::Timestamptz(core.shard.env().wall_micros() - UNIX_TO_2000_MICROS);
+        rows.push((table, [Value::Int8(UNREADABLE_EPOCH), Value::text(key), Value::text(UNREADABLE_DATA), now]));
+    }
+    list(core, rows).await
+}
+
 /// Returns the number of rows.
-async fn save_rows(core: &Rc<Core>, catalog: &Catalog, versions: Vec<&RowVersion>) -> Result<usize> {
+async fn save_rows(core: &Rc<Core>, versions: Vec<&RowVersion>) -> Result<usize> {
+    let now = core.shard.env().wall_micros();
+    let rows = versions.into_iter().map(|version| Ok((version.table.clone(), version.values(now)?)));
+    list(core, rows.collect::<Result<_>>()?).await
+}
+
+/// Saves rows that are given by their table and the columns from `epoch` on, and returns their number.
+async fn list(core: &Rc<Core>, rows: Vec<(Arc<NamedTable>, [Value; 4])>) -> Result<usize> {
     let mut by_database: BTreeMap<DatabaseId, Vec<Vec<Value>>> = BTreeMap::new();
-    let (node, types) = (core.shard.control().topology().name_of(core.shard.router().node()), catalog.types());
-    for version in versions {
-        let NamedTable { database, schema, table } = &*version.table;
-        let epoch = Value::Int8(i64::try_from(version.epoch).unwrap_or(i64::MAX));
+    let node = core.shard.control().topology().name_of(core.shard.router().node());
+    for (table, values) in rows {
+        let NamedTable { database, schema, table, .. } = &*table;
         let names = [schema, &table.name, &node].map(Value::text);
-        let values = names.into_iter().chain([epoch]).chain(version.values(&types, core.shard.env().wall_micros())?);
-        by_database.entry(*database).or_default().push(values.collect());
+        by_database.entry(*database).or_default().push(names.into_iter().chain(values).collect());
     }
     let saved = by_database.values().map(Vec::len).sum();
     for (database, rows) in by_database {
@@ -217,18 +248,25 @@ async fn next_page(
 }
 
 impl RowVersion {
-    /// The columns `key`, `data` and `written_at`. Timestamps run ahead of the wall clock after the system tablet has changed
+    /// The columns `epoch`, `key`, `data` and `written_at`. Timestamps run ahead of the wall clock after the system tablet has changed
     /// its leader, so the time is capped.
-    fn values(&self, types: &Types, now_micros: i64) -> Result<[Value; 3]> {
-        let table = &self.table.table;
-        let mut key = key_text::primary_key(table, self.key.get(key::PREFIX_BYTES..).unwrap_or_default(), types);
-        if key.len() > KEY_TEXT_BYTES_MAX {
-            key = format!("{}{:016x}", shortened(&key, KEY_TEXT_BYTES_MAX), hash::bytes(&self.key));
-        }
+    fn values(&self, now_micros: i64) -> Result<[Value; 4]> {
+        let (table, types) = (&self.table.table, &Types::new(self.table.clone()));
+        let (epoch, key) = (i64::try_from(self.epoch).unwrap_or(i64::MAX), listed_key(&self.table, &self.key));
         let data = self.row.as_deref().map(|row| row_json(table, row, types)).transpose()?;
         let micros =
             i64::try_from(self.at.millis()).unwrap_or(0).saturating_mul(1000).min(now_micros) - UNIX_TO_2000_MICROS;
-        Ok([Value::text(key), data.map_or(Value::Null, Value::text), Value::Timestamptz(micros)])
+        Ok([Value::Int8(epoch), Value::text(key), data.map_or(Value::Null, Value::text), Value::Timestamptz(micros)])
+    }
+}
+
+/// The column `key` for a user key.
+fn listed_key(named: &Arc<NamedTable>, key: &[u8]) -> String {
+    let (table, types) = (&named.table, &Types::new(named.clone()));
+    let text = key_text::primary_key(table, key.get(key::PREFIX_BYTES..).unwrap_or_default(), types);
+    match text.len() > KEY_TEXT_BYTES_MAX {
+        true => format!("{}{:016x}", shortened(&text, KEY_TEXT_BYTES_MAX), hash::bytes(key)),
+        false => text,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Rescues the writes of multi-leader replicas that replication can no longer deliver (`tablet/multi/salvage.rs`).
 //!
 //! The records of an evicted replica are merged into the tablets that have their keys now. Those that could undo a purged delete,
-//! and late writes to a retired storage, go to `system.divergent_ops`. Every step may be repeated.
+//! and late writes to a retired storage, go to `system.divergent_ops`. So does a notice of what damage has made unreadable.
+//! Every step may be repeated.
 
 use super::{divergent, retry_after, running};
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
     tablet::multi::StoredReplica,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     rc::{Rc, Weak},
 };
 
@@ -33,10 +34,6 @@ pub(super) async fn run(core: Weak<Core>) {
         for tablet in salvage.pending_evicted() {
             match Box::pin(hand_over(&core, tablet)).await {
                 Ok(()) => salvage.note_handed_over(tablet),
-                Err(error) if error.state() == SqlState::DATA_CORRUPTED && salvage.is_damaged(tablet) => {
-                    tracing::warn!(%tablet, %error, "a replaced replica is too damaged to be searched for undelivered writes");
-                    salvage.note_handed_over(tablet);
-                }
                 Err(error) => pause = put_off(&core, tablet, &error),
             }
         }
@@ -82,7 +79,9 @@ async fn save_late_writes(core: &Rc<Core>, catalog: &Catalog, tablet: TabletId, 
 
 /// Merges or lists all that an evicted replica has and the tablet's current replicas lack.
 async fn hand_over(core: &Rc<Core>, tablet: TabletId) -> Result<()> {
-    let replica = core.shard.tablets().multi().salvage().open(tablet).await?;
+    let Some(replica) = core.shard.tablets().multi().salvage().open_evicted(tablet).await? else {
+        return report_gaps(core, tablet, Vec::new()).await;
+    };
     let known = match core.shard.control().topology().is_removed(tablet) {
         true => replica.unlogged(),
         false => applied_elsewhere(core, tablet).await?,
@@ -94,6 +93,9 @@ async fn hand_over(core: &Rc<Core>, tablet: TabletId) -> Result<()> {
         if core.shard.tablets().multi().is_paused() {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "replication is paused on this node"));
         }
+        let (damaged, page): (Vec<_>, _) = page.into_iter().partition(|entry| entry.record.is_empty());
+        let damaged = damaged.into_iter().filter_map(|it| Some((key::split(&it.key)?.0, Some(it.key.to_vec()))));
+        listed += divergent::save_unreadable(core, tablet, damaged.collect()).await?;
         let (changed, refused) = merge(core, &catalog, page).await?;
         merged += changed;
         listed += divergent::save_records(core, refused).await?;
@@ -103,8 +105,20 @@ async fn hand_over(core: &Rc<Core>, tablet: TabletId) -> Result<()> {
     } else if merged > 0 {
         tracing::info!(%tablet, merged, "the writes of a replaced replica are merged");
     }
-    // Last, because it reads from every storage and so is the likeliest to meet damage.
-    save_late_writes(core, &catalog, tablet, &replica).await
+    save_late_writes(core, &catalog, tablet, &replica).await?;
+    if replica.has_gaps() { report_gaps(core, tablet, replica.storages().await?).await } else { Ok(()) }
+}
+
+/// Lists the tables of which a damaged replica may have had undelivered writes: those of its tablet, and of the storages found in it.
+async fn report_gaps(core: &Rc<Core>, tablet: TabletId, found: Vec<StorageId>) -> Result<()> {
+    core.shard.control().refresh_catalog().await?;
+    let catalog = core.shard.catalog();
+    let is_here = |keyspace| catalog.keyspace(keyspace).is_some_and(|it| !it.owned_by(tablet).is_empty());
+    let tables = catalog.tables().filter(|table| table.is_multi() && is_here(table.keyspace));
+    let storages = BTreeSet::from_iter(tables.map(|table| table.storage).chain(found));
+    divergent::save_unreadable(core, tablet, storages.into_iter().map(|storage| (storage, None)).collect()).await?;
+    tracing::warn!(%tablet, "a damaged replica may have lost undelivered writes; system.divergent_ops names the tables");
+    Ok(())
 }
 
 /// The operations that the current replicas of a tablet have. One of them must answer.

@@ -24,6 +24,8 @@ pub struct Latest {
     is_deleted: bool,
     last_key: Option<Vec<u8>>,
     deleted: Deleted,
+    /// Whether a damaged block was passed over; `None` if that is an error.
+    has_skipped: Option<bool>,
     _snapshot: Rc<Snapshot>,
 }
 
@@ -50,7 +52,27 @@ impl Latest {
         let sources = sources(&narrowed, &(Bound::Included(from), Bound::Unbounded), true, reading);
         let (merge, view) = (Merge::new(sources, true), View::at(Timestamp::MAX));
         let (timestamp, deleted) = (Timestamp::MIN, snapshot.deleted.clone());
-        Latest { merge, retention, view, timestamp, is_deleted: false, last_key: None, deleted, _snapshot: snapshot }
+        Latest {
+            merge,
+            retention,
+            view,
+            timestamp,
+            is_deleted: false,
+            last_key: None,
+            deleted,
+            has_skipped: None,
+            _snapshot: snapshot,
+        }
+    }
+
+    /// Makes it pass over damaged blocks. Their keys are then missing, or have older versions.
+    pub fn skip_damage(&mut self) {
+        self.has_skipped.get_or_insert(false);
+    }
+
+    /// Whether it has passed over a damaged block.
+    pub fn has_skipped(&self) -> bool {
+        self.has_skipped == Some(true)
     }
 
     /// Goes to the next key; false at the end.
@@ -59,7 +81,10 @@ impl Latest {
             match self.merge.step()? {
                 Walk::Entry => {}
                 Walk::Load => {
-                    self.merge.load().await?;
+                    match &mut self.has_skipped {
+                        Some(has_skipped) => *has_skipped |= self.merge.load_or_skip().await?,
+                        None => self.merge.load().await?,
+                    }
                     continue;
                 }
                 Walk::End => return Ok(false),

@@ -291,6 +291,14 @@ impl Merge {
         Ok(())
     }
 
+    /// The same, but a damaged block is passed over. Tells whether one was.
+    pub async fn load_or_skip(&mut self) -> Result<bool> {
+        match self.waiting.last().map(|&waiting| &mut self.sources[waiting as usize]) {
+            Some(Source::Run(run)) => run.load_or_skip().await,
+            Some(Source::Memory(_)) | None => Ok(false),
+        }
+    }
+
     /// Walks on, forward, over a piece of the current source that lies before the keys of all others, and gives the values
     /// that a view sees, about as many as `wanted`. The current version must have decided on its key; the answer is
     /// whether the last one passed has. `is_within` says whether a key is within the limit. Dead entries add to `skipped`.

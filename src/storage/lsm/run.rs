@@ -13,7 +13,7 @@ use super::segment::{Outline, Segment};
 use super::table::block::{Block, BlockCursor, Span};
 use super::table::format::Handle;
 use super::table::metadata::read_handle;
-use crate::base::time::Timestamp;
+use crate::base::{sqlstate::SqlState, time::Timestamp};
 use crate::error::{Error, Result};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -427,6 +427,23 @@ impl RunCursor {
             Stage::Deferred | Stage::Table | Stage::Entry | Stage::End => {}
         }
         Ok(())
+    }
+
+    /// The same, but a damaged block is passed over. Tells whether one was.
+    pub async fn load_or_skip(&mut self) -> Result<bool> {
+        let is_damage = |error: &Error| error.state() == SqlState::DATA_CORRUPTED;
+        let mut loaded = self.load().await;
+        if loaded.as_ref().is_err_and(is_damage) {
+            // The damage may be in a block that was only read ahead.
+            self.window_bytes = 1;
+            loaded = self.load().await;
+        }
+        match loaded {
+            Err(error) if is_damage(&error) && self.stage == Stage::Index => self.stage = self.next_part(),
+            Err(error) if is_damage(&error) => return self.next_block().map(|_| true),
+            loaded => return loaded.map(|()| false),
+        }
+        Ok(true)
     }
 
     async fn read_ahead(&mut self, table: &Table, handles: Vec<Handle>) -> Result<()> {

@@ -3,6 +3,8 @@
 //! - those of a replica that the topology has *evicted* while it was away, and that no peer listens to any more;
 //! - those to a storage that a schema change has retired meanwhile (`catalog/retired.rs`).
 //!
+//! An evicted replica cannot be repaired, so its readers pass over damage and report what they have missed.
+//!
 //! Invariant: an evicted replica is not removed, and a retired storage is not collected, until the job has reported it done. Neither
 //! report is stored, so the job starts over after a restart.
 
@@ -16,11 +18,12 @@ use crate::{
     base::{
         ids::{IndexId, StorageId, TabletId},
         key, merge,
+        sqlstate::SqlState,
         time::Timestamp,
     },
     catalog::{Catalog, RECORDS_STORAGE, retired::WrittenBefore},
     env::Env,
-    error::Result,
+    error::{Error, Result},
     replication::multi::{
         AppliedSet,
         proto::{Entry, Run},
@@ -29,7 +32,12 @@ use crate::{
     tablet::raft::Service,
 };
 use bytes::Bytes;
-use std::{cell::RefCell, collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    ops::Range,
+    sync::Arc,
+};
 
 /// A page ends at so many records, or bytes.
 const PAGE_ROWS: usize = 512;
@@ -67,14 +75,19 @@ impl Salvage<'_> {
     /// Stops a replica that the topology no longer has, and tells whether its storage may be removed. True for other modes.
     pub fn evict(&self, tablet: TabletId) -> bool {
         let host = &self.0.host;
-        let stored = host.raft.as_ref().and_then(|raft| raft.replica(tablet)).filter(|stored| stored.is_private());
-        let Some(stored) = stored.filter(|_| !host.controls.discards_evicted_replicas) else { return true };
+        let stored = host.raft.as_ref().and_then(|raft| raft.replica(tablet));
+        // One that is out of service does not tell its mode.
+        let is_multi = stored.as_ref().map_or_else(|| host.topology().is_multi(tablet), |stored| stored.is_private());
+        if !is_multi || host.controls.discards_evicted_replicas {
+            return true;
+        }
         self.0.stop(tablet);
-        stored.is_readable.set(false);
-        // No other replica can answer the job in its place, so damage must fail a read with XX001 and not with 57P03.
-        stored.integrity.service.set(Service::Full);
-        let is_unreadable = stored.integrity.is_damaged() && stored.transactions().is_none();
-        *self.progress().evicted.borrow_mut().entry(tablet).or_default() || is_unreadable
+        if let Some(stored) = stored {
+            stored.is_readable.set(false);
+            // No other replica can answer the job in its place, so damage must fail a read with XX001 and not with 57P03.
+            stored.integrity.service.set(Service::Full);
+        }
+        *self.progress().evicted.borrow_mut().entry(tablet).or_default()
     }
 
     /// Whether an evicted replica is still here.
@@ -85,11 +98,6 @@ impl Salvage<'_> {
     /// The evicted replicas whose writes are not handed over yet.
     pub fn pending_evicted(&self) -> Vec<TabletId> {
         self.progress().evicted.borrow().iter().filter(|(_, is_done)| !**is_done).map(|(tablet, _)| *tablet).collect()
-    }
-
-    /// Whether damage was found in a replica's storage.
-    pub fn is_damaged(&self, tablet: TabletId) -> bool {
-        self.0.host.damage(tablet).is_some()
     }
 
     /// Lets an evicted replica be removed.
@@ -115,35 +123,59 @@ impl Salvage<'_> {
             && self.progress().searched.borrow().get(&tablet).is_some_and(|catalog| catalog.is_gone(storage))
     }
 
-    /// A replica's storage, once it has all writes that were admitted by an older catalog than the core's current one.
+    /// A running replica's storage, once it has all writes that were admitted by an older catalog than the core's current one.
     pub async fn open(&self, tablet: TabletId) -> Result<StoredReplica> {
-        if !self.progress().is_evicted(tablet) {
-            // It changes nothing, and waits for the batch in flight.
-            self.0.replica(tablet).await?.queue.submit(Work::Receive(Vec::new(), Source::Pull)).await?;
-        }
-        let transactions =
-            self.0.storage.transactions(tablet).ok_or_else(|| not_yet("the replica does not serve yet"))?;
-        let lsm = transactions.lsm().clone();
-        let State { applied, logged, .. } = State::read(&lsm).await?;
-        Ok(StoredReplica { env: self.0.host.env.clone(), lsm, applied, logged })
+        let replica = self.0.replica(tablet).await?;
+        // It changes nothing, and waits for the batch in flight.
+        replica.queue.submit(Work::Receive(Vec::new(), Source::Pull)).await?;
+        let (env, lsm) = (self.0.host.env.clone(), replica.transactions().lsm().clone());
+        let state = Some(State::read(&lsm).await?);
+        Ok(StoredReplica { env, lsm, state, is_evicted: false, has_gaps: Cell::new(false) })
     }
+
+    /// An evicted replica's storage; `None` if it is too damaged to be opened.
+    pub async fn open_evicted(&self, tablet: TabletId) -> Result<Option<StoredReplica>> {
+        let Some(stored) = self.0.host.raft.as_ref().and_then(|raft| raft.replica(tablet)) else { return Ok(None) };
+        // Until then its tree may lack the end of its log.
+        let is_serving = self.0.storage.transactions(tablet).is_some();
+        if !is_serving && (stored.transactions().is_some() || !stored.integrity.is_damaged()) {
+            return Err(not_yet("the replica does not serve yet"));
+        }
+        let Some(lsm) = stored.lsm() else { return Ok(None) };
+        let (env, state) = (self.0.host.env.clone(), unless_damaged(State::read(&lsm).await)?);
+        Ok(Some(StoredReplica { env, lsm, state, is_evicted: true, has_gaps: Cell::new(!is_serving) }))
+    }
+}
+
+fn is_damage(error: &Error) -> bool {
+    error.state() == SqlState::DATA_CORRUPTED
+}
+
+fn unless_damaged<T>(read: Result<T>) -> Result<Option<T>> {
+    read.map(Some).or_else(|error| if is_damage(&error) { Ok(None) } else { Err(error) })
 }
 
 /// The storage of a replica, for reading.
 pub struct StoredReplica {
     env: Env,
     lsm: Lsm,
-    applied: AppliedSet,
-    logged: AppliedSet,
+    /// `None` if it is damaged.
+    state: Option<State>,
+    is_evicted: bool,
+    has_gaps: Cell<bool>,
 }
 
 impl StoredReplica {
+    /// Whether the pages that were read may lack records whose keys are unknown.
+    pub fn has_gaps(&self) -> bool {
+        self.has_gaps.get()
+    }
+
     /// The storages that it has keys of.
     pub async fn storages(&self) -> Result<Vec<StorageId>> {
         let (mut storages, mut next) = (Vec::new(), Some(RECORDS_STORAGE));
         while let Some(from) = next {
-            let mut cursor = rows_between(&self.lsm, records_of(from).start.to_vec(), &[]);
-            let found = if cursor.next().await? { key::split(cursor.key()).map(|(storage, ..)| storage) } else { None };
+            let found = self.storage_from(from).await?;
             storages.extend(found);
             next = found.and_then(|storage| storage.0.checked_add(1)).map(StorageId);
             self.env.yield_if_needed().await;
@@ -151,18 +183,32 @@ impl StoredReplica {
         Ok(storages)
     }
 
+    async fn storage_from(&self, from: StorageId) -> Result<Option<StorageId>> {
+        let storage_of = |key: &[u8]| key::split(key).map(|(storage, ..)| storage);
+        let start = records_of(from).start.to_vec();
+        let mut cursor = rows_between(&self.lsm, start.clone(), &[]);
+        match cursor.next().await {
+            Err(error) if self.is_evicted && is_damage(&error) => {
+                let mut latest = self.latest(start, Timestamp::MIN);
+                Ok(if latest.next().await? { storage_of(latest.key()) } else { None })
+            }
+            is_found => Ok(if is_found? { storage_of(cursor.key()) } else { None }),
+        }
+    }
+
     /// The operations that have left its op log.
     pub fn unlogged(&self) -> AppliedSet {
-        self.applied.difference(&self.logged)
+        self.state.as_ref().map(|state| state.applied.difference(&state.logged)).unwrap_or_default()
     }
 
     /// The records of the operations that are not among `known`, or all records if the op log has lost some of those. The replica
-    /// must be evicted, so that its op log stands still.
+    /// must be evicted, so that its op log stands still. A record that the op log names is empty if it is damaged.
     pub fn records_beyond(&self, known: &AppliedSet) -> Pages<'_> {
-        let missing = self.applied.difference(known);
-        let selection = match self.logged.covers(&missing) {
-            true => Selection::Logged { runs: missing.runs().collect(), keys: Vec::new() },
-            false => self.scan(all_records(), None),
+        let selection = match self.state.as_ref().map(|state| (state.applied.difference(known), &state.logged)) {
+            Some((missing, logged)) if logged.covers(&missing) => {
+                Selection::Logged { runs: missing.runs().collect(), keys: Vec::new() }
+            }
+            _ => self.scan(all_records(), None),
         };
         Pages { replica: self, selection }
     }
@@ -170,7 +216,8 @@ impl StoredReplica {
     /// The records of a retired storage that have a write which the schema change may have preceded.
     pub fn late_records(&self, storage: StorageId, before: &WrittenBefore) -> Option<Pages<'_>> {
         let known = Vec::from_iter(before.operations.iter().map(|&(node, first, last)| Run { node, first, last }));
-        let later = self.applied.difference(&AppliedSet::from_runs(&known));
+        // Without the state, `records_beyond` gives all records.
+        let later = self.state.as_ref()?.applied.difference(&AppliedSet::from_runs(&known));
         let origins = before.stamps.iter().filter(|(node, _)| later.runs().any(|run| run.node == *node));
         let after = BTreeMap::from_iter(origins.map(|(node, stamp)| (node % Timestamp::NODES_MAX as u32, *stamp)));
         (!after.is_empty()).then(|| Pages { replica: self, selection: self.scan(records_of(storage), Some(after)) })
@@ -179,7 +226,15 @@ impl StoredReplica {
     fn scan(&self, keys: Range<Bytes>, after: Option<BTreeMap<u32, Timestamp>>) -> Selection {
         // A record is committed after its stamps, so older SSTables need not be read.
         let since = after.iter().flat_map(BTreeMap::values).min().copied().unwrap_or(Timestamp::MIN);
-        Selection::Scan { latest: Box::new(self.lsm.latest(keys.start.to_vec(), since)), end: keys.end, after }
+        Selection::Scan { latest: self.latest(keys.start.to_vec(), since), end: keys.end, after }
+    }
+
+    fn latest(&self, from: Vec<u8>, since: Timestamp) -> Box<Latest> {
+        let mut latest = Box::new(self.lsm.latest(from, since));
+        if self.is_evicted {
+            latest.skip_damage();
+        }
+        latest
     }
 }
 
@@ -224,19 +279,26 @@ impl Pages<'_> {
         match &mut self.selection {
             Selection::Logged { runs, keys } => {
                 if let Some(key) = keys.pop() {
-                    let record = lsm.get(&View::at(Timestamp::MAX), &key).await?;
-                    let record = record.map(|record| Bytes::copy_from_slice(&record));
+                    let record = match unless_damaged(lsm.get(&View::at(Timestamp::MAX), &key).await)? {
+                        Some(record) => record.map(|record| Bytes::copy_from_slice(&record)),
+                        None => Some(Bytes::new()),
+                    };
                     return Ok(record.map(|record| Entry { key, record }));
                 }
                 if let Some(run) = runs.pop() {
-                    let (found, rest) = oplog::keys(lsm, run, PAGE_ROWS).await?;
+                    let Some((found, rest)) = unless_damaged(oplog::keys(lsm, run, PAGE_ROWS).await)? else {
+                        self.selection = self.replica.scan(all_records(), None);
+                        return Ok(None);
+                    };
                     *keys = found;
                     runs.extend(rest);
                     return Ok(None);
                 }
             }
             Selection::Scan { latest, end, after } => {
-                if latest.next().await? && latest.key() < &end[..] {
+                let is_found = latest.next().await?;
+                self.replica.has_gaps.update(|has_gaps| has_gaps || latest.has_skipped());
+                if is_found && latest.key() < &end[..] {
                     let is_row = key::split(latest.key()).is_some_and(|(_, index, ..)| index == IndexId::PRIMARY);
                     let Some(record) = latest.value().filter(|_| is_row) else { return Ok(None) };
                     let is_after = |stamp: &Timestamp| {

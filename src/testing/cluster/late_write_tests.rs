@@ -13,6 +13,7 @@ use crate::{
     coordinator::{PartitionAction, TableName},
     replication::multi::proto::ReplicaStatus,
 };
+use std::path::PathBuf;
 
 const LOOSE: &str = "WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one', partitions = 1)";
 const LISTED: &str =
@@ -225,6 +226,79 @@ fn a_replaced_replica_hands_over_more_than_its_op_log_after_a_power_cut() {
     });
 }
 
+/// Has a cut-off node write 200 rows, and flips a bit in its replica's largest file with this ending. `check` gets the number of
+/// rows that reach the table, and the keys that are listed as unreadable.
+fn damage_replaced_replica(ending: &'static str, overflows_op_log: bool, check: fn(usize, Vec<&str>)) {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, move |scenario| async move {
+        run_all(&scenario.machines.all[0], &[&format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}")]).await;
+        if overflows_op_log {
+            scenario.set_op_log_to_minimum().await;
+        }
+        let [away, other] = scenario.cut_off_replica().await;
+        let fill = "INSERT INTO t SELECT g, repeat(md5(g::text), 200) FROM generate_series(1, 200) g";
+        run_all(away, &[fill]).await;
+        scenario.await_eviction([away, other]).await;
+        let lsm = shard(away).tablets().raft().unwrap().replica(scenario.tablet_of_t()).unwrap().lsm().unwrap();
+        let dir = lsm.dir().to_path_buf();
+        shard(away).env().spawn(TaskClass::Query, async move { lsm.flush().await.unwrap() }).await.unwrap();
+        scenario.pause(5).await;
+        scenario.machines.stop(away, false);
+        let files = away.disk().files().into_iter().map(|(path, _)| path);
+        let files = files.filter(|path| path.starts_with(&dir) && path.to_string_lossy().ends_with(ending));
+        let used =
+            |path: &PathBuf| Vec::from_iter((0..).zip(away.disk().read(path).unwrap()).filter(|(_, byte)| *byte != 0));
+        let largest = files.max_by_key(|path| used(path).len()).unwrap();
+        let bytes = used(&largest);
+        assert!(away.disk().flip_bit(&largest, bytes[bytes.len() / 2].0, 0));
+        scenario.machines.start(away).unwrap();
+        scenario.heal_and_settle().await;
+        let unreadable = "SELECT string_agg(key, ',') FROM system.divergent_ops \
+            WHERE table_name = 't' AND epoch = -1 AND key NOT IN (SELECT k::text FROM t)";
+        let merged = text(other, "SELECT count(*)::text FROM t WHERE v = repeat(md5(k::text), 200)").await;
+        check(merged.parse().unwrap(), text(other, unreadable).await.split_terminator(',').collect());
+    });
+}
+
+#[test]
+fn a_damaged_replica_that_was_replaced_merges_what_it_can_read_and_lists_the_other_keys() {
+    damage_replaced_replica(".table", false, |merged, keys| {
+        assert!((190..200).contains(&merged) && merged + keys.len() == 200, "{merged} {keys:?}");
+    });
+}
+
+#[test]
+fn a_damaged_replica_that_was_replaced_lists_the_table_if_the_keys_are_unknown() {
+    fn is_notice(keys: &[&str]) -> bool {
+        matches!(keys, [only] if only.starts_with("(unknown keys"))
+    }
+    damage_replaced_replica(".table", true, |merged, keys| {
+        assert!((190..200).contains(&merged) && is_notice(&keys), "{merged} {keys:?}");
+    });
+    damage_replaced_replica("CURRENT", false, |merged, keys| {
+        assert!(merged == 0 && is_notice(&keys), "{merged} {keys:?}")
+    });
+}
+
+#[test]
+fn a_node_is_removed_only_after_it_has_delivered_its_hints() {
+    with_table_of(Plan { nodes: 5, ..plan(1) }, |scenario| async move {
+        let options = LOOSE.replace("partitions = 1", "partitions = 1, rf = 1, sloppy = true");
+        run_all(&scenario.machines.all[0], &[&format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {options}")]).await;
+        let never = Change::Set { name: "replace_after".into(), value: Some(3600) };
+        shard(&scenario.machines.all[0]).control().change_topology(never).await.unwrap();
+        let [away, other] = scenario.cut_off_replica().await;
+        scenario.pause(10).await;
+        run_all(other, &["INSERT INTO t VALUES (1, 'hinted') ON CONFLICT (k) DO UPDATE SET v = excluded.v"]).await;
+        let leave = Change::Leave { name: text(other, "SELECT node FROM system.hints").await };
+        let error = shard(other).control().change_topology(leave.clone()).await.map(drop).unwrap_err();
+        assert_eq!(error.state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "{error:?}");
+        assert!(error.message().contains("keeps 1 writes"), "{error:?}");
+        scenario.heal_and_settle().await;
+        shard(away).control().change_topology(leave).await.unwrap();
+        assert_eq!(rows(away).await, "1=hinted");
+    });
+}
+
 /// Has a cut-off node write row 2 after the others have changed the table, and compares what is listed.
 fn miss_schema_change(plan: Plan, options: &'static str, change: &'static [&'static str], expected: &'static str) {
     with_table_of(plan, move |scenario| async move {
@@ -318,13 +392,19 @@ fn rows_from_before_a_truncate_are_not_listed() {
 
 #[test]
 fn lost_rows_show_the_values_of_user_defined_types() {
-    with_table_of(plan(1), |scenario| async move {
+    lose_row_with_user_types(&[]);
+    lose_row_with_user_types(&["DROP TABLE t", "DROP TYPE item", "DROP TYPE size"]);
+}
+
+fn lose_row_with_user_types(meanwhile: &'static [&'static str]) {
+    with_table_of(plan(1), move |scenario| async move {
         let types = ["CREATE TYPE size AS ENUM ('small', 'large')", "CREATE TYPE item AS (n INT, s size)"];
         let create = format!("CREATE TABLE t (k size PRIMARY KEY, v item, w size[]) {LEADER}");
         run_all(&scenario.machines.all[0], &[types[0], types[1], &create]).await;
         let [away, other] = scenario.cut_off_replica().await;
         scenario.pause(10).await;
         run_all(away, &["INSERT INTO t VALUES ('large', '(3,small)', '{small,large}')"]).await;
+        run_all(other, meanwhile).await;
         scenario.heal_and_settle().await;
         assert_eq!(text(other, LISTED).await, "large=(3,small)");
         assert_eq!(text(other, "SELECT data->'w'->>1 FROM system.divergent_ops").await, "large");
