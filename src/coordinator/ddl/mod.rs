@@ -31,7 +31,7 @@ pub(crate) mod temporary;
 use crate::{
     base::{features::Feature, sqlstate::SqlState, value::Value},
     catalog::Catalog,
-    coordinator::execution::{Execution, plan::CachedPlan},
+    coordinator::execution::{Execution, plan::CachedPlan, tables_in_use},
     error::{Error, Result},
     sql::{
         define::Define,
@@ -84,6 +84,7 @@ pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, v
     if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
         Box::pin(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
     }
+    tables_in_use::check_unchanged(execution, &before, &tag)?;
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;

@@ -30,16 +30,19 @@ use crate::{
         Privileges, Table,
         trigger::{Trigger, TriggerEvent},
     },
+    coordinator::state::open_cursors::CursorUse,
     error::{Error, Result},
     sql::{
         access::Need,
         parse::{Parsed, Script, Tree},
-        plan::{Body, Field, Statement},
+        plan::{Body, Statement},
     },
 };
 use std::{
     future::{Future, poll_fn},
     pin::Pin,
+    rc::Rc,
+    sync::Arc,
 };
 
 /// Statements within statements.
@@ -102,7 +105,9 @@ pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) 
 
 /// The rows of a nested statement. Those of a query are read as they are asked for.
 pub struct Cursor {
-    pub fields: Vec<Field>,
+    pub statement: Arc<Statement>,
+    /// Set if other statements may run between its rows.
+    pub usage: Option<Rc<CursorUse>>,
     /// How many rows the statement changed, or how many it has returned so far.
     pub rows: u64,
     /// Its rows, unless it has a query that is still running.
@@ -237,10 +242,10 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
             _ if is_call => (0, run_call(&mut inner, &statement, values).await?, None),
             _ => start(&mut inner, &statement, values).await?,
         };
-        Ok((statement.fields.clone(), started))
+        Ok((statement, started))
     };
-    let (fields, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
-    Ok(Cursor { fields, rows, ready, query, state })
+    let (statement, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
+    Ok(Cursor { statement, usage: None, rows, ready, query, state })
 }
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.

@@ -3,17 +3,17 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{keyed, multi, page_plan::PagePlan, pipelined, stamp::CatalogStamp};
+use super::{keyed, multi, page_plan::PagePlan, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
 use crate::{
     base::{
         features::Feature,
-        ids::RoleId,
+        ids::{RoleId, TableId},
         sqlstate::SqlState,
         text::Style,
         types::{DataType, TypeCatalog, TypeKind},
     },
-    catalog::{Catalog, Index, Table, TableStatistics},
-    coordinator::state::{connection::Connection, live::Live, visibility::Newer},
+    catalog::{Catalog, Index, Privileges, Table, TableStatistics},
+    coordinator::state::{connection::Connection, lifecycle::tables_needing, live::Live, visibility::Newer},
     error::{Error, Result},
     sql::{
         self,
@@ -55,6 +55,8 @@ struct Plan {
     allowed_for: Option<(u64, Option<RoleId>)>,
     /// Indexes that it leaves aside.
     newer: Newer,
+    /// The tables that it updates or deletes from, and whether a cursor followed their rows.
+    followed: Vec<(TableId, bool)>,
     exchange_mode: ExchangeMode,
     /// The version of the session's settings at which that mode was last seen.
     settings_version: Cell<u64>,
@@ -165,6 +167,7 @@ impl CachedPlan {
         let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
             && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
             && plan.newer == connection.newer()
+            && plan.followed.iter().all(|(table, was)| is_followed(connection, *table) == *was)
             && plan.has_exchange_mode_of(connection)
             && plan.search_path == *connection.settings.search_path();
         is_valid.then(|| plan.statement.clone())
@@ -239,7 +242,11 @@ impl Plan {
         };
         let work = || with_bind_context(connection, &catalog, style, prepare);
         let (is_allowed, statement) = connection.preemptible().run(work).await?;
+        let followed = tables_needing(&statement, &[Privileges::UPDATE, Privileges::DELETE])
+            .map(|table| (table, is_followed(connection, table)))
+            .collect();
         Ok(Plan {
+            followed,
             statement,
             allowed_for: is_allowed.then(|| (connection.settings.identity_version(), connection.definer)),
             search_path: connection.settings.search_path().clone(),
@@ -320,6 +327,10 @@ impl Statistics for Known<'_> {
 
     fn has_application_sql(&self) -> bool {
         self.connection.core.shard.router().is_enabled(Feature::ApplicationSql)
+    }
+
+    fn is_followed(&self, table: &Table) -> bool {
+        is_followed(self.connection, table.id)
     }
 
     fn is_filled(&self, index: &Index) -> bool {

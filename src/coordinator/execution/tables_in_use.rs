@@ -1,14 +1,15 @@
-//! Keeps a function or trigger from redefining a table that a statement around it reads or writes. That statement would go on with
-//! the columns, indexes and storage that it was planned for.
+//! Keeps DDL from redefining a table that a statement around it, or an open cursor of its transaction, uses. That statement would go
+//! on with the columns, indexes and storage that it was planned for.
 
 use super::{Execution, StatementState};
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
     catalog::{Catalog, Privileges, Table},
-    coordinator::state::lifecycle::tables_needing,
+    coordinator::state::{connection::Connection, lifecycle::tables_needing, open_cursors::CursorUse},
     error::{Error, Result},
     sql::plan::{Body, Statement},
 };
+use std::rc::Rc;
 
 const ROW_PRIVILEGES: &[Privileges] = &[Privileges::SELECT, Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE];
 
@@ -29,20 +30,47 @@ pub fn add(state: &mut StatementState, table: TableId) {
     }
 }
 
-/// After a nested DDL statement: fails with 55006 if a table that is in use differs from its definition in `before`.
+/// Records the tables of a cursor that has just begun, until the result is dropped. `WHERE CURRENT OF` may ask for rows of `followed`.
+pub fn note_cursor(connection: &mut Connection, query: &Statement, followed: Vec<TableId>) -> Rc<CursorUse> {
+    let open = connection.open_transaction();
+    open.cursors.open(tables_needing(query, ROW_PRIVILEGES).collect(), followed, open.kv.statement())
+}
+
+/// Whether `WHERE CURRENT OF` may ask for rows of a table.
+pub fn is_followed(connection: &Connection, table: TableId) -> bool {
+    connection.transaction.as_ref().is_some_and(|open| open.cursors.follows(table))
+}
+
+/// After a DDL statement: fails with 55006 if a table that is in use differs from its definition in `before`.
 pub fn check_unchanged(execution: &Execution<'_>, before: &Catalog, command: &str) -> Result<()> {
     let after = execution.connection.catalog();
-    let mut tables = execution.state.tables_in_use.iter().filter_map(|id| before.table(*id));
+    let of_cursors = execution.connection.transaction.as_ref().map(|open| open.cursors.tables()).unwrap_or_default();
+    let mut tables = execution.state.tables_in_use.iter().chain(&of_cursors).filter_map(|id| before.table(*id));
     let Some(table) = tables.find(|old| after.table(old.id).is_none_or(|new| !is_written_alike(old, new))) else {
         return Ok(());
     };
     let message =
         format!("cannot {command} \"{}\" because it is being used by active queries in this session", table.name);
     Err(Error::new(SqlState::OBJECT_IN_USE, message)
-        .with_hint("Change the table before or after the statement that uses it."))
+        .with_hint("Change the table before or after the statement that uses it, or close the cursor that reads it."))
+}
+
+/// A new name changes nothing for a statement that is planned already.
+fn without_names(table: &Table) -> Table {
+    let mut table = table.clone();
+    table.columns.iter_mut().for_each(|column| column.name.clear());
+    table.primary_key.iter_mut().for_each(|key| key.name.clear());
+    table.indexes.iter_mut().for_each(|index| index.name.clear());
+    table.checks.iter_mut().for_each(|check| check.name.clear());
+    table.foreign_keys.iter_mut().for_each(|key| key.name.clear());
+    table
 }
 
 fn is_written_alike(old: &Table, new: &Table) -> bool {
+    if std::ptr::eq(old, new) {
+        return true;
+    }
+    let (old, new) = (without_names(old), without_names(new));
     (old.storage, old.keyspace) == (new.storage, new.keyspace)
         && old.columns == new.columns
         && old.primary_key == new.primary_key

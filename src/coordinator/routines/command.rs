@@ -10,7 +10,7 @@ use crate::{
     coordinator::{
         ddl::run_define_with,
         dml::{run_change, set_constraints},
-        execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, tables_in_use, utility},
+        execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, utility},
         vacuum::maintain,
     },
     error::{Error, Result},
@@ -24,11 +24,7 @@ pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
         Body::Explain(explain) => Box::pin(run_explain(execution, explain, values, run_change)).await?,
         Body::Utility(Utility::Show(Some(name))) => vec![execution.connection.settings.show(name)?],
         Body::Utility(utility) => return run_utility(execution, utility, plan).await.map(|()| Kept::default()),
-        _ => {
-            let before = execution.connection.catalog();
-            let tag = Box::pin(run_define_with(execution, plan, &values)).await?;
-            return tables_in_use::check_unchanged(execution, &before, &tag).map(|()| Kept::default());
-        }
+        _ => return Box::pin(run_define_with(execution, plan, &values)).await.map(|_| Kept::default()),
     };
     let mut column = Column::new(DataType::of(TypeKind::Text));
     lines.iter().for_each(|line| column.push(Value::text(line)));

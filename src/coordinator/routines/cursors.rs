@@ -3,7 +3,7 @@
 use super::{frame::Frame, rows::RowReader, values::Typed};
 use crate::{
     base::{limits, sqlstate::SqlState},
-    coordinator::execution::nested::Cursor,
+    coordinator::execution::{nested::Cursor, tables_in_use::note_cursor},
     error::{Error, Result},
     sql::routines::program::{Rows, Sql, Target},
 };
@@ -66,7 +66,15 @@ pub async fn open_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<RowReader>
         let message = "cannot open a statement that returns no rows as cursor";
         return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, message).with_hint("Add RETURNING."));
     }
-    Ok(reader)
+    Ok(with_tables_in_use(frame, reader))
+}
+
+/// A change has run to its end by now, so only a query still uses its tables.
+fn with_tables_in_use(frame: &mut Frame<'_>, mut reader: RowReader) -> RowReader {
+    if !reader.is_change {
+        reader.cursor.usage = Some(note_cursor(frame.execution.connection, &reader.cursor.statement, Vec::new()));
+    }
+    reader
 }
 
 /// Begins the query that a cursor variable is declared with.
@@ -79,7 +87,8 @@ pub async fn open_bound(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql])
         frame.declare(slot).await?;
         frame.assign(&Target { slot, fields: Vec::new() }, value).await?;
     }
-    frame.open_static(query).await
+    let reader = frame.open_static(query).await?;
+    Ok(with_tables_in_use(frame, reader))
 }
 
 pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows: Option<&Rows>) -> Result<()> {

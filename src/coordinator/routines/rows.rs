@@ -50,7 +50,8 @@ impl RowReader {
             );
         }
         let cursor = Box::pin(nested::open_for(execution, plan, values, wanted)).await?;
-        let (row_type, returns_rows) = (row_type(&cursor.fields), is_query || !cursor.fields.is_empty());
+        let fields = &cursor.statement.fields;
+        let (row_type, returns_rows) = (row_type(fields), is_query || !fields.is_empty());
         Ok(RowReader {
             cursor,
             batch: None,

@@ -19,7 +19,7 @@ use crate::{
     coordinator::dml::copy_lock::hold_tables,
     coordinator::execution::{
         catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, point::point_read,
-        subplans::statement_context,
+        subplans::statement_context, tables_in_use::note_cursor,
     },
     error::{Error, Result},
     sql::{
@@ -85,7 +85,7 @@ pub(super) async fn declare_cursor(
         return Err(Error::unsupported("a cursor over a statement that is not a query"));
     }
     let memory = memory_of_values(session, name, &values)?;
-    let (mut portal, core) = (Portal::new(prepared, values, Some(memory)), session.connection.core.clone());
+    let (mut portal, core) = (Portal::new(prepared.clone(), values, Some(memory)), session.connection.core.clone());
     let budget = core.shard.scratch().budget();
     portal.scroll = scroll.then(|| Scroll::new(budget));
     let sees_own_writes =
@@ -93,12 +93,17 @@ pub(super) async fn declare_cursor(
     portal.hold = is_held.then(|| Hold { ahead: Kept::counted(budget), sees_own_writes, is_lasting: false });
     let fields = portal.prepared.shared_fields();
     let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
-    portal.current = Some(current);
+    portal.current = Some(current.clone());
     session.portals.insert(name, portal);
     let last_in_batch = session.state.last_in_batch;
     let begun = begin_portal(session, name).await;
     session.connection.cursor_rows.end_recording();
-    begun.map(|()| session.state.last_in_batch = last_in_batch)
+    begun?;
+    current
+        .usage
+        .get_or_init(|| note_cursor(&mut session.connection, &prepared.plan().last(), current.updatable_tables()));
+    session.state.last_in_batch = last_in_batch;
+    Ok(())
 }
 
 /// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as

@@ -5,7 +5,10 @@
 use super::{admit::Retained, prepared::Prepared, run::Run, scroll::Scroll};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
-    coordinator::{execution::kept::Kept, state::cursor_rows::CursorRow},
+    coordinator::{
+        execution::kept::Kept,
+        state::{cursor_rows::CursorRow, open_cursors::CursorUse},
+    },
     error::Error,
     sql::expr::Context,
 };
@@ -24,6 +27,8 @@ pub(super) struct Portal {
     pub scroll: Option<Scroll>,
     /// The row that a declared cursor stands on, for WHERE CURRENT OF.
     pub current: Option<Rc<CursorRow>>,
+    /// Of a cursor that a function has opened.
+    pub _usage: Option<Rc<CursorUse>>,
     /// Of a cursor WITH HOLD.
     pub hold: Option<Hold>,
     /// It met an error, so the rest of its rows are lost.
@@ -58,6 +63,7 @@ impl Portal {
             context: None,
             scroll: None,
             current: None,
+            _usage: None,
             hold: None,
             failed: false,
             number: 0,

@@ -17,9 +17,9 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
                 .with_hint("CLOSE those that are not needed any more."));
         }
-        let prepared = Prepared::of_running_query(session, cursor.fields.into()).await?;
+        let prepared = Prepared::of_running_query(session, cursor.statement.fields.clone().into()).await?;
         let mut portal = Portal::new(Rc::new(prepared), Vec::new(), None);
-        (portal.values, portal.context) = (None, cursor.state.context);
+        (portal.values, portal.context, portal._usage) = (None, cursor.state.context, cursor.usage);
         portal.suspended = Some(match cursor.query {
             Some(mut query) => {
                 query.deadline = None;

@@ -56,6 +56,7 @@ impl Checkpoint {
             open.deferred.truncate(self.deferred);
             open.audited.truncate(self.audited);
             open.constraints.discard_from(self.mark.next_statement());
+            open.cursors.discard_from(self.mark.next_statement());
             connection.settings.restore(&self.settings);
         }
         connection.temporary.undo_since(self.mark.next_statement());

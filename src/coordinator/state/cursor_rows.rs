@@ -3,17 +3,19 @@
 //! A cursor with a locking clause stands on the rows that it has locked, whatever it selects. It has read all of them when it was
 //! declared, and their keys were recorded then. Any other cursor stands on the row whose primary key it selects.
 
+use super::open_cursors::CursorUse;
 use crate::{
     base::{batch::Batch, ids::TableId, sqlstate::SqlState, value::Value},
+    catalog::Table,
     error::{Error, Result},
     sql::{
         execute::memory::{Budget, Held},
-        expr::functions::{current_of::CursorColumn, locks::locked_table},
+        expr::functions::locks::locked_table,
         plan::{Body, Field, Node, expressions::walk},
     },
 };
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, VecDeque},
     rc::{Rc, Weak},
 };
@@ -34,16 +36,57 @@ pub struct CursorRow {
     /// Those of the rows that were not fetched yet.
     locked: RefCell<VecDeque<Keys>>,
     held: RefCell<Held>,
+    /// Set once its query has begun.
+    pub usage: OnceCell<Rc<CursorUse>>,
 }
 
 /// How a cursor identifies its row of a table.
 pub enum CurrentRow {
-    /// The value of the column that was asked for.
-    Value(Value),
+    /// By stored position, with NULL outside the primary key.
+    Values(Vec<Value>),
     Key(Vec<u8>),
 }
 
 impl CursorRow {
+    /// The tables of which it may be able to name a row.
+    pub fn updatable_tables(&self) -> Vec<TableId> {
+        let is_selected =
+            |table: &TableId| self.fields.iter().any(|field| field.origin.is_some_and(|(oid, _)| oid == table.0));
+        self.tables.iter().copied().filter(|table| self.has_locks || is_selected(table)).collect()
+    }
+
+    /// Its row of a table, as it has read it. `name` is the cursor's.
+    pub fn row_of(&self, name: &str, table: &Table) -> Result<CurrentRow> {
+        let invalid =
+            |problem: &str| Error::new(SqlState::INVALID_CURSOR_STATE, format!("cursor \"{name}\" {problem}"));
+        let not_positioned = || invalid("is not positioned on a row");
+        let not_updatable = || {
+            invalid("is not a simply updatable scan of the table").with_hint(
+                "The cursor must lock the table once with FOR UPDATE, or read it once and select its primary key.",
+            )
+        };
+        if self.tables.iter().filter(|id| **id == table.id).count() != 1 {
+            return Err(not_updatable());
+        }
+        let current = self.current.borrow();
+        if self.has_locks {
+            let key = current.iter().flat_map(|(_, keys)| keys).find(|(id, _)| *id == table.id);
+            return key.map(|(_, key)| CurrentRow::Key(key.clone())).ok_or_else(not_positioned);
+        }
+        let mut row = vec![Value::Null; table.columns.len()];
+        for position in table.key_positions() {
+            let column = &table.columns[position];
+            // Another transaction may have changed the type since.
+            let is_column = |field: &Field| {
+                field.origin == Some((table.id.0, column.id.0 + 1)) && field.data_type.kind == column.data_type.kind
+            };
+            let place = self.fields.iter().position(is_column).ok_or_else(not_updatable)?;
+            row[position] =
+                current.as_ref().and_then(|(values, _)| values.get(place).cloned()).ok_or_else(not_positioned)?;
+        }
+        Ok(CurrentRow::Values(row))
+    }
+
     /// The cursor has passed these rows and stands on the last of them, or on none.
     pub fn stand_on(&self, rows: Option<&Batch>) {
         let mut locked = self.locked.borrow_mut();
@@ -107,7 +150,7 @@ impl CursorRows {
             _ => locked,
         };
         let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
-        let row = Rc::new(CursorRow { fields, tables, has_locks, current, locked, held });
+        let row = Rc::new(CursorRow { fields, tables, has_locks, current, locked, held, usage: OnceCell::new() });
         self.by_name.insert(name.to_owned(), Rc::downgrade(&row));
         self.recording = if has_locks { Rc::downgrade(&row) } else { Weak::new() };
         row
@@ -150,35 +193,12 @@ impl CursorRows {
         self.recording = Weak::new();
     }
 
-    /// Finds a cursor's row. `is_nested` says that a function asks, which may mean a cursor of its own.
-    pub fn find(&self, wanted: &CursorColumn, is_nested: bool) -> Result<CurrentRow> {
-        let name = &wanted.cursor;
-        let Some(row) = self.by_name.get(name).and_then(Weak::upgrade) else {
-            return Err(match is_nested {
-                true => Error::unsupported("WHERE CURRENT OF with a cursor of PL/pgSQL")
-                    .with_hint("Name the row by its primary key."),
-                false => Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist")),
-            });
-        };
-        let invalid =
-            |problem: &str| Error::new(SqlState::INVALID_CURSOR_STATE, format!("cursor \"{name}\" {problem}"));
-        let not_updatable = || {
-            invalid("is not a simply updatable scan of the table").with_hint(
-                "The cursor must lock the table once with FOR UPDATE, or read it once and select its primary key.",
-            )
-        };
-        if row.tables.iter().filter(|table| **table == wanted.table).count() != 1 {
-            return Err(not_updatable());
-        }
-        let current = row.current.borrow();
-        let found = if row.has_locks {
-            let key = current.iter().flat_map(|(_, keys)| keys).find(|(table, _)| *table == wanted.table);
-            key.map(|(_, key)| CurrentRow::Key(key.clone()))
-        } else {
-            let origin = Some((wanted.table.0, wanted.column.0 + 1));
-            let place = row.fields.iter().position(|field| field.origin == origin).ok_or_else(not_updatable)?;
-            current.as_ref().and_then(|(values, _)| values.get(place).cloned()).map(CurrentRow::Value)
-        };
-        found.ok_or_else(|| invalid("is not positioned on a row"))
+    /// Finds a cursor. `is_nested` says that a function asks, which may mean a cursor of its own.
+    pub fn find(&self, name: &str, is_nested: bool) -> Result<Rc<CursorRow>> {
+        self.by_name.get(name).and_then(Weak::upgrade).ok_or_else(|| match is_nested {
+            true => Error::unsupported("WHERE CURRENT OF with a cursor of PL/pgSQL")
+                .with_hint("Name the row by its primary key."),
+            false => Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist")),
+        })
     }
 }

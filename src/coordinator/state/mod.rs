@@ -21,6 +21,7 @@ pub(crate) mod locks;
 pub mod node_access;
 pub mod not_null;
 pub(crate) mod notifications;
+pub(crate) mod open_cursors;
 pub mod replicas;
 pub mod report;
 pub mod settings;

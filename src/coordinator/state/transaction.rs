@@ -1,7 +1,10 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
 use super::audit::AuditEvent;
-use super::{constraints::DeferredChecks, deferred::DeferredWrites, notifications::PendingActions, visibility::Made};
+use super::{
+    constraints::DeferredChecks, deferred::DeferredWrites, notifications::PendingActions, open_cursors::OpenCursors,
+    visibility::Made,
+};
 use crate::{
     error::Result,
     kv::{self, Kv, outcomes::OutcomeRow},
@@ -22,6 +25,7 @@ pub struct SessionTransaction {
     pub audited: Vec<AuditEvent>,
     /// Its constraint checks and triggers that wait for the commit.
     pub constraints: DeferredChecks,
+    pub cursors: OpenCursors,
     /// Its LISTEN, UNLISTEN and NOTIFY.
     pub actions: PendingActions,
     /// The last statement number before the client's running statement.
@@ -64,6 +68,7 @@ impl SessionTransaction {
             deferred: DeferredWrites::default(),
             audited: Vec::new(),
             constraints: DeferredChecks::default(),
+            cursors: OpenCursors::default(),
             actions: PendingActions::default(),
             earlier_statements: 0,
             has_queried: false,
@@ -130,6 +135,7 @@ impl SessionTransaction {
         self.audited.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.audited));
         self.actions.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.actions));
         self.constraints.discard_from(self.undoable_from());
+        self.cursors.discard_from(self.undoable_from());
         self.kv.rollback_to_savepoint(position).await?;
         self.failed = false;
         Ok(())

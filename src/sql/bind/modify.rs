@@ -45,6 +45,12 @@ impl Modification {
         self.condition.iter().chain(values).chain(self.returning.iter().flat_map(|returning| &returning.expressions))
     }
 
+    /// Whether rows may leave their primary keys.
+    fn moves_rows(&self, table: &Table) -> bool {
+        let assigned = self.assignments.as_ref();
+        table.key_positions().any(|key| assigned.is_none_or(|all| all.iter().any(|(position, _)| *position == key)))
+    }
+
     /// The query for the rows with their new values, the positions of those values, and RETURNING. With `is_sorted` the values
     /// are computed in the order of the rows' keys.
     fn into_query(self, table: &Table, is_sorted: bool) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
@@ -219,6 +225,7 @@ impl Binder<'_> {
             && !change.expressions().any(needs_coordinator)
             && !self.may_write(change.expressions())
             && is_local_change(table, event)
+            && !(change.moves_rows(table) && self.context.statistics.is_followed(table))
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }
 

@@ -24,6 +24,10 @@ pub trait Statistics {
     fn is_filled(&self, _: &Index) -> bool {
         true
     }
+    /// Whether a cursor of the session must learn which rows of a table are deleted or get new keys.
+    fn is_followed(&self, _: &Table) -> bool {
+        false
+    }
     /// The bound key expressions and predicate of an index, over stored positions.
     fn index_sql(&self, _: &Table, _: &Index) -> Option<Vec<crate::sql::expr::Expr>> {
         None

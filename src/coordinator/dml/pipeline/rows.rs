@@ -21,12 +21,14 @@ use crate::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
             Execution,
+            tables_in_use::is_followed,
             write::{ROWS_BETWEEN_YIELDS, layout},
         },
     },
     error::{Error, Result},
     sql::{
         bind::write_rules::may_run_statements,
+        modify::Layout,
         plan::{
             expressions::{RoutineCalls, needs_coordinator},
             write::{RowProgram, TableRules},
@@ -177,6 +179,9 @@ impl Stage {
         }
         let (catalog, table) = (execution.connection.catalog(), &*self.rules.table);
         let layout = layout(&catalog, table)?;
+        let notes_moves = self.event != TriggerEvent::Insert
+            && table.primary_key.is_some()
+            && is_followed(execution.connection, table.id);
         for (number, row) in rows.iter().enumerate() {
             let writes = match self.event {
                 TriggerEvent::Insert if rows.len() == 1 && row.line == 0 => {
@@ -197,6 +202,9 @@ impl Stage {
                 count_row(execution, &catalog, table, &writes);
             }
             pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
+            if notes_moves {
+                note_move(execution, &layout, row)?;
+            }
             unique::queue(pipeline, table, &layout, row)?;
             self.links.iter().try_for_each(|link| link.queue(pipeline, table, row))?;
             if number % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
@@ -213,6 +221,17 @@ impl Stage {
         }
         Ok(())
     }
+}
+
+/// Tells the transaction's cursors if a row has left its key.
+fn note_move(execution: &mut Execution<'_>, layout: &Layout<'_>, row: &Row) -> Result<()> {
+    let to = (!row.new.is_empty()).then(|| layout.row_key(&row.new, 0)).transpose()?;
+    if to.as_ref() != Some(&row.key) {
+        let core = execution.connection.core.clone();
+        let open = execution.connection.open_transaction();
+        open.cursors.note_move(open.kv.statement(), &row.key, to, core.shard.scratch().budget());
+    }
+    Ok(())
 }
 
 /// Evaluates a program for the new values. Where rows have lines, an error names the first one that causes it.
