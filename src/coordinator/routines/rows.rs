@@ -63,6 +63,11 @@ impl RowReader {
         })
     }
 
+    /// Whether its rows come from RETURNING, and not from a query, which may have data-modifying WITH queries.
+    pub fn has_returning(&self) -> bool {
+        self.is_change && !matches!(&self.cursor.statement.body, Body::Write(plan) if plan.change.is_none())
+    }
+
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
         while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {

@@ -179,7 +179,7 @@ async fn run_statement(frame: &mut Frame<'_>, rows: &Rows, into: &[Target], is_s
         if row.is_none() && is_strict {
             return Err(Error::new(SqlState::NO_DATA_FOUND, "query returned no rows"));
         }
-        if (is_strict || is_static && reader.is_change) && reader.next(&mut frame.execution).await?.is_some() {
+        if (is_strict || is_static && reader.has_returning()) && reader.next(&mut frame.execution).await?.is_some() {
             return Err(Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row")
                 .with_hint("Make sure the query returns a single row, or use LIMIT 1."));
         }

@@ -9,7 +9,10 @@ use crate::{
         types::DataType,
     },
     error::Result,
-    sql::expr::{Context, Expr, constant},
+    sql::{
+        expr::{Context, Expr, constant},
+        plan::expressions::effects,
+    },
 };
 
 /// Work of one value, in the units of [`fiber::charge`].
@@ -30,7 +33,9 @@ impl Values {
         if self.next >= self.rows.len() {
             return Ok(Step::Done);
         }
-        let end = (self.next + BATCH_ROWS).min(self.rows.len());
+        // A row with effects is computed only when it is asked for.
+        let further = self.rows[self.next + 1..].iter().take(BATCH_ROWS - 1);
+        let end = self.next + 1 + further.take_while(|row| row.iter().all(|expr| effects(expr) == 0)).count();
         let batch = values(&self.rows[self.next..end], &self.types, &environment.context)?;
         self.next += batch.rows;
         Ok(Step::Batch(batch))

@@ -214,6 +214,7 @@ impl Rewriter<'_> {
             _ if self.first() == "reindex" => false,
             "(" | ")" | "union" | "intersect" | "except" | "all" | "distinct" | "as" | "for" => true,
             "into" => false,
+            _ if [2, 4].into_iter().any(|at| (self.behind(at + 1), self.behind(at)) == ("insert", "into")) => true,
             _ => self.output.is_empty() || matches!(self.first(), "explain" | "insert"),
         }
     }

@@ -143,7 +143,7 @@ impl Upsert {
                 (Found::Entry(key, value), Some(_)) => (key, value),
             };
             let (is_row, key) = (is_row(key), row_key(table, &layout, key, value)?);
-            if written.contains(&key) || pipeline.rewritten.contains(&key) {
+            if written.contains(&key) || pipeline.changed.contains(&key) {
                 return Err(affected_twice());
             }
             // Entry and row are written by the same transaction, so one snapshot sees both or none.

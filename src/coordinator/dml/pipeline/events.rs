@@ -136,8 +136,9 @@ fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
             None => groups.push(vec![event]),
         }
     }
-    // An action may create the parent that a check looks for.
-    groups.sort_by_key(|group| class(&group[0]).1 == 0);
+    // An action may create the parent that a check looks for. But a later delete must not cascade to a new child that should fail.
+    let deleted: Vec<u32> = groups.iter().map(|group| class(&group[0])).filter(|it| it.1 == 1).map(|it| it.0).collect();
+    groups.sort_by_key(|group| class(&group[0]).1 == 0 && !deleted.contains(&group[0].oid));
     (groups, calls)
 }
 

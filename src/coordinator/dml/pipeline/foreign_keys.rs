@@ -371,6 +371,10 @@ pub async fn run_actions(execution: &mut Execution<'_>, pipeline: &mut Pipeline,
     let Some(reference) = Reference::of_events(execution, &events) else { return Ok(()) };
     let is_update = matches!(events[0].kind, EventKind::Referenced { new: Some(_), .. });
     let action = action_of(&reference.key, is_update);
+    let may_round = is_update
+        && action == ReferentialAction::Cascade
+        && types_at(&reference.child, &reference.child_positions)
+            != types_at(&reference.parent, &reference.parent_positions);
     for batch in batches(&reference, events, &pipeline.context) {
         if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
             // The child's owner chose its triggers and defaults, so they must not get the privileges of the parent's writer.
@@ -380,8 +384,8 @@ pub async fn run_actions(execution: &mut Execution<'_>, pipeline: &mut Pipeline,
             execution.connection.set_definer(caller);
             changed?;
         }
-        // The default may be the very key that is gone.
-        if !matches!(action, ReferentialAction::Cascade | ReferentialAction::SetNull) {
+        // The default may be the very key that is gone, and so may a new key that was rounded to the child's type.
+        if may_round || !matches!(action, ReferentialAction::Cascade | ReferentialAction::SetNull) {
             require_no_children(execution, pipeline, &reference, &batch, action != ReferentialAction::Restrict).await?;
         }
     }

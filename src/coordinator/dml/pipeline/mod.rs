@@ -69,8 +69,8 @@ pub struct Pipeline {
     as_replica: bool,
     /// What the statement calls for each row of the stages that are being made, besides the rules of their table.
     pub calls: RoutineCalls,
-    /// The keys of the rows that a part of the statement has updated without changing a value, if another part may meet them.
-    rewritten: BTreeSet<Vec<u8>>,
+    /// The keys of the rows that a part of the statement has updated or deleted, if another part may meet them.
+    changed: BTreeSet<Vec<u8>>,
     /// For those keys.
     held: Held,
 }
@@ -87,7 +87,7 @@ impl Pipeline {
             transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
-            rewritten: BTreeSet::new(),
+            changed: BTreeSet::new(),
             held: execution.connection.core.shard.scratch().budget().hold(0),
             as_replica: role.is_some_and(|role| role == "replica"),
         }

@@ -35,7 +35,7 @@ pub struct Output {
 pub struct Origin {
     pub snapshot: Timestamp,
     nested_writes: u32,
-    /// Another part of a statement with WITH queries has changed their table since. Rows that it changed are skipped.
+    /// Another part of a statement with WITH queries has changed their table since.
     pub follows_with_query: bool,
 }
 

@@ -5,10 +5,9 @@ use super::{
     Pipeline,
     conflict::Upsert,
     lookup::row_key,
-    output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
     row_locks::lock_first_rows,
-    rows::{Row, Stage, at_positions, by_position, with_failing_row, without_outdated},
+    rows::{Row, Stage, at_positions, by_position, with_failing_row},
     run::Run,
     triggers::{begin_change, queue_statement_triggers},
 };
@@ -21,7 +20,7 @@ use crate::{
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
-        execution::{Execution, kept::Kept, with_rows::WithRows, write::layout},
+        execution::{Execution, kept::Kept, with_rows::WithRows},
     },
     error::{Error, Result},
     sql::{
@@ -124,18 +123,17 @@ impl Part {
             let rows = match &mut self.upsert {
                 Some(upsert) => upsert.apply(execution, pipeline, (stage, &run.scope()), rows, origin).await?,
                 None if stage.event == TriggerEvent::Insert => stage.apply(execution, pipeline, rows, None).await?,
-                None if origin.follows_with_query && !change.rules.is_view => {
-                    let rows = Box::pin(still_unchanged(execution, pipeline, (change, stage), rows, origin)).await?;
+                None => {
+                    let rows = still_unchanged(pipeline, change, rows)?;
                     stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
                 }
-                None => stage.apply(execution, pipeline, rows, Some(origin)).await?,
             };
             if rows.is_empty() {
                 continue;
             }
             self.count += rows.len() as u64;
             if run.note_change(plan) {
-                note_rewritten(execution, pipeline, change, &rows)?;
+                note_changed(pipeline, &rows)?;
             }
             drop(lent);
             run.provide(execution, &plan.needs.rows).await?;
@@ -218,31 +216,17 @@ impl Part {
 }
 
 /// Drops the rows that another part of the statement has changed, before any trigger fires for them. MERGE fails instead.
-async fn still_unchanged(
-    execution: &mut Execution<'_>,
-    pipeline: &mut Pipeline,
-    (change, stage): (&Change, &Stage),
-    mut rows: Vec<Row>,
-    origin: Origin,
-) -> Result<Vec<Row>> {
+fn still_unchanged(pipeline: &Pipeline, change: &Change, mut rows: Vec<Row>) -> Result<Vec<Row>> {
     let count = rows.len();
-    rows.retain(|row| !pipeline.rewritten.contains(&row.key));
-    let rows = without_outdated(execution, pipeline, stage, rows, origin).await?;
+    rows.retain(|row| !pipeline.changed.contains(&row.key));
     if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
 }
 
-/// Remembers the rows that were updated to the values that they had. Reading them again would not show that.
-fn note_rewritten(execution: &Execution<'_>, pipeline: &mut Pipeline, change: &Change, rows: &[Row]) -> Result<()> {
-    if change.rules.is_view {
-        return Ok(());
-    }
-    let catalog = execution.connection.catalog();
-    let layout = layout(&catalog, &change.rules.table)?;
-    for row in rows.iter().filter(|row| !row.old.is_empty() && !row.new.is_empty()) {
-        if layout.encode(&row.old) == layout.encode(&row.new) {
-            pipeline.held.grow(row.key.len() + REMEMBERED_BYTES)?;
-            pipeline.rewritten.insert(row.key.clone());
-        }
+/// Remembers updated and deleted rows. Reading them again would not tell who has changed them, or that an equal row has replaced one.
+fn note_changed(pipeline: &mut Pipeline, rows: &[Row]) -> Result<()> {
+    for row in rows.iter().filter(|row| !row.key.is_empty()) {
+        pipeline.held.grow(row.key.len() + REMEMBERED_BYTES)?;
+        pipeline.changed.insert(row.key.clone());
     }
     Ok(())
 }

@@ -332,7 +332,7 @@ async fn add_index_values(
 
 /// Reads the old rows again. Writing over one that this transaction has changed meanwhile would lose that change and leave
 /// its index entries behind.
-pub(super) async fn without_outdated(
+async fn without_outdated(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     stage: &Stage,
@@ -349,7 +349,7 @@ pub(super) async fn without_outdated(
         current.insert(key, layout.encode(&decode(&stage.rules, &bytes)?));
     }
     rows.retain(|row| current.get(&row.key).is_some_and(|current| *current == layout.encode(&row.old)));
-    if rows.len() == count || origin.follows_with_query {
+    if rows.len() == count {
         return Ok(rows);
     }
     let verb = if stage.event == TriggerEvent::Delete { "deleted" } else { "updated" };

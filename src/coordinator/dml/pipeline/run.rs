@@ -94,7 +94,10 @@ impl Run {
         let mut pipeline = Pipeline::new(execution, context.clone());
         let origin = pipeline.output.statement_origin(view);
         let updater = |place: Option<usize>, change: Option<&Change>| {
-            let change = change.filter(|it| !matches!(it.source, ChangeSource::Insert) || it.conflict.is_some())?;
+            let change = change.filter(|it| {
+                !matches!(it.source, ChangeSource::Insert)
+                    || it.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some())
+            })?;
             Some((change.rules.table.id, place))
         };
         let steps = plan.prelude.iter().enumerate();
@@ -142,7 +145,7 @@ impl Run {
         if self.has_prelude() {
             self.writers.borrow_mut().insert((plan.change.rules.table.id, plan.place));
         }
-        has_other(self.updaters.iter(), plan)
+        has_other(self.updaters.iter().filter(|(_, place)| place.is_none_or(|place| !self.has_ended(place))), plan)
     }
 
     /// Sets up the rows of a part. Those of the main one are measured for EXPLAIN ANALYZE.
