@@ -100,7 +100,7 @@ class Oracle:
         if event.outcome.sqlstate == '55006' and not expected.sqlstate:
             return Undecided('distdb keeps a check pending for every row with a deferred unique key, which prevents DDL')
         if expected.sqlstate == '55006' and any(it.outcome.tag == 'DECLARE CURSOR' for it in event.transaction):
-            return Undecided('distdb lets a transaction redefine a table that its own cursor reads')
+            return Undecided('under a cursor distdb allows DDL that changes no column, index or constraint')
         kind = f'{event.outcome.sqlstate or "success"} instead of {expected.sqlstate or "success"}'
         return Difference(kind if event.outcome.sqlstate or expected.sqlstate else 'result', f'{event}, PostgreSQL: {expected}')
 
