@@ -126,8 +126,7 @@ impl Session {
             };
             let Err(error) = attempt else { return attempt };
             self.state.take_cursors();
-            let error = Box::pin(own_writes::explain(self, error)).await;
-            let error = if retry.is_read() { error } else { Box::pin(after_lock::explain(self, error)).await };
+            let error = Box::pin(self.cause_of(error, retry.is_read())).await;
             let error = without_unreadable_values(error, &statement, &self.connection);
             if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
                 return Err(error);
@@ -140,6 +139,12 @@ impl Session {
                 statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
             }
         }
+    }
+
+    /// The error of an attempt, or the conflict that may have caused it.
+    async fn cause_of(&mut self, error: Error, is_read: bool) -> Error {
+        let error = own_writes::explain(self, error).await;
+        if is_read { error } else { after_lock::explain(self, error).await }
     }
 
     /// Tries a query by keys with a snapshot from the tablets that it reads. `None` if it has to run the usual way.
