@@ -158,6 +158,14 @@ impl<'a> CrdtRow<'a> {
         CrdtRow { seen, snapshots, tallies, elements }
     }
 
+    /// Whether it keeps an assignment, a tally or an element that a vector covers. An UPDATE keeps the assignment of the key.
+    pub fn has_any_of(&self, seen: &VersionVector) -> bool {
+        let assigned = self.snapshots.values().flat_map(|it| &it.registers).map(|(assigned, _)| *assigned);
+        let began = self.tallies.keys().map(|(_, began)| *began);
+        let added = self.elements.keys().map(|(_, _, added)| *added);
+        assigned.chain(began).chain(added).any(|stamp| stamp != Timestamp::MIN && seen.covers(stamp))
+    }
+
     /// `map` must keep the order of the stamps, and the node of each.
     pub fn map_stamps(self, map: &mut dyn FnMut(Timestamp) -> Timestamp) -> CrdtRow<'a> {
         let mut mapped = CrdtRow { seen: self.seen.map_stamps(map), ..CrdtRow::default() };

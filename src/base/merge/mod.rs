@@ -112,6 +112,13 @@ pub fn is_purgeable(record: &[u8], mark: Timestamp) -> bool {
     Header::decode(record).is_some_and(|(header, _)| header.row.is_none() && header.stamp <= mark)
 }
 
+/// Whether `current` is a CRDT record that shares no history with the row `old`. The row may then have been deleted, purged and
+/// inserted again, and a merge would bring the deleted counts and elements back.
+pub fn may_be_reinserted(current: &[u8], old: &[u8]) -> Result<bool> {
+    let is_crdt_row = header(current)?.conflict == Conflict::Crdt && header(old)?.row.is_some();
+    Ok(is_crdt_row && !CrdtRow::decode(current)?.has_any_of(&context(old)?))
+}
+
 /// The greatest stamp in a record.
 pub fn latest_stamp(record: &[u8]) -> Result<Timestamp> {
     match header(record)? {

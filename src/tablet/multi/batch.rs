@@ -179,6 +179,12 @@ impl<'a> Batch<'a> {
         if merged != Some(true) {
             return Ok(merged);
         }
+        if let Some(before) = &before
+            && merge::latest_stamp(&entry.record)? <= oldest
+            && merge::may_be_reinserted(before, &entry.record)?
+        {
+            return Ok(None);
+        }
         let row = self.row(&mut own, &entry.key, Timestamp::MIN).await?;
         if let Some(record) = row.new.clone().filter(|record| was_live && merge::is_purgeable(record, Timestamp::MAX)) {
             // Stability has not waited for the evicted replica, so with its old stamp the tombstone could be purged before the

@@ -136,6 +136,22 @@ fn a_write_of_a_replaced_replica_that_could_undo_a_purged_delete_is_listed() {
     });
 }
 
+#[test]
+fn a_replaced_replica_does_not_add_a_deleted_count_to_a_row_that_was_inserted_again() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v pncounter) {LOOSE}");
+        run_all(&scenario.machines.all[0], &[&create, "INSERT INTO t VALUES (1, 1), (2, 1), (3, 0)"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["UPDATE t SET v = v + 10"]).await;
+        scenario.await_eviction([away, other]).await;
+        run_all(other, &["DELETE FROM t WHERE k = 1"]).await;
+        scenario.pause(20).await;
+        run_all(other, &["UPDATE t SET v = v + 100", "INSERT INTO t VALUES (1, 1000)"]).await;
+        scenario.heal_and_settle().await;
+        assert_eq!([rows(away).await, text(away, LISTED).await], ["1=1000 2=111 3=110", "1=11"]);
+    });
+}
+
 const RANGES: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) \
     WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')";
 
