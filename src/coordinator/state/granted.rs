@@ -28,7 +28,7 @@ pub struct Granted {
     is_exact: bool,
     /// It was granted a table lock.
     has_table_lock: bool,
-    /// It was granted a row lock or an advisory lock, which may guard any table.
+    /// It was granted an explicit lock, which may guard any table.
     guards_any_table: bool,
     /// No statement of a routine has begun since its last lock.
     is_new: bool,

@@ -268,9 +268,11 @@ fn a_statement_that_locks_and_then_reads_runs_again_or_fails() {
             assert_eq!(pair.after_commit(&statement).await, expected, "{setup}; {statement}");
         }
         // The first attempt fails because of a row that is gone.
-        pair.reset(&format!("{LOANS}; {GUARD}; {BEFORE}; INSERT INTO loans VALUES (1, 1)")).await;
-        done(&mut pair.two, &format!("{LOCK_BOOK}; DELETE FROM loans")).await;
-        assert_eq!(pair.after_commit(lend).await, "");
+        for guard in [GUARD.to_owned(), GUARD.replace(" FOR UPDATE", "; LOCK books")] {
+            pair.reset(&format!("{LOANS}; {guard}; {BEFORE}; INSERT INTO loans VALUES (1, 1)")).await;
+            done(&mut pair.two, &format!("{LOCK_BOOK}; DELETE FROM loans")).await;
+            assert_eq!(pair.after_commit(lend).await, "", "{guard}");
+        }
     });
 }
 
