@@ -42,9 +42,14 @@ pub fn setup() -> Vec<String> {
     ]
 }
 
+/// Mostly the table that a cut-off leader can write: the others keep its client waiting.
+fn draw_table(client: &mut Client) -> &'static str {
+    TABLES.get(client.random.below(6) as usize).copied().unwrap_or(ASYNC)
+}
+
 /// Rewrites a table, or creates or drops its index.
 pub async fn change_schema(client: &mut Client) {
-    let table = TABLES[client.random.below(3) as usize];
+    let table = draw_table(client);
     let change = match client.random.below(4) {
         0 => format!("ALTER TABLE {table} ALTER v TYPE numeric"),
         1 => format!("ALTER TABLE {table} ALTER v TYPE int"),
@@ -59,9 +64,7 @@ pub async fn change_schema(client: &mut Client) {
 
 impl Failovers {
     pub async fn insert(&self, item: i64, client: &mut Client) {
-        // Mostly the table that a cut-off leader can write: the others keep its client waiting.
-        let table = *TABLES.get(client.random.below(6) as usize).unwrap_or(&ASYNC);
-        let first = 2 * item;
+        let (table, first) = (draw_table(client), 2 * item);
         let answer = client.run(&format!("INSERT INTO {table} VALUES ({first}, 0), ({}, 1)", first + 1)).await;
         self.told.borrow_mut().insert((table, first), Told::of(&answer));
     }
