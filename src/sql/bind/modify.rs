@@ -220,12 +220,13 @@ impl Binder<'_> {
         let table = &target.table;
         let event = if change.assignments.is_some() { TriggerEvent::Update } else { TriggerEvent::Delete };
         let mut assigned = change.assignments.iter().flatten().map(|(position, _)| &table.columns[*position]);
+        let is_under_cursor = change.moves_rows(table) && self.context.statistics.is_followed(table);
         matches!(change.rows, Logical::Scan { .. })
             && !self.always_needs_pipeline(target)
             && !change.expressions().any(needs_coordinator)
             && !self.may_write(change.expressions())
             && is_local_change(table, event)
-            && !(change.moves_rows(table) && self.context.statistics.is_followed(table))
+            && !is_under_cursor
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }
 
