@@ -31,7 +31,7 @@ pub struct CursorUse {
 /// A user key, and the statement that took a row away from it.
 type Departure = (Vec<u8>, u32);
 
-/// See the module.
+/// The open cursors of one transaction, and the deletes and key changes that it has made under them.
 #[derive(Default)]
 pub struct OpenCursors {
     uses: Vec<Weak<CursorUse>>,

@@ -222,7 +222,7 @@ fn still_unchanged(pipeline: &Pipeline, change: &Change, mut rows: Vec<Row>) -> 
     if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
 }
 
-/// Remembers updated and deleted rows. Reading them again would not tell who has changed them, or that an equal row has replaced one.
+/// Remembers updated and deleted rows. Reading them again would not tell a WITH query from a routine, or show an equal replacement.
 fn note_changed(pipeline: &mut Pipeline, rows: &[Row]) -> Result<()> {
     for row in rows.iter().filter(|row| !row.key.is_empty()) {
         pipeline.held.grow(row.key.len() + REMEMBERED_BYTES)?;
