@@ -242,27 +242,33 @@ impl Scenario {
         {
             self.trace.violation(format!("{HEALED_MAX:?} after all has healed a node has not joined or left yet"));
         }
-        let served = self.serves_again().await;
+        // Clients of a cluster that does not serve would retry until the run is out of steps.
+        if !self.serves_again().await {
+            return;
+        }
         workload.stop();
         for client in clients {
             client.await;
         }
-        if served {
-            self.operator(6).await_rest().await;
-            if self.plan.multi_clients > 0 {
-                workload::await_convergence(&mut self.client(201), &self.machines, &self.trace).await;
-            }
-            self.trace.note("final reads");
-            for machine in self.machines.all.iter().filter(|machine| machine.part.get() == Part::Member) {
-                let mut client = self.client(200);
-                client.only = Some(machine.id);
-                if self.env.timeout(HEALED_MAX, self.read_all(&workload, &mut client)).await.is_none() {
-                    return self.trace.violation(format!("n{} does not answer the final reads", machine.id));
-                }
-            }
-            workload.check();
-            verify::check(&self.machines).await;
+        self.check_final_state(&workload).await;
+    }
+
+    /// Waits until the cluster is at rest, and compares what each node has with what the clients were told.
+    async fn check_final_state(&self, workload: &Workload) {
+        self.operator(6).await_rest().await;
+        if self.plan.multi_clients > 0 {
+            workload::await_convergence(&mut self.client(201), &self.machines, &self.trace).await;
         }
+        self.trace.note("final reads");
+        for machine in self.machines.all.iter().filter(|machine| machine.part.get() == Part::Member) {
+            let mut client = self.client(200);
+            client.only = Some(machine.id);
+            if self.env.timeout(HEALED_MAX, self.read_all(workload, &mut client)).await.is_none() {
+                return self.trace.violation(format!("n{} does not answer the final reads", machine.id));
+            }
+        }
+        workload.check();
+        verify::check(&self.machines).await;
     }
 
     /// Reads and checks the tables of all workloads of the run.
