@@ -173,7 +173,7 @@ pub const ABORTED_REMEMBERED_MAX: usize = 4096;
 pub const HANDOVER_BYTES_MAX: usize = 32 << 20;
 /// Replaced table versions that a tablet's leader remembers, so that statements which began before the change can finish.
 pub const SUPERSEDED_SCHEMAS_MAX: usize = 1024;
-/// Reads that a transaction remembers so as to move its snapshot later; one that has read more keeps its snapshot.
+/// Reads that a transaction compares so as to move its snapshot after a write conflict.
 pub const READS_REMEMBERED_MAX: usize = 256;
 /// Rows on one core that are compared to see whether a snapshot may move; if there are more, it may not.
 pub const REREAD_ROWS_MAX: usize = 4096;

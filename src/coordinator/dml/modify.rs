@@ -111,7 +111,7 @@ async fn run_fragments(
         execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
     {
         execution.count_op(&catalog, table, &key);
-        execution.transaction().add_contacted([tablet]);
+        note_target(execution, tablet, input, context);
         let (change, is_latest) = (Box::new(request(Default::default())), reads_latest(execution));
         let changing = vouched::change_row(core.shard.kv(), (tablet, key), change, is_latest);
         let changed =
@@ -120,7 +120,7 @@ async fn run_fragments(
     }
     let mut starting = Vec::new();
     for Target { tablet, positions } in targets_of(input, &catalog, context)? {
-        execution.transaction().add_contacted([tablet]);
+        note_target(execution, tablet, input, context);
         let (at, request) = (&core.shard, request(positions));
         starting
             .push(Box::pin(async move { at.fragments().start(tablet, request).await.map(|stream| (tablet, stream)) }));
@@ -198,6 +198,17 @@ async fn end_row(
     Ok((summary.rows, returned))
 }
 
+fn read_of(input: &Gather, context: &Arc<Context>) -> Reread {
+    Reread::Scans { plan: input.input.clone(), context: context.clone() }
+}
+
+/// Notes what must be known of a fragment even if it fails.
+fn note_target(execution: &mut Execution<'_>, tablet: TabletId, input: &Gather, context: &Arc<Context>) {
+    let transaction = execution.transaction();
+    transaction.add_contacted([tablet]);
+    transaction.note_undoable_read(tablet, || read_of(input, context));
+}
+
 /// Notes what a fragment has read and where it has written.
 fn note_change(
     execution: &mut Execution<'_>,
@@ -211,8 +222,8 @@ fn note_change(
         transaction.move_snapshot_to(moved);
     }
     // A row that was locked and left alone may be let go of before the transaction ends.
-    if !summary.locked || summary.rows == 0 || transaction.records_locked_reads() {
-        transaction.reads_mut().add(shard, Reread::Scans { plan: input.input.clone(), context: context.clone() });
+    if !summary.locked || summary.rows == 0 {
+        transaction.reads_mut().add(shard, read_of(input, context));
     }
     transaction.add_participants(summary.writers.iter().copied().chain(summary.wrote.then_some(shard)));
 }

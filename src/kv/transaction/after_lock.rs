@@ -1,6 +1,6 @@
 //! Lets a snapshot follow a lock, and finds the statements that have read outdated rows after one.
 //!
-//! The read set of `refresh.rs` is small, and the snapshot stays when it overflows. That must not hide that a routine has locked and
+//! The read set (`read_set.rs`) is bounded, and the snapshot stays when it overflows. That must not hide that a routine has locked and
 //! then missed what the previous holder committed. So under REPEATABLE READ the reads after a statement's first lock are *watched*:
 //! the [`Recorder`] takes them, and they are repeated at the time of the statement's last lock. SERIALIZABLE validates all reads anyway.
 

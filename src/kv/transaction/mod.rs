@@ -19,6 +19,7 @@ mod moves;
 mod one_round;
 mod ordered;
 mod read;
+mod read_set;
 mod refresh;
 mod retire;
 mod scan;
@@ -34,7 +35,7 @@ pub(super) use commit::{Forgettable, outcome_unknown};
 pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
-pub use refresh::{Mark, ReadSet};
+pub use read_set::{Mark, ReadSet};
 pub use scan::Scan;
 pub use serializable::Recorder;
 pub use table_lock::Fencing;
@@ -60,7 +61,6 @@ use crate::{
 };
 use futures_lite::future;
 use std::{
-    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     mem::take,
     ops::RangeInclusive,
@@ -109,8 +109,6 @@ pub struct Transaction {
     relocked_tables: BTreeSet<TableId>,
     /// The tables of [`Transaction::use_table`], each with the statement that holds it.
     used_tables: BTreeMap<TableId, u32>,
-    /// How often [`Transaction::table_use`] was called, which precedes every write and row lock of SQL.
-    row_uses: Cell<u64>,
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
@@ -125,7 +123,6 @@ pub struct Transaction {
 struct Savepoint {
     /// The first statement after it.
     statement: u32,
-    row_uses: u64,
     catalog_change: Option<CatalogChange>,
 }
 
@@ -163,7 +160,6 @@ impl Transaction {
             shared_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
             used_tables: BTreeMap::new(),
-            row_uses: Cell::new(0),
             placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
@@ -274,30 +270,25 @@ impl Transaction {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
                 .with_hint("RELEASE those that are not needed any more."));
         }
-        self.savepoints.push(Savepoint {
-            statement: self.statement + 1,
-            row_uses: self.row_uses.get(),
-            catalog_change: self.catalog_change.clone(),
-        });
+        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: self.catalog_change.clone() });
         Ok(self.savepoints.len() - 1)
     }
 
     /// Removes a savepoint and those after it. What was written since stays.
     pub fn release_savepoint(&mut self, position: usize) {
         self.savepoints.truncate(position);
+        if position == 0 {
+            self.reads.forget_undoable();
+        }
     }
 
     /// Discards the writes, locks and catalog changes since a savepoint, and the later savepoints. The savepoint itself stays.
     pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
         let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
         let statements = savepoint.statement..=self.statement;
-        let has_used_rows = savepoint.row_uses != self.row_uses.get();
         self.savepoints.truncate(position + 1);
         self.used_tables.retain(|_, statement| !statements.contains(statement));
-        // What was read under the released row locks may change from here on.
-        if has_used_rows {
-            self.reads.pin();
-        }
+        self.reads.note_rollback(*statements.start());
         self.undo_statements(statements, false).await?;
         catalog_change::undo_to_savepoint(self).await;
         Ok(())
@@ -312,11 +303,7 @@ impl Transaction {
             let is_created = |table: TableId| base.table(table).is_none() && current.table(table).is_some();
             self.table_locks.retain(|table, by| *by < first || !is_created(*table));
         }
-        self.savepoints.push(Savepoint {
-            statement: self.statement + 1,
-            row_uses: self.row_uses.get(),
-            catalog_change: before,
-        });
+        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: before });
         catalog_change::undo_to_savepoint(self).await;
         self.savepoints.pop();
         self.catalog_statement = first - 1;
@@ -387,7 +374,6 @@ impl Transaction {
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
     pub fn table_use(&self, table: &Table) -> Option<TableUse> {
-        self.row_uses.set(self.row_uses.get() + 1);
         (!self.has_locked_table(table.id)).then(|| TableUse::of(table))
     }
 

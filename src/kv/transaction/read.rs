@@ -1,6 +1,6 @@
 //! The reads of a transaction, and the snapshot that they see.
 
-use super::{Level, Mark, ReadSet, Recorder, Transaction, refresh, route, scan, serializable};
+use super::{Level, Mark, ReadSet, Recorder, Transaction, read_set, refresh, route, scan, serializable};
 use crate::{
     base::{
         ids::{IndexId, TableId, TabletId},
@@ -62,9 +62,12 @@ impl Transaction {
         &self.reads.recorder
     }
 
-    /// Whether a read under a row lock must be recorded all the same, because a rollback to a savepoint may release the lock.
-    pub fn records_locked_reads(&self) -> bool {
-        self.level == Level::Serializable && !self.savepoints.is_empty()
+    /// Precedes a call that reads rows and changes them. The read counts after a rollback to a savepoint, which releases the row
+    /// locks. That holds for a call that fails too, since its error depends on the rows.
+    pub fn note_undoable_read(&mut self, tablet: TabletId, read: impl FnOnce() -> Reread) {
+        if self.level != Level::ReadCommitted && !self.savepoints.is_empty() {
+            self.reads.add_undoable(self.statement, tablet, read());
+        }
     }
 
     /// The value of a user key.
@@ -153,7 +156,7 @@ impl Transaction {
 
     /// Where the transaction stands, for [`Transaction::refresh`]. The default mark is its beginning.
     pub fn mark(&self) -> Mark {
-        refresh::mark(self)
+        read_set::mark(self)
     }
 
     /// After a write failed because the snapshot is too old: discards the writes since `mark`, keeps their locks, and moves the

@@ -6,11 +6,11 @@
 //! statement, of which the client has seen nothing, runs again at the later snapshot.
 //!
 //! Why that is snapshot isolation. Let the snapshot move from S to T.
-//! - What was read outside of own writes reads the same at T: it is remembered here and read again at both (`Reread`). When
+//! - What was read outside of own writes reads the same at T: it is remembered (`read_set.rs`) and read again at both (`Reread`). When
 //!   more was read than is remembered, the snapshot stays.
 //! - What was read under a lock (an UPDATE by key) has had no newer version when it was read, and none has come since:
 //!   whoever writes it takes the lock first, and who takes none dooms the holder. A rollback to a savepoint gives locks
-//!   back; after one that may have released a row the snapshot stays.
+//!   back, and from then on these reads count like any other.
 //! - Own writes lie over both snapshots alike. Each key written had no version after S when it was written, and none has
 //!   come since, for the same reason. So none of them was written by anybody between S and the commit, and so not between T
 //!   and the commit: the first committer wins as ever.
@@ -25,14 +25,12 @@
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
 use super::{
-    InnerReads, Recorder, Transaction,
-    after_lock::Following,
-    all,
+    Mark, Transaction, all,
     serializable::{Extent, Recorded, are_unchanged},
 };
 use crate::{
     base::{
-        ids::{StorageId, TabletId},
+        ids::TabletId,
         limits::{READS_REMEMBERED_MAX, REREAD_ROWS_MAX},
         time::Timestamp,
     },
@@ -43,137 +41,7 @@ use crate::{
     txn::{ReadView, Snapshot},
 };
 use futures_lite::future;
-use std::{
-    collections::BTreeMap,
-    rc::{Rc, Weak},
-    sync::Arc,
-};
-
-/// What a transaction has read that others may change meanwhile.
-#[derive(Default)]
-pub struct ReadSet {
-    list: Vec<(TabletId, Reread)>,
-    /// One for each query that starts further reads while it runs.
-    inner: Vec<InnerReads>,
-    /// More was read than is remembered, or what was read cannot be watched.
-    unknown: bool,
-    /// Alive while a running statement will read more at the snapshot; see [`Transaction::hold_snapshot`].
-    pub(super) hold: Weak<()>,
-    /// The same reads without that bound, for the commit of a serializable transaction.
-    pub(super) recorder: Recorder,
-    /// The committed catalog when the snapshot was taken or last moved.
-    pub(super) catalog: Option<Arc<Catalog>>,
-    pub(super) following: Following,
-}
-
-impl ReadSet {
-    /// A row was read by its key.
-    pub(super) fn key(&mut self, tablet: TabletId, key: Vec<u8>) {
-        self.add(tablet, Reread::Key(key));
-    }
-
-    /// Records a read on a tablet.
-    pub fn add(&mut self, tablet: TabletId, read: Reread) {
-        if self.recorder.is_recording() {
-            self.recorder.add(tablet, read.clone());
-        }
-        if self.unknown || self.list.len() >= READS_REMEMBERED_MAX {
-            return self.pin();
-        }
-        self.list.push((tablet, read));
-    }
-
-    /// For a read that cannot be repeated. The snapshot stays from here on, and see [`Recorder::give_up`].
-    pub fn give_up(&mut self) {
-        self.recorder.give_up();
-        self.pin();
-    }
-
-    /// For reads that begin later, without the transaction at hand. The snapshot stays while the result or a clone of it lives.
-    pub fn inner_reads(&mut self) -> InnerReads {
-        let reads = InnerReads::new(self.recorder.clone());
-        if self.unknown || self.inner.iter().map(|it| it.count().max(1)).sum::<usize>() >= READS_REMEMBERED_MAX {
-            self.pin();
-        } else {
-            self.inner.push(reads.clone());
-        }
-        reads
-    }
-
-    /// The remembered reads before a mark, or all of them. Those of `list` come first, at the same positions.
-    pub(super) fn before(&self, mark: Option<Mark>) -> Vec<(TabletId, Reread)> {
-        let (listed, inner) = mark.map_or((usize::MAX, usize::MAX), |mark| (mark.reads, mark.inner));
-        let mut reads: Vec<(TabletId, Reread)> = self.list.iter().take(listed).cloned().collect();
-        for query in self.inner.iter().take(inner) {
-            query.append_to(&mut reads);
-        }
-        reads
-    }
-
-    /// From here on the snapshot stays, unless the running statement is undone.
-    pub(super) fn pin(&mut self) {
-        self.unknown = true;
-    }
-
-    /// Forgets what was read since a mark; false if more was read before it than is remembered.
-    fn go_back(&mut self, mark: Mark) -> bool {
-        self.unknown = mark.unknown;
-        self.recorder.truncate(mark.recorded);
-        self.list.truncate(mark.reads);
-        self.inner.truncate(mark.inner);
-        !self.unknown
-    }
-
-    /// Whether the table that had a storage when it was read has been redefined by `now`.
-    pub(super) fn is_redefined(&self, now: &Catalog, storages: impl FnOnce() -> Vec<StorageId>) -> bool {
-        let Some(then) = self.catalog.as_ref().filter(|then| then.version() < now.version()) else { return false };
-        let mut tables = storages().into_iter().filter_map(|storage| then.table_of_storage(storage));
-        tables.any(|table| now.has_redefined_table(then, table.id))
-    }
-
-    /// Whether nothing was read, or is about to be.
-    pub fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.inner.is_empty() && self.is_complete()
-    }
-
-    /// Whether all reads are remembered that a later snapshot must agree with.
-    pub(super) fn is_complete(&self) -> bool {
-        !self.unknown && self.hold.strong_count() == 0 && self.inner.iter().all(InnerReads::is_complete)
-    }
-}
-
-/// Where a transaction stood before a statement.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Mark {
-    reads: usize,
-    inner: usize,
-    recorded: usize,
-    unknown: bool,
-    statement: u32,
-}
-
-impl Mark {
-    /// Whether the read set had not overflowed by then.
-    pub(super) fn has_all_reads(self) -> bool {
-        !self.unknown
-    }
-
-    /// The number of the first statement after it.
-    pub fn next_statement(self) -> u32 {
-        self.statement + 1
-    }
-}
-
-pub(super) fn mark(transaction: &Transaction) -> Mark {
-    let ReadSet { list, inner, unknown, recorder, .. } = &transaction.reads;
-    Mark {
-        reads: list.len(),
-        inner: inner.len(),
-        recorded: recorder.len(),
-        unknown: *unknown,
-        statement: transaction.statement,
-    }
-}
+use std::{collections::BTreeMap, rc::Rc};
 
 /// See [`Transaction::refresh`].
 pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_epoch: bool) -> Result<bool> {
@@ -238,7 +106,7 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     transaction.snapshot = Some(Rc::new(new));
     (transaction.reads.catalog, transaction.reads.following.has_stayed) = (Some(catalog), false);
     transaction.forget_statement_locks();
-    moved.into_iter().for_each(|(number, owner)| transaction.reads.list[number].0 = owner);
+    moved.into_iter().for_each(|(number, owner)| transaction.reads.note_move(number, owner));
     Ok(true)
 }
 
@@ -273,7 +141,10 @@ pub(super) async fn compare(
         }
     }
     let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
-    let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
+    let chunks = by_tablet
+        .iter()
+        .flat_map(|(tablet, reads)| reads.chunks(READS_REMEMBERED_MAX).map(|it| (*tablet, it.to_vec())));
+    let is_same = all(chunks.map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
     let is_same = is_same
         && (in_full.is_empty()
             || Box::pin(are_unchanged(transaction, Recorded::of(in_full), Extent::AllRows, from, to)).await?);

@@ -200,7 +200,10 @@ fn the_snapshot_follows_a_lock_unless_something_read_has_changed() {
             for (first, expected) in [
                 ("SELECT * FROM notes", "Int8(1)"),
                 ("SELECT * FROM notes; SAVEPOINT s; ALTER TABLE notes ADD n INT; ROLLBACK TO s", "Int8(1)"),
-                ("SAVEPOINT s; INSERT INTO notes VALUES (1); ROLLBACK TO s", "Int8(0)"),
+                ("SAVEPOINT s; INSERT INTO notes VALUES (1); ROLLBACK TO s", "Int8(1)"),
+                ("SAVEPOINT s; DELETE FROM books WHERE id = 1; ROLLBACK TO s", "Int8(1)"),
+                ("DO $$BEGIN FOR i IN 2..300 LOOP PERFORM FROM loans WHERE id = i; END LOOP; END$$", "Int8(1)"),
+                ("DO $$BEGIN FOR i IN -300..1 LOOP PERFORM FROM loans WHERE id = i; END LOOP; END$$", "Int8(0)"),
                 (COUNT_LOANS, "Int8(0)"),
                 ("SELECT (SELECT max(id) FROM notes WHERE id >= books.id + 0 * random()) FROM books", "Int8(1)"),
                 ("SELECT (SELECT max(id) FROM loans WHERE id >= books.id + 0 * random()) FROM books", "Int8(0)"),
@@ -211,6 +214,32 @@ fn the_snapshot_follows_a_lock_unless_something_read_has_changed() {
                 done(&mut pair.two, "INSERT INTO loans VALUES (1, 1)").await;
                 done(&mut pair.one, lock).await;
                 assert_eq!(told(&mut pair.one, COUNT_LOANS).await, expected, "{first}; {lock}");
+            }
+        }
+    });
+}
+
+#[test]
+fn what_a_rolled_back_change_has_read_still_counts() {
+    with_pair(async |pair| {
+        let many = "DO $$BEGIN FOR i IN 1..300 LOOP UPDATE spare SET cents = i WHERE id = 1; END LOOP; END$$";
+        for (change, result) in [
+            ("UPDATE prices SET cents = cents - 1 WHERE id = 1 RETURNING cents", "Int4(6)"),
+            ("UPDATE prices SET cents = 1 / (cents - 7) WHERE id = 1", "22012"),
+            ("UPDATE prices SET cents = 1 / (cents - 7)", "22012"),
+            (format!("{many}; DELETE FROM prices WHERE id = 1 RETURNING cents").as_str(), "Int4(7)"),
+        ] {
+            for (level, last, expected) in [
+                ("REPEATABLE READ", "LOCK other; SELECT cents FROM prices", "Int4(7)"),
+                ("REPEATABLE READ", "UPDATE prices SET cents = 0 WHERE id = 1", "40001"),
+                ("SERIALIZABLE", "INSERT INTO other VALUES (1); COMMIT", "40001"),
+            ] {
+                pair.reset(&format!("{PRICES}; INSERT INTO spare VALUES (1, 0)")).await;
+                done(&mut pair.one, &format!("BEGIN ISOLATION LEVEL {level}; SAVEPOINT s")).await;
+                assert_eq!(told(&mut pair.one, change).await, result);
+                done(&mut pair.one, "ROLLBACK TO s; RELEASE s").await;
+                done(&mut pair.two, "UPDATE prices SET cents = 8").await;
+                assert_eq!(told(&mut pair.one, last).await, expected, "{level}; {change}; {last}");
             }
         }
     });
