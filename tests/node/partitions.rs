@@ -68,9 +68,7 @@ pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
 fn create(client: &mut Client, name: &str, options: &str) {
     let columns = "id int PRIMARY KEY, local int, uniq int UNIQUE, global int2";
     client.batch_execute(&format!("CREATE TABLE {name} ({columns}) {options}")).unwrap();
-    client
-        .batch_execute(&format!("CREATE INDEX ON {name} (local); CREATE INDEX ON {name} USING HASH (global)"))
-        .unwrap();
+    rows(client, &format!("CREATE INDEX ON {name} (local); CREATE INDEX ON {name} USING HASH (global)"));
     rows(client, &format!("INSERT INTO {name} SELECT g, g % 10, -g, g % 7 FROM generate_series(0, 1999) g"));
 }
 
