@@ -186,13 +186,11 @@ impl PendingTable {
             return exact;
         }
         let (storage, ..) = key::split(key)?;
-        // Resolving a transaction needs these rows, so they must not wait for one whose storages are unknown.
+        // These rows are never spilled, and resolving a transaction needs them.
         let is_control_row = is_control_row(key);
         let spilled = |pending: &&Rc<Pending>| {
-            let may_have = pending.range.as_ref().is_none_or(|range| range.has(key));
-            let may_write =
-                if is_control_row { pending.storages.contains(&storage) } else { pending.may_write(storage) };
-            pending.spilled && may_have && may_write
+            let may_have = pending.range.as_ref().map_or(!is_control_row, |range| range.has(key));
+            pending.spilled && may_have && pending.may_write(storage)
         };
         self.all.values().filter(spilled).find(|pending| matters(pending))
     }

@@ -15,7 +15,8 @@ use crate::{
         value::Value,
         write::{Write, WriteKind},
     },
-    cluster::Settings,
+    catalog::{SYSTEM_PREFIX, system_tablet},
+    cluster::{Change, Settings},
     coordinator::{PartitionAction, TableName},
     rpc::calls,
     sql::modify::Layout,
@@ -266,6 +267,39 @@ fn late_writes_prepare(adjust: Adjust) -> bool {
         prepares.set(router.call(tablet, call).await.is_ok());
     });
     result.get()
+}
+
+/// A new leader of the other participant needs an epoch before it can answer.
+#[test]
+fn a_large_schema_change_in_doubt_stops_neither_epochs_nor_changes_of_the_topology() {
+    let adjust: Adjust = |options| options.transactions.buffer_bytes_max = 256;
+    with_table_of(Plan { adjust, ..small(1) }, async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let shard = shard(&machines.all[0]);
+        let (begun, snapshot) = (shard.kv().begin_transaction(), shard.begin_snapshot());
+        let (transaction, system, router) = (begun.id(), system_tablet(&shard.catalog()), shard.router());
+        let key = |name: &str| [&SYSTEM_PREFIX[..], name.as_bytes()].concat();
+        let write = calls::BufferWrites {
+            transaction,
+            snapshot: snapshot.timestamp(),
+            statement: 1,
+            writes: vec![Write { key: key("large"), kind: WriteKind::Put(vec![0; 1000]) }],
+            tables: Default::default(),
+            lock_timeout: None,
+            expected: Expected::Nothing,
+        };
+        router.call(system, write).await.unwrap();
+        let participants = vec![system, TabletId(system.0 + 1000)];
+        let at = router.call(system, calls::Prepare { transaction, participants }).await.unwrap();
+
+        // Longer than the oracle's reservation lasts.
+        let limit = Duration::from_secs(5);
+        let read = router.call(system, calls::Get { view: ReadView::at(at), key: key("other") });
+        assert!(env.timeout(limit, read).await.is_none(), "the transaction is not spilled and in doubt");
+        env.timeout(limit, shard.control().catch_up()).await.expect("the oracle waits").unwrap();
+        let change = Change::Set { name: "replace_after".into(), value: Some(3600) };
+        env.timeout(limit, shard.control().change_topology(change)).await.expect("the topology waits").unwrap();
+    });
 }
 
 #[test]
