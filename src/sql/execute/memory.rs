@@ -3,7 +3,8 @@
 //! Three bounds. An operator that can put rows aside does so when it holds more than its share ([`Memory::is_tight`]): the
 //! statement's `work_mem`, or less where the core's [`Budget`] is small or nearly used up. One that cannot ends its statement
 //! with 53200 when the executor holds more than a statement may, or the core's budget is used up ([`Memory::grow`]). The first
-//! begins at half of the budget, so that tables that double have room.
+//! begins at half of the budget, so that tables that double have room. Sorts and aggregates also ask before each batch, since other
+//! statements may have grown meanwhile, and all would double at once.
 //!
 //! Results on their way to clients are counted apart, so that clients that do not read cannot starve statements that
 //! compute. When they take a quarter of the budget, batches and windows get short; when they take all of it, queries with

@@ -33,6 +33,8 @@ pub(crate) struct Sort {
     input: Box<Operator>,
     keys: Vec<SortKey>,
     rows: Batch,
+    /// Rows of the input that wait until those at hand are spilled.
+    waiting: Option<Batch>,
     sort: Option<SortColumns>,
     /// What single values of the rows and keys hold.
     outside_bytes: usize,
@@ -78,6 +80,7 @@ impl Sort {
             input,
             keys,
             rows: Batch::default(),
+            waiting: None,
             sort: None,
             outside_bytes: 0,
             held: 0,
@@ -120,7 +123,12 @@ impl Sort {
     }
 
     fn take_more(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
-        match self.input.next(environment)? {
+        match self.waiting.take().map_or_else(|| self.input.next(environment), |batch| Ok(Step::Batch(batch)))? {
+            Step::Batch(batch) if environment.memory.is_tight(self.held) => {
+                self.waiting = Some(batch);
+                self.begin_run(false);
+                Ok(None)
+            }
             Step::Batch(batch) => {
                 if let Some(columns) = keys_of_input(&self.keys, &batch, &mut self.input, &environment.context)? {
                     self.take(&batch, columns, environment);

@@ -230,6 +230,10 @@ impl HashAggregate {
         let expressions = if self.reading.is_some() { &self.stored_expressions } else { &self.group_expressions };
         // The keys of a part are plain columns, so only batches of the input are ever halved.
         let Some(keys) = keys_or_halve(expressions, batch, &mut self.input, &context)? else { return Ok(()) };
+        let can_spill = self.parts.is_none() && self.mode != AggregateMode::Partial && !self.types.is_empty();
+        if can_spill && environment.memory.is_tight(self.held) {
+            self.begin_parts();
+        }
         let known;
         let batch = if self.parts.is_none() {
             self.groups.assign(&keys, batch.rows, &mut self.numbers);
@@ -271,6 +275,11 @@ impl HashAggregate {
         Some(batch.take(&known))
     }
 
+    /// Spills the rows of further groups, unless they have been spilled too often.
+    fn begin_parts(&mut self) {
+        self.parts = Parts::of(self.reading.as_ref().map_or(0, |part| part.level));
+    }
+
     fn count_memory(&mut self, environment: &mut Environment) -> Result<()> {
         let aside = self.parts.as_ref().map_or(0, Parts::bytes);
         let held = self.groups.bytes() + self.states.iter().map(State::bytes).sum::<usize>() + aside;
@@ -292,7 +301,7 @@ impl HashAggregate {
         if self.mode == AggregateMode::Partial {
             self.emitted = Some(0);
         } else {
-            self.parts = Parts::of(self.reading.as_ref().map_or(0, |part| part.level));
+            self.begin_parts();
             if self.parts.is_none() {
                 return environment.memory.change(&mut self.held, held);
             }
