@@ -38,7 +38,7 @@ use crate::{
     base::{fiber, types::DataType},
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr},
+        expr::{Context, Expr, functions::locks::locks_or_notifies},
         plan::{
             Node, Scan,
             coordinated::{Batching, Nesting, Operation},
@@ -142,6 +142,7 @@ fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     match expressions.iter().map(effects).sum::<usize>() {
         2.. => true,
         1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,
+        1 if expressions.iter().any(|expr| any(expr, &locks_or_notifies)) => true,
         _ => !subplans.is_empty() && expressions.iter().any(|expr| any(expr, &is_volatile_subquery)),
     }
 }

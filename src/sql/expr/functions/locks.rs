@@ -137,6 +137,13 @@ pub(crate) fn row_lock(table: TableId, key: Expr, mode: RowLockMode, wait: LockW
     Ok(Expr::Call { function: find_internal(LOCK_ROW)?, arguments, data_type: DataType::of(TypeKind::Bool) })
 }
 
+/// Whether an expression is a call that takes or releases an advisory lock, or notifies.
+pub(crate) fn locks_or_notifies(expr: &Expr) -> bool {
+    let Expr::Call { function, .. } = expr else { return false };
+    let name = function.entry().map(|entry| entry.signature.name);
+    name.is_some_and(|name| name == "pg_notify" || name.contains("_advisory_"))
+}
+
 /// The table whose rows a condition locks, if it is such a call.
 pub(crate) fn locked_table(expr: &Expr) -> Option<TableId> {
     let Expr::Call { function, arguments, .. } = expr else { return None };
