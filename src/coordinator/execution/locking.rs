@@ -12,7 +12,7 @@ use crate::{
         value::Value,
     },
     catalog::Table,
-    coordinator::state::{connection::Connection, notifications::Action},
+    coordinator::state::{connection::Connection, notifications::Action, statement_locks::LockId},
     error::{Error, Result},
     kv::{AdvisoryKey, KeyState, Level},
     rpc::calls::Notification,
@@ -45,13 +45,14 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             execution.transaction();
             let table = execution.connection.catalog().table(table).cloned();
             let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
+            let id = LockId::of_row(&key, mode);
             let states = execution.connection.lock_rows(&table, vec![key.clone()], mode, wait).await?;
             if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
                 check_unique_keys(execution, &table, key).await?;
             }
             let is_granted = states != [KeyState::Skipped];
             if is_granted {
-                execution.connection.note_lock(wait == LockWait::SkipLocked);
+                execution.connection.note_lock(Some(id), wait == LockWait::SkipLocked);
             }
             Value::Bool(is_granted)
         }

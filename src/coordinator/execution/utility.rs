@@ -24,10 +24,7 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
                 execution.connection.begin_statement();
                 execution.connection.lock_table_in(*table, *mode, wait).await?;
             }
-            // Unlike the lock of a schema change, it may guard other tables.
-            if execution.connection.granted.is_new() {
-                execution.connection.note_lock(false);
-            }
+            execution.connection.granted.note_explicit_table_lock();
             execution.connection.open_transaction().kv.rely_on_names();
             if execution.state.depth > 0 {
                 Box::pin(execution.connection.renew_unused_snapshot()).await?;

@@ -3,8 +3,7 @@
 
 use super::{Session, prepared::Prepared};
 use crate::{
-    base::sqlstate::SqlState,
-    error::{Effect, Error, Result},
+    error::{Error, Result},
     sql::{
         plan::{Body, MultiUse},
         utility::Utility,
@@ -39,16 +38,12 @@ pub(super) async fn after_statement(session: &mut Session, is_unseen: bool) -> R
     Box::pin(follow(session, may_run_again, is_last)).await
 }
 
-/// The error for a change that has failed. If it has read outdated rows after a lock, these may be the cause, and it runs again.
+/// The error for a change that has failed. It is stale if another attempt may succeed.
 pub(super) async fn explain(session: &mut Session, error: Error) -> Error {
-    let is_of_data = !error.is_retryable()
-        && !error.has_lost_leader()
-        && error.effect() == Effect::NotDone
-        && error.state() != SqlState::LOCK_NOT_AVAILABLE;
-    if !is_of_data || !can_be_undone(session) || session.portals.has_open_cursor() {
+    if !can_be_undone(session) || session.portals.has_open_cursor() {
         return error;
     }
-    session.connection.check_reads_after_lock().await.err().filter(Error::is_stale_snapshot).unwrap_or(error)
+    session.connection.stale_if_outdated(error).await
 }
 
 fn can_be_undone(session: &Session) -> bool {

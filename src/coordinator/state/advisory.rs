@@ -143,7 +143,7 @@ impl Connection {
                 return acquired.map(|_| false);
             };
             self.advisory.held.insert(lock, Held { statement, by_session: 0, by_transaction: None });
-            self.note_lock(false);
+            self.note_lock(None, false);
         }
         let statement = self.open_transaction().kv.statement();
         match self.advisory.held.get_mut(&lock) {

@@ -2,7 +2,7 @@
 //!
 //! Applications lock, and then read what the lock's previous holder has committed. So after a client's statement that was granted a
 //! lock, the snapshot moves forward if all that the transaction has read is unchanged (`kv/transaction/refresh.rs`). If only that
-//! statement's own reads have changed, it runs once more. `session/after_lock.rs` decides when either is allowed.
+//! statement's own reads have changed, it runs again. `session/after_lock.rs` decides when either is allowed.
 //!
 //! Not every routine can run again: it may commit, or be a trigger of COPY. But a transaction that has read nothing has not used its
 //! snapshot yet, so it takes a new one as soon as a routine is granted an advisory lock or a table lock. Otherwise such a statement
@@ -11,10 +11,13 @@
 //! If the snapshot stays, a locked table may have rows that it does not show. An index that the transaction builds has the entries
 //! of those rows, so its statements do not read that index.
 
-use super::connection::Connection;
+use super::{
+    connection::Connection,
+    statement_locks::{LockId, StatementLocks},
+};
 use crate::{
-    base::ids::TableId,
-    error::{Error, Result},
+    base::{ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
+    error::{Effect, Error, Result},
     kv::{AfterLock, CatalogChange, FullScans, Level, Mark, WatchedReads},
     txn::stale_snapshot,
 };
@@ -35,6 +38,9 @@ pub struct Granted {
     /// Where the transaction stood before the client's statement; `None` if that has begun the transaction.
     before: Option<Mark>,
     has_run_again: bool,
+    locks: Option<Box<StatementLocks>>,
+    /// One of the statement's locks may be later than the snapshot.
+    has_later_lock: bool,
     /// The tables that were locked after the snapshot was taken, and whether they are known to have changed in between.
     tables: BTreeMap<TableId, bool>,
 }
@@ -55,7 +61,7 @@ impl Granted {
         self.is_new
     }
 
-    /// Whether the statement runs a second time, because of its locks.
+    /// Whether the statement runs again because of its locks.
     pub fn has_run_again(&self) -> bool {
         self.has_run_again
     }
@@ -63,13 +69,24 @@ impl Granted {
     /// Precedes a statement of the client, or the deferred triggers.
     pub fn start_statement(&mut self, before: Option<Mark>) {
         (self.before, self.has_run_again) = (before, false);
-        self.is_new = false;
+        (self.is_new, self.locks) = (false, None);
+    }
+
+    /// Follows LOCK TABLE. Unlike the lock of a schema change, it may guard other tables.
+    pub fn note_explicit_table_lock(&mut self) {
+        self.guards_any_table |= self.is_new;
+    }
+
+    /// The locks from a statement number on were released.
+    pub(super) fn note_release(&mut self, first: u32) {
+        self.locks.iter_mut().for_each(|locks| locks.remove_since(first));
     }
 
     /// The snapshot is later than all locks so far.
     pub(super) fn clear(&mut self) {
         self.dismiss();
         self.tables.clear();
+        self.has_later_lock = false;
     }
 
     /// The oids of the transaction's own indexes whose entries do not match its snapshot.
@@ -96,9 +113,17 @@ fn outdated_reads() -> Error {
 }
 
 impl Connection {
-    /// Records an explicit lock. Under READ COMMITTED the next statement has a new snapshot anyway.
-    pub fn note_lock(&mut self, skips_locked: bool) {
+    /// `None` stands for a lock that the session did not hold.
+    fn note_grant(&mut self, lock: Option<LockId>) {
+        let statement = self.kv().map_or(0, |kv| kv.statement());
+        let is_new = lock.is_none_or(|lock| self.granted.locks.get_or_insert_default().insert(lock, statement));
+        self.granted.has_later_lock |= is_new;
+    }
+
+    /// Records a row lock, or with `None` a new advisory lock. Under READ COMMITTED the next statement has a new snapshot anyway.
+    pub fn note_lock(&mut self, lock: Option<LockId>, skips_locked: bool) {
         if self.settings.level() != Level::ReadCommitted {
+            self.note_grant(lock);
             self.granted.is_pending = true;
             self.granted.is_exact |= !skips_locked;
             self.granted.is_new |= !skips_locked;
@@ -107,10 +132,11 @@ impl Connection {
     }
 
     /// Records the lock of a table.
-    pub(super) fn note_table_lock(&mut self, table: TableId) {
+    pub(super) fn note_table_lock(&mut self, table: TableId, mode: LockMode) {
         if self.settings.level() == Level::ReadCommitted {
             return;
         }
+        self.note_grant(Some(LockId::of_table(table, mode)));
         let granted = &mut self.granted;
         (granted.is_pending, granted.is_exact, granted.is_new, granted.has_table_lock) = (true, true, true, true);
         if self.kv().is_some_and(|kv| kv.snapshot().is_some()) {
@@ -136,8 +162,7 @@ impl Connection {
     /// Precedes the first statement of a volatile routine after a lock.
     pub async fn watch_reads(&mut self) -> Result<()> {
         self.granted.is_new = false;
-        // The second attempt has held its locks since before its snapshot.
-        if self.granted.has_run_again {
+        if !self.granted.has_later_lock {
             return Ok(());
         }
         let (made, cancel) = (self.made_by_now(), self.cancel.clone());
@@ -151,6 +176,18 @@ impl Connection {
             Some(watched) => Box::pin(self.check_watched(watched, self.granted.guards_any_table)).await,
             None => Ok(()),
         }
+    }
+
+    /// The error of a failed attempt. If that has read outdated rows after a lock, these may be the cause, and it is stale instead.
+    pub async fn stale_if_outdated(&mut self, error: Error) -> Error {
+        let is_of_data = !error.is_retryable()
+            && !error.has_lost_leader()
+            && error.effect() == Effect::NotDone
+            && error.state() != SqlState::LOCK_NOT_AVAILABLE;
+        if !is_of_data {
+            return error;
+        }
+        self.check_reads_after_lock().await.err().filter(Error::is_stale_snapshot).unwrap_or(error)
     }
 
     /// Without `of_any_table` only the reads of locked tables count, or a job that empties and refills tables from a busy one would

@@ -75,6 +75,7 @@ impl Connection {
         if self.advisory.is_in_use() {
             Box::pin(self.advisory.release_since(since)).await;
         }
+        self.granted.note_release(since);
         self.temporary.undo_since(since);
     }
 
@@ -160,6 +161,7 @@ impl Connection {
         {
             self.warning(warning);
         }
+        self.granted.note_release(0);
         self.advisory.release_since(0).await;
         if committed.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown) {
             for mut event in audited {

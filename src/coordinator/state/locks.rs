@@ -133,7 +133,7 @@ impl Connection {
             }
         }
         if is_news {
-            self.note_table_lock(table);
+            self.note_table_lock(table, mode);
         }
         Ok(())
     }

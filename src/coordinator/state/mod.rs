@@ -26,6 +26,7 @@ pub mod replicas;
 pub mod report;
 pub mod settings;
 pub mod shared;
+pub(crate) mod statement_locks;
 pub(crate) mod statements;
 pub(crate) mod temporary;
 pub mod transaction;

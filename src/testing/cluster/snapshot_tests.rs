@@ -297,10 +297,47 @@ fn a_statement_that_locks_and_then_reads_runs_again_or_fails() {
             assert_eq!(pair.after_commit(&statement).await, expected, "{setup}; {statement}");
         }
         // The first attempt fails because of a row that is gone.
-        for guard in [GUARD.to_owned(), GUARD.replace(" FOR UPDATE", "; LOCK books")] {
-            pair.reset(&format!("{LOANS}; {guard}; {BEFORE}; INSERT INTO loans VALUES (1, 1)")).await;
+        for (lock, trigger) in [
+            (" FOR UPDATE", BEFORE),
+            ("; LOCK books", BEFORE),
+            (" FOR UPDATE", DEFERRED),
+            (" FOR UPDATE; CREATE TABLE IF NOT EXISTS own (k INT)", DEFERRED),
+        ] {
+            let guard = GUARD.replace(" FOR UPDATE", lock);
+            pair.reset(&format!("{LOANS}; INSERT INTO loans VALUES (1, 1); {guard}; {trigger}")).await;
             done(&mut pair.two, &format!("{LOCK_BOOK}; DELETE FROM loans")).await;
-            assert_eq!(pair.after_commit(lend).await, "", "{guard}");
+            assert_eq!(pair.after_commit(lend).await, "", "{lock}; {trigger}");
+        }
+    });
+}
+
+#[test]
+fn a_lock_that_only_the_second_attempt_takes_makes_it_run_again() {
+    on_both_shapes(async |meter, second| {
+        let env = &meter.scenario.env;
+        let mut pair = Pair { env: env.clone(), one: meter.session(0, 0), two: meter.session(second, 0) };
+        let mut third = meter.session(second, 0);
+        let migration = "DO $$BEGIN PERFORM FROM books; \
+                         ALTER TABLE loans ADD b INT; UPDATE loans SET b = book; ALTER TABLE loans ALTER b SET NOT NULL; \
+                         ALTER TABLE notes ADD n INT; UPDATE notes SET n = id; END$$; SELECT n FROM notes";
+        for (first_holder, second_holder, statement, expected) in [
+            (
+                "SELECT FROM books WHERE id = 1 FOR UPDATE; DELETE FROM loans",
+                "INSERT INTO loans VALUES (9, 2)",
+                "INSERT INTO loans VALUES (2, 1), (3, 2)",
+                "P0001",
+            ),
+            ("INSERT INTO loans VALUES (9, 2)", "INSERT INTO notes VALUES (5)", migration, "Int4(5)"),
+        ] {
+            let rows = "INSERT INTO books VALUES (2); INSERT INTO loans VALUES (1, 1)";
+            pair.reset(&format!("{LOANS}; {rows}; {GUARD}; {BEFORE}")).await;
+            done(&mut pair.two, &format!("BEGIN; {first_holder}")).await;
+            done(&mut third, &format!("BEGIN; {second_holder}")).await;
+            let committing = async {
+                env.sleep(Duration::from_millis(800)).await;
+                done(&mut third, "COMMIT").await;
+            };
+            assert_eq!(zip(pair.after_commit(statement), committing).await.0, expected, "{statement}");
         }
     });
 }

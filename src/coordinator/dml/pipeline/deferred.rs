@@ -42,15 +42,17 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
         execution.state.planned_with = execution.connection.committed_catalog_version();
         execution.state.tables_in_use.clear();
         let start = Checkpoint::of(execution.connection);
-        let error = match attempt(execution, is_commit).await {
-            Err(error) if error.is_stale_snapshot() => error,
-            ended => return ended,
-        };
+        let Err(error) = attempt(execution, is_commit).await else { return Ok(()) };
+        let error = if is_commit { execution.connection.stale_if_outdated(error).await } else { error };
+        if !error.is_stale_snapshot() {
+            return Err(error);
+        }
         // The session does not retry COMMIT, so the checks are retried here, as a statement would be.
         if error.is_stale_catalog() {
             execution.connection.refresh_catalog().await?;
         }
         start.restore(execution.connection).await?;
+        start.undo_definitions(execution.connection).await?;
         if !execution.connection.refresh_snapshot(start.mark).await? {
             return Err(error);
         }
