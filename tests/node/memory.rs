@@ -134,6 +134,18 @@ fn statements_share_the_memory_of_their_core() {
     assert!(figure(&node, "temporary_file_written_bytes_total") > 0);
 }
 
+#[test]
+fn parts_of_a_statement_skip_each_others_rows_when_the_keys_exceed_the_memory() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let count = figure(&node, "statement_memory_limit_bytes") / 2 / 1000;
+    let fill = format!("INSERT INTO t SELECT lpad(g::text, 1000), g FROM generate_series(1, {count}) g");
+    client.batch_execute(&format!("CREATE TABLE t (k text PRIMARY KEY, v int); {fill}")).unwrap();
+    client.batch_execute("WITH d AS (DELETE FROM t WHERE v <= 100) UPDATE t SET v = -v WHERE v > 10").unwrap();
+    assert_eq!(rows(&mut client, &format!("SELECT {count} - count(*), max(v) FROM t")), ["10|-11"]);
+}
+
 /// Long statements wait for each other, and are refused where the node is too small for them.
 #[test]
 fn syntax_trees_stay_within_the_memory_of_the_node() {

@@ -131,7 +131,10 @@ fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
             calls.push(event);
             continue;
         }
-        match groups.iter_mut().find(|group| class(&group[0]) == class(&event)) {
+        // A check that follows a delete must follow its action too.
+        let is_delete = |group: &Vec<Event>| class(&event).1 == 0 && class(&group[0]) == (event.oid, 1);
+        let first = groups.iter().position(is_delete).unwrap_or(0);
+        match groups[first..].iter_mut().find(|group| class(&group[0]) == class(&event)) {
             Some(group) => group.push(event),
             None => groups.push(vec![event]),
         }

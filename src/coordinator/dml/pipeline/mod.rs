@@ -14,6 +14,7 @@
 //!
 //! Start at [`statement::run_write`].
 
+mod changed;
 mod conflict;
 pub mod deferred;
 mod events;
@@ -42,17 +43,13 @@ use crate::{
     sql::{
         BindContext,
         bind::write_rules::table_rules,
-        execute::memory::Held,
         expr::Context,
         plan::{expressions::RoutineCalls, write::TableRules},
     },
 };
 use events::EventQueue;
 use output::Output;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 use transitions::Transitions;
 use triggers::StatementTriggers;
 
@@ -69,10 +66,8 @@ pub struct Pipeline {
     as_replica: bool,
     /// What the statement calls for each row of the stages that are being made, besides the rules of their table.
     pub calls: RoutineCalls,
-    /// The keys of the rows that a part of the statement has updated or deleted, if another part may meet them.
-    changed: BTreeSet<Vec<u8>>,
-    /// For those keys.
-    held: Held,
+    /// Only those that another part of the statement may meet.
+    changed: changed::ChangedRows,
 }
 
 impl Pipeline {
@@ -87,8 +82,7 @@ impl Pipeline {
             transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
-            changed: BTreeSet::new(),
-            held: execution.connection.core.shard.scratch().budget().hold(0),
+            changed: changed::ChangedRows::new(execution.connection.core.shard.scratch().budget()),
             as_replica: role.is_some_and(|role| role == "replica"),
         }
     }

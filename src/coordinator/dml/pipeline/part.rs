@@ -3,11 +3,13 @@
 
 use super::{
     Pipeline,
+    changed::REMEMBERED_BYTES,
     conflict::Upsert,
     lookup::row_key,
+    output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
     row_locks::lock_first_rows,
-    rows::{Row, Stage, at_positions, by_position, with_failing_row},
+    rows::{Row, Stage, at_positions, by_position, with_failing_row, without_outdated},
     run::Run,
     triggers::{begin_change, queue_statement_triggers},
 };
@@ -20,7 +22,7 @@ use crate::{
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
-        execution::{Execution, kept::Kept, with_rows::WithRows},
+        execution::{Execution, kept::Kept, with_rows::WithRows, write::layout},
     },
     error::{Error, Result},
     sql::{
@@ -34,9 +36,6 @@ use crate::{
     },
 };
 use std::collections::{BTreeSet, VecDeque};
-
-/// What it takes to remember a row, besides its key.
-const REMEMBERED_BYTES: usize = 64;
 
 /// What is planned for a part.
 #[derive(Clone, Copy)]
@@ -124,7 +123,7 @@ impl Part {
                 Some(upsert) => upsert.apply(execution, pipeline, (stage, &run.scope()), rows, origin).await?,
                 None if stage.event == TriggerEvent::Insert => stage.apply(execution, pipeline, rows, None).await?,
                 None => {
-                    let rows = still_unchanged(pipeline, change, rows)?;
+                    let rows = still_unchanged(execution, pipeline, (change, stage), rows, origin).await?;
                     stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
                 }
             };
@@ -132,8 +131,8 @@ impl Part {
                 continue;
             }
             self.count += rows.len() as u64;
-            if run.note_change(plan) {
-                note_changed(pipeline, &rows)?;
+            if run.note_change(plan) && !change.rules.is_view {
+                pipeline.changed.add(&layout(&execution.connection.catalog(), &change.rules.table)?, &rows)?;
             }
             drop(lent);
             run.provide(execution, &plan.needs.rows).await?;
@@ -216,19 +215,19 @@ impl Part {
 }
 
 /// Drops the rows that another part of the statement has changed, before any trigger fires for them. MERGE fails instead.
-fn still_unchanged(pipeline: &Pipeline, change: &Change, mut rows: Vec<Row>) -> Result<Vec<Row>> {
+async fn still_unchanged(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (change, stage): (&Change, &Stage),
+    mut rows: Vec<Row>,
+    origin: Origin,
+) -> Result<Vec<Row>> {
     let count = rows.len();
     rows.retain(|row| !pipeline.changed.contains(&row.key));
-    if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
-}
-
-/// Remembers updated and deleted rows. Reading them again would not tell a WITH query from a routine, or show an equal replacement.
-fn note_changed(pipeline: &mut Pipeline, rows: &[Row]) -> Result<()> {
-    for row in rows.iter().filter(|row| !row.key.is_empty()) {
-        pipeline.held.grow(row.key.len() + REMEMBERED_BYTES)?;
-        pipeline.changed.insert(row.key.clone());
+    if origin.follows_with_query && !pipeline.changed.is_complete() && !change.rules.is_view {
+        rows = Box::pin(without_outdated(execution, pipeline, stage, rows, origin)).await?;
     }
-    Ok(())
+    if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
 }
 
 /// Adds the values of a program to the rows of a WITH query. Long values are computed, and spilled, for few rows at a time.

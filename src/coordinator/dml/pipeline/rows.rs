@@ -155,7 +155,7 @@ impl Stage {
             return Ok(rows);
         }
         if let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin)) {
-            rows = Box::pin(without_outdated(execution, pipeline, self, rows, origin)).await?;
+            rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         if has_new {
             complete_new_rows(execution, pipeline, rules, &mut rows).await?;
@@ -167,7 +167,7 @@ impl Stage {
         if self.calls != RoutineCalls::None
             && let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin))
         {
-            rows = Box::pin(without_outdated(execution, pipeline, self, rows, origin)).await?;
+            rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         Ok(rows)
     }
@@ -330,9 +330,8 @@ async fn add_index_values(
     Ok(())
 }
 
-/// Reads the old rows again. Writing over one that this transaction has changed meanwhile would lose that change and leave
-/// its index entries behind.
-async fn without_outdated(
+/// Reads the old rows again, and drops those that this transaction has changed meanwhile.
+pub async fn without_outdated(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     stage: &Stage,
@@ -343,12 +342,25 @@ async fn without_outdated(
     let view = ReadView { snapshot: origin.snapshot, ..pipeline.output.view_with_writes(execution).await? };
     let keys = rows.iter().map(|row| row.key.clone()).collect();
     let (stored, _held) = super::lookup::values_of(execution, keys, view.of_table(table)).await?;
-    let (layout, count) = (layout(&catalog, table)?, rows.len());
+    let layout = layout(&catalog, table)?;
     let mut current = BTreeMap::new();
     for (key, bytes) in stored {
         current.insert(key, layout.encode(&decode(&stage.rules, &bytes)?));
     }
     rows.retain(|row| current.get(&row.key).is_some_and(|current| *current == layout.encode(&row.old)));
+    Ok(rows)
+}
+
+/// Fails with 27000 for such a row. Writing over it would lose that change and leave its index entries behind.
+async fn require_current(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    stage: &Stage,
+    rows: Vec<Row>,
+    origin: Origin,
+) -> Result<Vec<Row>> {
+    let count = rows.len();
+    let rows = without_outdated(execution, pipeline, stage, rows, origin).await?;
     if rows.len() == count {
         return Ok(rows);
     }
