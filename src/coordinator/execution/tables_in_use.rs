@@ -45,8 +45,15 @@ pub fn is_followed(connection: &Connection, table: TableId) -> bool {
 pub fn check_unchanged(execution: &Execution<'_>, before: &Catalog, command: &str) -> Result<()> {
     let after = execution.connection.catalog();
     let of_cursors = execution.connection.transaction.as_ref().map(|open| open.cursors.tables()).unwrap_or_default();
-    let mut tables = execution.state.tables_in_use.iter().chain(&of_cursors).filter_map(|id| before.table(*id));
-    let Some(table) = tables.find(|old| after.table(old.id).is_none_or(|new| !is_written_alike(old, new))) else {
+    let changed = |ids: &[TableId], is_alike: fn(&Table, &Table) -> bool| {
+        let mut tables = ids.iter().filter_map(|id| before.table(*id));
+        tables.find(|old| after.table(old.id).is_none_or(|new| !is_alike(old, new)))
+    };
+    // As in PostgreSQL, these may change the indexes, defaults and constraints of a table that is only read.
+    let is_indirect = matches!(command, "REINDEX" | "ALTER INDEX") || command.starts_with("DROP ");
+    let Some(table) = changed(&execution.state.tables_in_use, is_written_alike)
+        .or_else(|| changed(&of_cursors, if is_indirect { is_read_alike } else { is_written_alike }))
+    else {
         return Ok(());
     };
     let message =
@@ -64,6 +71,10 @@ fn without_names(table: &Table) -> Table {
     table.checks.iter_mut().for_each(|check| check.name.clear());
     table.foreign_keys.iter_mut().for_each(|key| key.name.clear());
     table
+}
+
+fn is_read_alike(old: &Table, new: &Table) -> bool {
+    old.storage == new.storage && old.live_columns().count() == new.live_columns().count()
 }
 
 fn is_written_alike(old: &Table, new: &Table) -> bool {

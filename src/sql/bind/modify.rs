@@ -17,7 +17,7 @@ use crate::{
         expr::{Comparison, Expr, functions::current_of::CursorColumn},
         parse::dml::CURRENT_OF,
         plan::{
-            JoinKind, SubplanKind, SubplanRuns,
+            JoinKind, SortKey, SubplanKind, SubplanRuns,
             expressions::{RoutineCalls, column, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
@@ -39,6 +39,25 @@ struct Modification {
     returning: Option<Returning>,
 }
 
+/// The order in which the rows of a change are computed.
+#[derive(Clone, Copy)]
+enum RowOrder {
+    Any,
+    /// Each row is locked before the next is computed, and equal statements must wait in the same order.
+    ByStoredKey,
+    /// `SET k = k - 1` frees each key before the next row takes it.
+    ByPrimaryKey,
+}
+
+/// Sorts the rows of a table, which the plan's columns begin with.
+fn in_primary_key_order(plan: Logical, table: &Table) -> Logical {
+    let types = plan.types();
+    let places = table.key_positions().filter_map(|key| table.readable_columns().position(|(at, _)| at == key));
+    let keys =
+        places.map(|place| SortKey { expression: column(place, types[place]), descending: false, nulls_first: false });
+    Logical::Sort { input: Box::new(plan), keys: keys.collect() }
+}
+
 impl Modification {
     fn expressions(&self) -> impl Iterator<Item = &Expr> {
         let values = self.assignments.iter().flatten().map(|(_, value)| value);
@@ -51,14 +70,17 @@ impl Modification {
         table.key_positions().any(|key| assigned.is_none_or(|all| all.iter().any(|(position, _)| *position == key)))
     }
 
-    /// The query for the rows with their new values, the positions of those values, and RETURNING. With `is_sorted` the values
-    /// are computed in the order of the rows' keys.
-    fn into_query(self, table: &Table, is_sorted: bool) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
+    /// The query for the rows with their new values, the positions of those values, and RETURNING.
+    fn into_query(self, table: &Table, order: RowOrder) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
         let Modification { rows, condition, assignments, returning } = self;
         let plan = rows.filtered(condition);
         // The table's own columns and the key; the others are read for RETURNING only.
         let own = table.readable_columns().count() + 1;
-        let plan = if is_sorted && !is_one_row(&plan) { in_key_order(plan, own - 1..own) } else { plan };
+        let plan = match order {
+            RowOrder::ByStoredKey if !is_one_row(&plan) => in_key_order(plan, own - 1..own),
+            RowOrder::ByPrimaryKey if !is_one_row(&plan) => in_primary_key_order(plan, table),
+            _ => plan,
+        };
         let kept = if returning.is_some() { plan.width() } else { own };
         let types = plan.types().into_iter().enumerate().take(kept);
         let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
@@ -191,17 +213,12 @@ impl Binder<'_> {
         let table = target.table.clone();
         if table.is_multi() {
             self.check_multi_leader(target)?;
-            let (input, updated, returning) = change.into_query(&table, false);
+            let (input, updated, returning) = change.into_query(&table, RowOrder::Any);
             return Ok(Bound::ChangeFound { table, input, updated, returning });
         }
         if !self.fits_fragments(target, &change) {
-            // Each row is then locked before the next is computed, and equal statements must wait in the same order.
-            let values = change.assignments.iter().flatten().map(|(_, value)| value);
-            let is_sorted = self.calls_in(values) == RoutineCalls::Volatile
-                && self.calls_in(change.condition.iter()) != RoutineCalls::Volatile
-                && self.calls_in_plan(&change.rows) != RoutineCalls::Volatile
-                && !target.has_instead_triggers();
-            let (input, updated, returning) = change.into_query(&table, is_sorted);
+            let order = self.row_order(target, &change);
+            let (input, updated, returning) = change.into_query(&table, order);
             let source = updated.map_or(ChangeSource::Delete, ChangeSource::Update);
             return self.pipelined(target, ChangeParts { source, input, on_conflict: None, returning });
         }
@@ -213,6 +230,22 @@ impl Binder<'_> {
             Some(assignments) => Bound::Update { table, input, assignments, returning },
             None => Bound::Delete { table, input, returning },
         })
+    }
+
+    fn row_order(&self, target: &Target, change: &Modification) -> RowOrder {
+        let Some(assignments) = &change.assignments else { return RowOrder::Any };
+        let order = if change.moves_rows(&target.table) {
+            RowOrder::ByPrimaryKey
+        } else if self.calls_in(assignments.iter().map(|(_, value)| value)) == RoutineCalls::Volatile {
+            RowOrder::ByStoredKey
+        } else {
+            return RowOrder::Any;
+        };
+        // A volatile routine that chooses the rows must find the earlier ones written.
+        let may_sort = self.calls_in(change.condition.iter()) != RoutineCalls::Volatile
+            && self.calls_in_plan(&change.rows) != RoutineCalls::Volatile
+            && !target.has_instead_triggers();
+        if may_sort { order } else { RowOrder::Any }
     }
 
     /// Whether the rows can be changed where they lie: a scan finds them, and the change involves no stored SQL.

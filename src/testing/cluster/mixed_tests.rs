@@ -252,3 +252,16 @@ fn a_mixed_transaction_fails_if_another_session_has_truncated_its_table() {
         });
     }
 }
+
+#[test]
+fn current_of_does_not_take_a_row_that_has_replaced_that_of_the_cursor() {
+    for plan in plans() {
+        with_table_of(plan, |Scenario { machines, .. }| async move {
+            let (node, mut own) = (&machines.all[0], session(&machines.all[0]));
+            run_on(node, &[CREATE, "INSERT INTO t VALUES (1, 1)"]).await;
+            let steps = "DECLARE c CURSOR FOR TABLE t; FETCH c; DELETE FROM t; INSERT INTO t VALUES (1, 2)";
+            ask(&mut own, &format!("{MIXED}; {steps}; DELETE FROM t WHERE CURRENT OF c; COMMIT")).await.unwrap();
+            assert_eq!(outcome(&mut own, "SELECT v FROM t").await, "Int4(2)\nSELECT 1");
+        });
+    }
+}

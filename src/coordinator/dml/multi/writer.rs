@@ -60,6 +60,10 @@ pub struct Writer {
     rows: u64,
 }
 
+fn is_delete(mutation: &Mutation) -> bool {
+    matches!(mutation.change, Change::Delete | Change::DeleteVersions(_) | Change::Clear)
+}
+
 impl Writer {
     pub fn new(
         execution: &Execution<'_>,
@@ -188,7 +192,14 @@ impl Writer {
         let held = std::mem::replace(&mut self.held, core.shard.scratch().budget().hold(0));
         if self.is_deferred {
             let (table, access) = (self.table.clone(), self.access.clone());
-            execution.connection.open_transaction().deferred.push(StatementWrites {
+            let open = execution.connection.open_transaction();
+            if open.cursors.follows(table.id) {
+                open.kv.begin_statement();
+                for deleted in mutations.iter().filter(|mutation| is_delete(mutation)) {
+                    open.cursors.note_move(open.kv.statement(), &deleted.key, None, core.shard.scratch().budget());
+                }
+            }
+            open.deferred.push(StatementWrites {
                 table,
                 access,
                 mutations,
@@ -222,8 +233,6 @@ impl Writer {
     /// Whether RETURNING needs the new records: it reads a column that only the origin can compute. DELETE returns the old rows.
     fn returns_merged_columns(&self) -> bool {
         let Some(returning) = &self.returning else { return false };
-        let is_delete =
-            |mutation: &Mutation| matches!(mutation.change, Change::Delete | Change::DeleteVersions(_) | Change::Clear);
         let read: BTreeSet<usize> = returning.iter().flat_map(columns_of).collect();
         let mut columns = self.table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
         !self.mutations.first().is_some_and(is_delete)
