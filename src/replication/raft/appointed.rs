@@ -41,7 +41,7 @@ pub struct FollowerProgress {
     pub matched: Index,
     /// The latest round of heartbeats that it has answered.
     pub round: u64,
-    /// It has not answered for an election timeout.
+    /// It has not answered for an election timeout. Never in a sleeping group, which would not notice its return.
     pub is_away: bool,
 }
 
@@ -137,7 +137,7 @@ impl Group {
             id: peer.id,
             matched: peer.matched,
             round: peer.round,
-            is_away: peer.is_away,
+            is_away: peer.is_away && !self.core.asleep,
         })
     }
 }

@@ -12,9 +12,9 @@ fn the_structures_are_small() {
     assert!(size_of::<Message>() <= 128, "{}", size_of::<Message>());
 }
 
-fn three() -> Vec<Group> {
+fn three(options: Options) -> Vec<Group> {
     let members = Arc::new(Membership::new(&[1, 2, 3].map(ReplicaId::first), &[]));
-    let options = Arc::new(Options::default());
+    let options = Arc::new(options);
     (1..=3u32)
         .map(|id| {
             let stored = Stored { membership: members.clone(), ..Stored::default() };
@@ -26,7 +26,7 @@ fn three() -> Vec<Group> {
 /// Three replicas elect a leader, then nothing happens: all fall asleep with nothing under way.
 #[test]
 fn idle_groups_sleep_and_wake() {
-    let mut groups = three();
+    let mut groups = three(Options::default());
     let mut duties = Duties::default();
     let mut quiet_ticks = 0;
     for _ in 0..200 {
@@ -47,8 +47,27 @@ fn idle_groups_sleep_and_wake() {
 }
 
 #[test]
+fn a_sleeping_leader_reports_no_follower_as_away() {
+    let (mut groups, mut duties) = (three(Options { sleep_ticks: 40, ..Options::default() }), Duties::default());
+    while groups[0].status().role != RoleName::Leader {
+        groups[0].tick();
+        while settle(&mut groups, &mut duties) {}
+    }
+    let mut tick_without_third = |ticks| {
+        for _ in 0..ticks {
+            groups[0].tick();
+            while settle(&mut groups[..2], &mut duties) {}
+        }
+        (groups[0].is_asleep(), groups[0].followers().filter(|follower| follower.is_away).count())
+    };
+    assert_eq!(tick_without_third(25), (false, 1));
+    assert_eq!(tick_without_third(25), (true, 0));
+}
+
+#[test]
 fn entries_are_kept_until_all_have_them() {
-    let (mut groups, mut duties, few) = (three(), Duties::default(), 2 * Options::default().spread_bytes_max);
+    let (mut groups, mut duties, few) =
+        (three(Options::default()), Duties::default(), 2 * Options::default().spread_bytes_max);
     while groups[0].status().role != RoleName::Leader {
         groups[0].tick();
         while settle(&mut groups, &mut duties) {}
