@@ -120,7 +120,7 @@ fn statements_share_the_memory_of_their_core() {
     let query = "SELECT c, f, a, count(*) FROM (SELECT t.*, g FROM t, generate_series(1, 4) g) s GROUP BY c, f, a, g ORDER BY 1, 2, 3";
     let expected = rows(&mut client, query);
     let limit = figure(&node, "statement_memory_limit_bytes");
-    let clients: Vec<_> = (0..5).map(|_| node.connect()).collect();
+    let clients: Vec<_> = (0..8).map(|_| node.connect()).collect();
     let running: Vec<_> =
         clients.into_iter().map(|mut client| thread::spawn(move || rows(&mut client, query))).collect();
     while running.iter().any(|thread| !thread.is_finished()) {

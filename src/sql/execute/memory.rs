@@ -196,6 +196,11 @@ impl Memory {
         self.operator_bytes
     }
 
+    /// The same for sizing the buffers of spilled rows. It shrinks with the free budget, so that many statements can spill at once.
+    pub fn spilling_bytes(&self) -> usize {
+        self.operator_bytes.min(self.budget.limit().saturating_sub(self.budget.used()) / 2)
+    }
+
     /// Bytes at which a batch should end now.
     pub fn batch_bytes(&self) -> usize {
         self.budget.batch_bytes()

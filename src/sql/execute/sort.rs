@@ -243,7 +243,7 @@ impl Sort {
         let operator_bytes = environment.memory.operator_bytes();
         // A block of long rows is there twice at most, as rows and as keys.
         let run_bytes = (block_bytes(operator_bytes) * BLOCKS_PER_RUN).max(2 * self.block_bytes_max);
-        let most = (operator_bytes / run_bytes).clamp(2, MERGE_RUNS_MAX);
+        let most = (environment.memory.spilling_bytes() / run_bytes).clamp(2, MERGE_RUNS_MAX);
         let (inputs, into) = if self.runs.len() <= most {
             (std::mem::take(&mut self.runs), None)
         } else {

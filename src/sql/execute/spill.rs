@@ -204,7 +204,7 @@ impl RunWriter {
         }
         self.bytes += batch.bytes();
         self.rows.append(batch);
-        if self.bytes >= block_bytes(memory.operator_bytes()) || self.rows.rows >= SPILL_BLOCK_ROWS_MAX {
+        if self.bytes >= block_bytes(memory.spilling_bytes()) || self.rows.rows >= SPILL_BLOCK_ROWS_MAX {
             self.flush(spill, memory);
         }
     }
