@@ -43,6 +43,7 @@ pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     };
     frame.routines.cursors.close_since(cursors);
     connection.settings.roll_back_to(savepoint + 1);
+    connection.open_transaction().kv.reads_mut().note_error(&error);
     let undone = connection.open_transaction().rollback_to_savepoint(savepoint).await;
     connection.release_advisory_since_savepoint().await;
     release(connection, savepoint);

@@ -497,6 +497,7 @@ impl Session {
             self.connection.core.audit(&self.connection.event(AuditKind::Denied, error.message()));
         }
         self.connection.core.metrics.statement_errors.increment();
+        self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
         self.abandon_statement().await;
     }
 

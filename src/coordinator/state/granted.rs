@@ -23,6 +23,10 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
+/// After so many further attempts only table locks make a statement run again. One that locks a generated id takes a new lock each
+/// time, and would never end beside a busy table.
+const RERUNS_MAX: u32 = 4;
+
 /// The locks that a session was granted since its snapshot was last considered.
 #[derive(Default)]
 pub struct Granted {
@@ -37,7 +41,8 @@ pub struct Granted {
     is_new: bool,
     /// Where the transaction stood before the client's statement; `None` if that has begun the transaction.
     before: Option<Mark>,
-    has_run_again: bool,
+    /// How often the statement has run again because of its locks.
+    reruns: u32,
     locks: Option<Box<StatementLocks>>,
     /// One of the statement's locks may be later than the snapshot.
     has_later_lock: bool,
@@ -63,12 +68,12 @@ impl Granted {
 
     /// Whether the statement runs again because of its locks.
     pub fn has_run_again(&self) -> bool {
-        self.has_run_again
+        self.reruns > 0
     }
 
     /// Precedes a statement of the client, or the deferred triggers.
     pub fn start_statement(&mut self, before: Option<Mark>) {
-        (self.before, self.has_run_again) = (before, false);
+        (self.before, self.reruns) = (before, 0);
         (self.is_new, self.locks) = (false, None);
     }
 
@@ -123,7 +128,9 @@ impl Connection {
     /// Records a row lock, or with `None` a new advisory lock. Under READ COMMITTED the next statement has a new snapshot anyway.
     pub fn note_lock(&mut self, lock: Option<LockId>, skips_locked: bool) {
         if self.settings.level() != Level::ReadCommitted {
-            self.note_grant(lock);
+            if self.granted.reruns < RERUNS_MAX {
+                self.note_grant(lock);
+            }
             self.granted.is_pending = true;
             self.granted.is_exact |= !skips_locked;
             self.granted.is_new |= !skips_locked;
@@ -199,7 +206,8 @@ impl Connection {
         if !self.cancel.race(kv.has_missed_commits(watched, only, mark)).await? {
             return Ok(());
         }
-        self.granted.has_run_again = true;
+        self.open_transaction().kv.reads_mut().allow_further_reads();
+        self.granted.reruns += 1;
         Err(outdated_reads())
     }
 
@@ -207,12 +215,12 @@ impl Connection {
     /// `may_run_again` it does so only for outdated reads after a lock. With `is_last` the transaction commits after the statement.
     pub async fn follow_locks(&mut self, may_run_again: bool, is_last: bool) -> Result<()> {
         let (made, cancel) = (self.made_by_now(), self.cancel.clone());
-        let Granted { is_exact, has_table_lock, guards_any_table, before, has_run_again, .. } = self.granted;
+        let Granted { is_exact, has_table_lock, guards_any_table, before, reruns, .. } = self.granted;
         self.granted.dismiss();
         let Some(open) = self.transaction.as_mut().filter(|open| !open.failed) else { return Ok(()) };
         let watched = open.kv.take_watched_reads();
-        let again_from = (may_run_again && is_exact && !has_run_again && open.deferred.is_empty())
-            .then(|| before.unwrap_or_default());
+        let again_from =
+            (may_run_again && is_exact && reruns == 0 && open.deferred.is_empty()).then(|| before.unwrap_or_default());
         let full_scans = match (is_exact && !is_last, has_table_lock) {
             (false, _) => FullScans::None,
             (true, false) => FullScans::Aggregated,
@@ -226,7 +234,7 @@ impl Connection {
                     return Ok(());
                 }
                 AfterLock::RunAgain => {
-                    self.granted.has_run_again = true;
+                    self.granted.reruns += 1;
                     return Err(outdated_reads());
                 }
                 AfterLock::Stays => {}

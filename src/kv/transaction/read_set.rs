@@ -5,8 +5,10 @@ use crate::{
     base::{
         ids::{StorageId, TabletId},
         limits::READS_REMEMBERED_MAX,
+        sqlstate::SqlState,
     },
     catalog::Catalog,
+    error::Error,
     rpc::Reread,
 };
 use std::{rc::Weak, sync::Arc};
@@ -77,6 +79,21 @@ impl ReadSet {
         }
         if self.unlisted_statement >= Some(first) {
             self.pin();
+        }
+    }
+
+    /// Follows a failed statement. A violated key tells of other rows, and the check's reads are not recorded.
+    pub fn note_error(&mut self, error: &Error) {
+        let of_keys = [SqlState::UNIQUE_VIOLATION, SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION];
+        if of_keys.contains(&error.state()) {
+            self.pin();
+        }
+    }
+
+    /// Lets the next move of the snapshot within this statement compare all remembered reads.
+    pub fn allow_further_reads(&mut self) {
+        if self.following.full_scans == FullScans::None {
+            self.following.full_scans = FullScans::Aggregated;
         }
     }
 

@@ -234,7 +234,8 @@ impl Binder<'_> {
 
     fn row_order(&self, target: &Target, change: &Modification) -> RowOrder {
         let Some(assignments) = &change.assignments else { return RowOrder::Any };
-        let order = if change.moves_rows(&target.table) {
+        // A join may bring an order of its own.
+        let order = if change.moves_rows(&target.table) && matches!(change.rows, Logical::Scan { .. }) {
             RowOrder::ByPrimaryKey
         } else if self.calls_in(assignments.iter().map(|(_, value)| value)) == RoutineCalls::Volatile {
             RowOrder::ByStoredKey

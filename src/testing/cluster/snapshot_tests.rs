@@ -246,6 +246,39 @@ fn what_a_rolled_back_change_has_read_still_counts() {
 }
 
 #[test]
+fn the_snapshot_keeps_a_row_that_has_caused_a_duplicate_key() {
+    with_pair(async |pair| {
+        let insert = "INSERT INTO prices VALUES (1, 0)";
+        let caught = format!("DO $$BEGIN {insert}; EXCEPTION WHEN unique_violation THEN END$$");
+        for (attempt, result) in [(insert, "23505"), (caught.as_str(), "")] {
+            pair.reset(PRICES).await;
+            done(&mut pair.one, "BEGIN; SAVEPOINT s").await;
+            assert_eq!(told(&mut pair.one, attempt).await, result);
+            done(&mut pair.one, "ROLLBACK TO s").await;
+            done(&mut pair.two, "DELETE FROM prices").await;
+            assert_eq!(told(&mut pair.one, "UPDATE prices SET cents = 0 WHERE id = 1").await, "40001", "{attempt}");
+        }
+    });
+}
+
+#[test]
+fn a_statement_that_takes_a_new_lock_in_each_attempt_ends_beside_a_busy_table() {
+    with_pair(async |pair| {
+        pair.reset(&format!("{PRICES}; CREATE SEQUENCE attempts")).await;
+        let routine = "DO $$BEGIN PERFORM FROM other; PERFORM pg_sleep(0.1); \
+                       PERFORM pg_advisory_xact_lock(nextval('attempts')); \
+                       INSERT INTO spare SELECT * FROM prices; END$$; SELECT currval('attempts') BETWEEN 3 AND 9";
+        let updating = async {
+            for _ in 0..200 {
+                done(&mut pair.two, "UPDATE prices SET cents = cents + 1 WHERE id = 1").await;
+                pair.env.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        assert_eq!(zip(told(&mut pair.one, routine), updating).await.0, "Bool(true)");
+    });
+}
+
+#[test]
 fn a_routine_that_cannot_run_again_and_begins_with_a_lock_sees_the_previous_holder() {
     with_pair(async |pair| {
         let note = "INSERT INTO notes SELECT count(*) FROM loans";
@@ -281,6 +314,7 @@ fn a_statement_that_locks_and_then_reads_runs_again_or_fails() {
     with_pair(async |pair| {
         let lend = "INSERT INTO loans VALUES (2, 1)";
         let caught = "BEGIN INSERT INTO books VALUES (1 + 1); RAISE 'no'; EXCEPTION WHEN OTHERS THEN END";
+        let many_reads = "DO $$BEGIN FOR i IN 1..300 LOOP PERFORM FROM notes WHERE id = i; END LOOP; END$$";
         for (setup, statement, expected) in [
             (BEFORE, lend.to_owned(), "P0001"),
             (BEFORE, format!("BEGIN; SELECT * FROM notes; {lend}"), "P0001"),
@@ -290,6 +324,7 @@ fn a_statement_that_locks_and_then_reads_runs_again_or_fails() {
             (BEFORE, format!("DO $$BEGIN COMMIT; {lend}; END$$"), "40001"),
             (format!("{MANY_LOANS}; {BEFORE}").as_str(), lend.to_owned(), "P0001"),
             (DEFERRED, lend.to_owned(), "P0001"),
+            (DEFERRED, format!("BEGIN; {many_reads}; {lend}; COMMIT"), "P0001"),
             (DEFERRED, format!("BEGIN; {lend}; SET CONSTRAINTS ALL IMMEDIATE"), "40001"),
         ] {
             pair.reset(&format!("{LOANS}; {GUARD}; {setup}")).await;
