@@ -6,6 +6,7 @@ use crate::{
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
     rpc::{Router, calls, reads::follower_term},
+    txn::Broken,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -75,7 +76,7 @@ impl Epochs {
                 && u64::from(sequencer.last().counter()) < half_epoch
                 && self.router.env().recently() < since + ALONE_EPOCH_MAX
         };
-        self.alone.get().is_some_and(is_current) || tablets.own().options().read_controls.ignore_peers
+        self.alone.get().is_some_and(is_current) || tablets.own().is_broken(Broken::IgnoresPeers)
     }
 
     /// Waits for an epoch that was allocated after the call.

@@ -27,7 +27,7 @@ use crate::{
         leader::Appointee,
         raft::{Replica, Replicas},
     },
-    txn::Transactions,
+    txn::{Broken, Transactions},
 };
 use bytes::Bytes;
 use prost::Message;
@@ -133,7 +133,7 @@ impl Handovers {
     }
 
     fn carries_transactions(&self) -> bool {
-        self.is_enabled() && !self.router.tablets().own().options().hand_over_without_transactions
+        self.is_enabled() && !self.router.tablets().own().is_broken(Broken::BareHandover)
     }
 
     /// Whether a replica should lead nothing.

@@ -64,13 +64,13 @@ impl TabletSet {
     /// Opens the log and the trees, and replays the log. In-doubt transactions stay undecided.
     pub async fn open(env: Env, options: Options) -> Result<TabletSet> {
         let Options { core, sequencer, log, lsm, transactions, raft, catalog, index_key } = options;
-        let controls = transactions.multi_controls;
+        let broken = transactions.broken;
         let clock = Clock { sequencer: sequencer.clone(), env: env.clone() };
         let common = Common::new(env.clone(), core, transactions, sequencer, catalog);
         let (log, own, recovered) = recovery::read(&common, log, lsm, raft.as_ref()).await?;
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
-        let multi = Multi::new(storage, clock.sequencer.clone(), index_key, controls);
+        let multi = Multi::new(storage, clock.sequencer.clone(), index_key, broken);
         let (scrub, unused_storages) = Default::default();
         Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, unused_storages })))
     }

@@ -45,7 +45,7 @@ pub struct Plan {
     pub faults: Faults,
     /// Transactions of each client in the last life, after the crashes.
     pub afterwards: u64,
-    /// The deliberately broken build that acknowledges before it syncs.
+    /// The deliberately broken build that acknowledges before it syncs. Release builds lack this fault.
     pub acknowledge_before_sync: bool,
 }
 
@@ -161,7 +161,7 @@ pub fn boot(simulation: &Simulation, node: &Node, plan: &Plan, folder: &str) -> 
                     load_bytes_min: 1 << 10,
                     load_bytes_max: 3 << 10,
                     in_doubt_after: IN_DOUBT_AFTER,
-                    acknowledge_before_sync: plan.acknowledge_before_sync,
+                    broken: plan.acknowledge_before_sync.then_some(txn::Broken::AcknowledgesBeforeSync),
                     ..txn::Options::default()
                 },
                 temporary_folder: dir.join("temporary"),

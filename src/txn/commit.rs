@@ -4,7 +4,7 @@
 //! the log syncs, while the writes may go into the tree already (`applying.rs`), and the keys are let go in log order.
 
 use super::{
-    Failure, TableUse, Transactions,
+    Broken, Failure, TableUse, Transactions,
     applying::{Changes, Work},
     changed::Written,
     failure::{conflict, gone},
@@ -325,7 +325,7 @@ impl Transactions {
 
     /// The caller may tell its client when this is over.
     pub(super) async fn applied(&self, ticket: Ticket) -> Result<Timestamp, Failure> {
-        if self.0.options.acknowledge_before_sync {
+        if self.is_broken(Broken::AcknowledgesBeforeSync) {
             self.apply_until(ticket.end);
         } else {
             self.0.journal.durable(ticket.end).await?;

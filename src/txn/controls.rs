@@ -1,6 +1,8 @@
 //! Rules that a simulator test leaves out, to show that its checker notices.
+//!
+//! Release builds have none of this behaviour: there [`Broken::is_selected`] is a constant, and the compiler removes the branches.
 
-/// A deliberately broken rule of bulk loads or commits.
+/// A deliberately broken rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
     /// A leader installs a bulk load without logging its SSTables.
@@ -29,4 +31,49 @@ pub enum Broken {
     TrustsMemory,
     /// A leader grants an advisory lock while the lease of its previous holder may still run.
     IgnoredLeases,
+    /// A tablet acknowledges commits before they are durable.
+    AcknowledgesBeforeSync,
+    /// A tablet accepts writes to a partition during its move to another tablet, and after it.
+    WritesAnywhere,
+    /// A leader serves reads whatever schema they were planned with.
+    TrustsReadSchemas,
+    /// A tablet neither checks nor takes explicit row locks.
+    IgnoresRowLocks,
+    /// A serializable transaction commits although the rows that it has read have changed.
+    SkipsReadValidation,
+    /// A leader hands over without its open transactions, as while a node of an older build is a member.
+    BareHandover,
+    /// A successor takes over open transactions without their writes.
+    ForgetsOpenTransactions,
+    /// A leader takes itself for a majority.
+    TrustsLeadership,
+    /// A node takes itself for the only member of its cluster.
+    IgnoresPeers,
+    /// A query by keys combines rows that have changed after its snapshot.
+    IgnoresNewerRows,
+    /// A pipeline uses all rows that it has read ahead.
+    IgnoresPipelineOrder,
+    /// A follower serves a read before it has applied the closed timestamp.
+    IgnoresFollowerLag,
+    /// A multi-leader replica counts an operation for all earlier ones of its origin.
+    DropsGaps,
+    /// A multi-leader replica purges tombstones by age alone.
+    PurgesEarly,
+    /// A multi-leader replica now and then applies a mutation twice.
+    AppliesTwice,
+    /// A node removes a replica that was replaced while it was away, with the writes that only this replica has.
+    DiscardsEvictedReplicas,
+    /// A schema change does not record the storages that it retires, so late writes to them are not listed.
+    ForgetsRetiredStorages,
+    /// An origin stamps a write without reading the clocks of its quorum.
+    StampsAlone,
+}
+
+impl Broken {
+    /// Whether a test has chosen to break this rule. Integration tests link the library without `cfg(test)`, so debug assertions
+    /// also mark a test build. A Cargo feature would compile the library once more.
+    #[inline]
+    pub(crate) fn is_selected(self, selected: Option<Broken>) -> bool {
+        cfg!(any(test, debug_assertions)) && selected == Some(self)
+    }
 }

@@ -9,7 +9,7 @@
 //! A change of the row is known here as soon as it is applied, before the requests that wait for its commit go on.
 
 use super::{
-    Expected, Failure, ReadView, Transactions,
+    Broken, Expected, Failure, ReadView, Transactions,
     commit::changes_of,
     failure::{conflict, moved},
     gate::Gate,
@@ -170,7 +170,9 @@ impl Transactions {
     ) -> Result<Option<Gate>, Failure> {
         let held = &self.0.retained.held;
         let current = held.current.borrow();
-        let Some(ownership) = current.as_ref().filter(|_| !self.0.options.write_anywhere) else { return Ok(None) };
+        let Some(ownership) = current.as_ref().filter(|_| !self.is_broken(Broken::WritesAnywhere)) else {
+            return Ok(None);
+        };
         let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(None) };
         if ownership.since(keyspace, snapshot).is_some_and(|periods| !is_owned(periods, &position)) {
             return Err(self.conflicts(moved()));

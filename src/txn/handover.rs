@@ -164,7 +164,7 @@ impl Transactions {
         if self.is_broken(Broken::ForgottenLoads) {
             open.iter_mut().for_each(|open| open.load = None);
         }
-        if self.0.options.forget_open_transactions {
+        if self.is_broken(Broken::ForgetsOpenTransactions) {
             open.clear();
         }
         let (aborted, forgotten_below) = state.aborted.export();

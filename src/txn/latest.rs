@@ -12,21 +12,6 @@ use std::cell::Cell;
 /// Keys that are read from the disk at the same time.
 const DISK_READS_MAX: usize = 16;
 
-/// Deliberately broken shortcuts of reads: the controls of the simulator.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ReadControls {
-    /// A leader takes itself for a majority.
-    pub trust_leadership: bool,
-    /// A node takes itself for the only member of its cluster.
-    pub ignore_peers: bool,
-    /// A query by keys combines rows that have changed after its snapshot.
-    pub ignore_newer_rows: bool,
-    /// A pipeline uses all rows that it has read ahead.
-    pub ignore_pipeline_order: bool,
-    /// A follower is read before it has applied a closed timestamp.
-    pub ignore_follower_lag: bool,
-}
-
 /// The value of a key.
 #[derive(Clone, Debug)]
 pub struct KeyVersion {

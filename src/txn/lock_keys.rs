@@ -4,7 +4,7 @@
 //! locks (`lock_names.rs`) have no versions. `row_locks.rs` says how long the locks hold.
 
 use super::{
-    Failure, TableUse, Transactions,
+    Broken, Failure, TableUse, Transactions,
     buffer::Own,
     failure::stale,
     lock_names::is_name,
@@ -88,7 +88,7 @@ impl Transactions {
         let open = writer.open(&mut state)?;
         if found != KeyState::Locked || request.is_covered {
             reduce_lock(&mut state, writer.transaction, key_hash(key), held);
-        } else if !self.0.options.ignore_row_locks {
+        } else if !self.is_broken(Broken::IgnoresRowLocks) {
             open.locked.add(key.to_vec(), request.mode, writer.statement)?;
         }
         Ok(found)
@@ -103,7 +103,7 @@ impl Transactions {
     ) -> Result<Option<Obstacle>, Failure> {
         let mut state = self.0.state.borrow_mut();
         writer.open(&mut state)?;
-        if self.0.options.ignore_row_locks {
+        if self.is_broken(Broken::IgnoresRowLocks) {
             return Ok(None);
         }
         if mode != LockMode::AccessShare {

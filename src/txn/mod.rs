@@ -217,34 +217,9 @@ pub struct Options {
     pub in_doubt_after: Duration,
     /// How long a partition move waits for a moment without transactions that have spilled, which it would abort.
     pub large_writers_wait: Duration,
-    /// Deliberately broken: commits are acknowledged before they are durable. The control of the crash tests.
-    #[doc(hidden)]
-    pub acknowledge_before_sync: bool,
-    /// Deliberately broken: partitions are written to while they go to another tablet, and after. A control.
-    #[doc(hidden)]
-    pub write_anywhere: bool,
-    /// Deliberately broken: reads are served whatever schema they were planned with. A control.
-    #[doc(hidden)]
-    pub trust_read_schemas: bool,
-    /// Deliberately broken: explicit row locks are neither checked nor taken. A control.
-    #[doc(hidden)]
-    pub ignore_row_locks: bool,
-    /// Deliberately broken: serializable transactions commit whatever has become of their reads. A control.
-    #[doc(hidden)]
-    pub skip_read_validation: bool,
-    /// Leaders hand over without their open transactions, as while a node of an older build is a member. A control.
-    #[doc(hidden)]
-    pub hand_over_without_transactions: bool,
-    /// Deliberately broken: a successor takes old transactions, but gets none of their writes. A control.
-    #[doc(hidden)]
-    pub forget_open_transactions: bool,
-    /// A control.
+    /// The rule that a test breaks. Release builds ignore it.
     #[doc(hidden)]
     pub broken: Option<Broken>,
-    #[doc(hidden)]
-    pub read_controls: latest::ReadControls,
-    #[doc(hidden)]
-    pub multi_controls: crate::replication::multi::Controls,
 }
 
 impl Default for Options {
@@ -259,16 +234,7 @@ impl Default for Options {
             aborts_remembered_max: limits::ABORTED_REMEMBERED_MAX,
             in_doubt_after: Duration::from_secs(10),
             large_writers_wait: Duration::from_secs(600),
-            acknowledge_before_sync: false,
-            write_anywhere: false,
-            trust_read_schemas: false,
-            ignore_row_locks: false,
-            skip_read_validation: false,
-            hand_over_without_transactions: false,
-            forget_open_transactions: false,
             broken: None,
-            read_controls: Default::default(),
-            multi_controls: Default::default(),
         }
     }
 }
@@ -367,7 +333,7 @@ impl Transactions {
     /// Whether a test has left a rule out.
     #[inline]
     pub(crate) fn is_broken(&self, rule: Broken) -> bool {
-        self.0.options.broken == Some(rule)
+        rule.is_selected(self.0.options.broken)
     }
 
     /// The tree below.

@@ -14,7 +14,7 @@
 //! A prepared KEY SHARE lock must not delay updates, so its key is replaced by a marker that only deletes look for.
 
 use super::{
-    Failure, Transactions,
+    Broken, Failure, Transactions,
     applying::Changes,
     pending::key_hash,
     state::State,
@@ -158,10 +158,10 @@ impl Transactions {
         Ok(())
     }
 
-    /// See [`Options::ignore_row_locks`](super::Options::ignore_row_locks).
+    /// See [`Broken::IgnoresRowLocks`].
     #[inline]
     pub(super) fn is_ignored(&self, write: &Write) -> bool {
-        self.0.options.ignore_row_locks && matches!(write.kind, WriteKind::Lock)
+        self.is_broken(Broken::IgnoresRowLocks) && matches!(write.kind, WriteKind::Lock)
     }
 
     /// Whether a commit without writes needs a record all the same: only that proves that no other leader has let a writer past

@@ -10,7 +10,7 @@
 //!
 //! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.
 
-use super::{Failure, ReadView, TableUse, Transactions, failure::table_changed};
+use super::{Broken, Failure, ReadView, TableUse, Transactions, failure::table_changed};
 use crate::{
     base::{ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
     catalog::Table,
@@ -73,7 +73,7 @@ impl Transactions {
     /// Fails with 40001 if the view's table, or one of `scanned`, had been changed by the view's snapshot. Call it after reading:
     /// the read may have waited for the commit of that very change.
     pub async fn check_schema(&self, view: &ReadView, scanned: &[TableUse]) -> Result<(), Failure> {
-        let checks = self.journal().is_replicated() && !self.0.options.trust_read_schemas;
+        let checks = self.journal().is_replicated() && !self.is_broken(Broken::TrustsReadSchemas);
         let Some(schema) = view.schema.filter(|_| checks) else { return Ok(()) };
         let closed = self.0.state.borrow().fences.closed();
         if let Some(closed) = closed {

@@ -14,7 +14,7 @@
 //! nothing any more.
 
 use super::{
-    Failure, Transactions,
+    Broken, Failure, Transactions,
     applying::Work,
     failure::{conflict, gone},
     follower::Found,
@@ -79,7 +79,7 @@ impl Transactions {
         self.check_accepts()?;
         let (proposed, end) =
             self.prepare_now(transaction, participants).inspect_err(|_| self.abort_open(transaction))?;
-        if !self.0.options.acknowledge_before_sync {
+        if !self.is_broken(Broken::AcknowledgesBeforeSync) {
             self.0.journal.durable(end).await?;
             self.note_confirmed_at(proposed);
         }
@@ -178,7 +178,7 @@ impl Transactions {
             if hurry {
                 self.0.journal.write_out();
             }
-            if !self.0.options.acknowledge_before_sync {
+            if !self.is_broken(Broken::AcknowledgesBeforeSync) {
                 self.0.journal.durable(end).await?;
             }
             self.apply_durable();

@@ -117,6 +117,7 @@ fn a_node_may_stop_at_any_disk_operation() {
 
 /// The control: the same tests must find a build that acknowledges before the sync.
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no switch that breaks a rule")]
 fn a_build_that_acknowledges_before_the_sync_is_caught() {
     let caught = (1..200).step_by(7).any(|stop_at| {
         let plan = crash::Plan { acknowledge_before_sync: true, ..plan(seed(), stop_at) };

@@ -37,7 +37,7 @@ use crate::{
         spans::push_key_value,
     },
     tablet::reads::BatchView,
-    txn::Snapshot,
+    txn::{Broken, Snapshot},
 };
 use std::slice;
 
@@ -344,7 +344,7 @@ impl Latest {
         let fetched =
             reads::fetch(shard.kv(), view, &[(tablet, key)]).await.pop().flatten().ok_or_else(needs_oracle)?;
         self.rows += 1;
-        self.has_newer = fetched.changed > snapshot && !shard.transactions().options().read_controls.ignore_newer_rows;
+        self.has_newer = fetched.changed > snapshot && !shard.transactions().is_broken(Broken::IgnoresNewerRows);
         if self.has_newer && self.rows > 1 { Err(needs_oracle()) } else { Ok(fetched.value) }
     }
 }

@@ -31,7 +31,7 @@ use crate::{
         spans::push_key_value,
     },
     tablet::reads::BatchView,
-    txn::ReadView,
+    txn::{Broken, ReadView},
 };
 use std::{cmp::Ordering, ops::Range, sync::Arc};
 
@@ -213,7 +213,7 @@ impl Reader<'_> {
             }
             has_keys.push(has_key);
         }
-        let is_latest = self.shard.transactions().options().read_controls.ignore_newer_rows;
+        let is_latest = self.shard.transactions().is_broken(Broken::IgnoresNewerRows);
         let view = BatchView { snapshot: self.view.snapshot, is_latest, catalog: self.planned_with };
         let mut fetched = reads::fetch(self.shard.kv(), view, &self.keys).await.into_iter();
         let types = join.stored.iter().map(|(data_type, _)| *data_type);

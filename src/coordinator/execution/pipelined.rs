@@ -34,7 +34,7 @@ use crate::{
         plan::{Body, Bound, Node, PointRead, Statement, coordinated::Nesting, expressions::of_aggregate},
     },
     tablet::reads::BatchView,
-    txn::{ReadView, latest::ReadControls},
+    txn::{Broken, ReadView},
 };
 use futures_lite::future::{or, try_zip};
 use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
@@ -159,8 +159,8 @@ impl QueriesAhead {
     }
 
     /// Keeps the jobs up to the first that has not succeeded.
-    fn keep(&mut self, jobs: Vec<Job>, snapshot: Option<Timestamp>, controls: ReadControls) {
-        let (asked, is_kept) = (jobs.len(), |job: &Job| job.rows.is_some() || controls.ignore_pipeline_order);
+    fn keep(&mut self, jobs: Vec<Job>, snapshot: Option<Timestamp>, ignores_order: bool) {
+        let (asked, is_kept) = (jobs.len(), |job: &Job| job.rows.is_some() || ignores_order);
         (self.done, self.snapshot) = (jobs.into_iter().take_while(is_kept).collect(), snapshot);
         let window = if self.done.len() < asked { Some(self.done.len() + 1) } else { self.window.map(|it| 4 * it) };
         self.window = window.filter(|window| *window < QUERIES_MAX);
@@ -242,8 +242,8 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
     if own_snapshot.is_none() {
         batches.into_keys().into_iter().for_each(|(tablet, key)| execution.transaction().note_read(tablet, key));
     }
-    let controls = core.shard.transactions().options().read_controls;
-    execution.state.ahead.queries.keep(jobs, own_snapshot.is_none().then_some(view.snapshot), controls);
+    let ignores_order = core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
+    execution.state.ahead.queries.keep(jobs, own_snapshot.is_none().then_some(view.snapshot), ignores_order);
     Ok(())
 }
 

@@ -27,7 +27,7 @@ use crate::{
         plan::{Body, MultiUse, PointRead, Statement},
     },
     tablet::reads::{BatchView, REPLY_BYTES},
-    txn::TableUse,
+    txn::{Broken, TableUse},
 };
 use std::collections::VecDeque;
 
@@ -154,7 +154,7 @@ pub async fn fetch(
         Some(left) => shard.env().timeout(left / 4, fetching).await.unwrap_or_default(),
         None => fetching.await,
     };
-    let keeps_order = view.is_latest && !shard.transactions().options().read_controls.ignore_pipeline_order;
+    let keeps_order = view.is_latest && !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
     let (asked, mut bytes) = (keys.len(), 0);
     ahead.rows.clear();
     for ((table, (_, key)), fetched) in tables.into_iter().zip(keys).zip(fetched) {

@@ -96,7 +96,7 @@ impl Session {
         }
         if !self.state.ahead.is_empty()
             && plain_read(&statement).is_none()
-            && !self.connection.core.shard.transactions().options().read_controls.ignore_pipeline_order
+            && !self.connection.core.shard.transactions().is_broken(crate::txn::Broken::IgnoresPipelineOrder)
         {
             self.state.ahead.clear();
         }

@@ -16,6 +16,7 @@ use crate::{
     error::Result,
     kv::Kv,
     replication::multi::{AppliedSet, proto::ReplicaStatus},
+    txn::Broken,
 };
 use std::collections::BTreeSet;
 
@@ -25,7 +26,7 @@ pub(super) async fn writes(kv: &Kv, base: &Catalog, catalog: &Catalog) -> Result
     if tables.is_empty()
         || router.network().is_none()
         || !router.is_enabled(Feature::IntegrityChecks)
-        || router.tablets().multi().controls().forgets_retired_storages
+        || router.tablets().own().is_broken(Broken::ForgetsRetiredStorages)
     {
         return Ok(Vec::new());
     }

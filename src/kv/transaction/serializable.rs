@@ -21,6 +21,7 @@ use crate::{
     catalog::{Catalog, Table},
     error::{Effect, Error, Result},
     rpc::{Reread, calls},
+    txn::Broken,
 };
 use futures_lite::future;
 use std::{
@@ -146,7 +147,7 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     let raising = all(lower.map(|(tablet, _)| reserve(tablet, to)).collect());
     let (raised, checked) = future::zip(raising, are_unchanged(transaction, recorded, Extent::AllRows, from, to)).await;
     raised?;
-    let is_broken = router.tablets().own().options().skip_read_validation;
+    let is_broken = router.tablets().own().is_broken(Broken::SkipsReadValidation);
     if checked? || is_broken { Ok(()) } else { Err(not_serializable()) }
 }
 

@@ -17,21 +17,3 @@ mod tests;
 
 pub use applied::{AppliedSet, ReplicaName};
 pub use stability::Stability;
-
-/// Deliberately broken behaviour, for the controls of the simulation.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Controls {
-    /// An operation counts for all earlier ones of its origin.
-    pub drops_gaps: bool,
-    /// Tombstones are purged by age alone.
-    pub purges_early: bool,
-    /// Now and then a mutation is applied twice.
-    pub applies_twice: bool,
-    /// A replica that was replaced while it was away is removed with the writes that only it has.
-    pub discards_evicted_replicas: bool,
-    /// A schema change does not record the storages that it retires, so late writes to them are not listed.
-    pub forgets_retired_storages: bool,
-    /// An origin stamps a write without reading the clocks of its quorum.
-    pub stamps_alone: bool,
-}

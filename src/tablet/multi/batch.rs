@@ -29,7 +29,7 @@ use crate::{
         proto::{Entry, MergeRequest, MutateRequest, Operation},
     },
     storage::lsm::View,
-    txn::{Changes, UnlockedWriter},
+    txn::{Broken, Changes, UnlockedWriter},
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
@@ -250,7 +250,7 @@ impl<'a> Batch<'a> {
         let id = operation.id.unwrap_or_default();
         self.bytes += size_of::<Operation>();
         self.state.applied.insert(id);
-        if self.replica.host.controls.drops_gaps {
+        if Broken::DropsGaps.is_selected(self.replica.host.broken) {
             self.state.applied.union(&AppliedSet::up_to(&[id]));
         }
         if !self.layout.peers.is_empty() {
@@ -290,7 +290,9 @@ impl<'a> Batch<'a> {
             let key = Bytes::from(key);
             let row = self.row(&mut draft, &key, mark).await?;
             let mut record = change.apply(row.new.as_deref(), self.replica.transactions().draw())?;
-            if self.replica.host.controls.applies_twice && self.replica.env().random_u64().is_multiple_of(64) {
+            if Broken::AppliesTwice.is_selected(self.replica.host.broken)
+                && self.replica.env().random_u64().is_multiple_of(64)
+            {
                 record = change.apply(Some(&record), self.replica.transactions().draw())?;
             }
             self.replica.host.sequencer.observe(merge::latest_stamp(&record)?);

@@ -13,6 +13,7 @@ use crate::{
     error::Result,
     replication::multi::AppliedSet,
     storage::lsm::Cursor,
+    txn::Broken,
 };
 use bytes::Bytes;
 use std::rc::Rc;
@@ -58,7 +59,7 @@ fn delivered(operations: &AppliedSet, layout: &Layout) -> AppliedSet {
 fn stable(replica: &Replica, layout: &Layout) -> Timestamp {
     let state = replica.state.borrow();
     match replica.is_ready() && !layout.established.is_empty() {
-        _ if replica.host.controls.purges_early => state.promise,
+        _ if Broken::PurgesEarly.is_selected(replica.host.broken) => state.promise,
         true => replica.stability.borrow().mark(&layout.peer_names(), state.promise).max(state.mark),
         false => state.mark,
     }

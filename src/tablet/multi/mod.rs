@@ -69,8 +69,8 @@ use crate::{
     cluster::{Topology, proto::Proto},
     env::Env,
     error::{Error, NotOwner, Result},
-    replication::multi::{Controls, proto::CoreStatus},
-    txn::{PeerClocks, Sequencer, Snapshot},
+    replication::multi::proto::CoreStatus,
+    txn::{Broken, PeerClocks, Sequencer, Snapshot},
 };
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -122,7 +122,7 @@ struct Host {
     paused_nodes: RefCell<BTreeSet<NodeId>>,
     replica_count: Cell<usize>,
     index_key: IndexKey,
-    controls: Controls,
+    broken: Option<Broken>,
     salvage: salvage::Progress,
 }
 
@@ -199,7 +199,7 @@ impl Multi {
         storage: Replication,
         node_sequencer: Arc<Sequencer>,
         index_key: IndexKey,
-        controls: Controls,
+        broken: Option<Broken>,
     ) -> Multi {
         let env = storage.env().clone();
         let raft = if let Replication::Raft(replicas) = &storage { Some(replicas.clone()) } else { None };
@@ -216,7 +216,7 @@ impl Multi {
             paused_nodes,
             replica_count,
             index_key,
-            controls,
+            broken,
             salvage,
         };
         Multi { host: Rc::new(host), storage, replicas: RefCell::default(), is_closed: Cell::new(false) }
@@ -267,12 +267,6 @@ impl Multi {
     /// Access to the writes that replication can no longer deliver.
     pub fn salvage(&self) -> Salvage<'_> {
         Salvage(self)
-    }
-
-    /// The broken behaviour that a simulation has asked for.
-    #[doc(hidden)]
-    pub fn controls(&self) -> Controls {
-        self.host.controls
     }
 
     fn stop(&self, tablet: TabletId) {

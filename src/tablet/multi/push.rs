@@ -30,6 +30,7 @@ use crate::{
         proto::{MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId, PushRequest, Summary},
         relay::Relay,
     },
+    txn::Broken,
 };
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
@@ -311,7 +312,7 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
         return Err(quorum.too_few(|peer| quorum.is_live(peer)));
     }
     let follows_read = request.follows_read && quorum.wanted() == quorum.acks;
-    if quorum.wanted() > 1 && !follows_read && !replica.host.controls.stamps_alone {
+    if quorum.wanted() > 1 && !follows_read && !Broken::StampsAlone.is_selected(replica.host.broken) {
         request.after = request.after.max(order::latest_of_quorum(replica, &request).await?.0);
     }
     if quorum.wanted() > 1 && quorum.layout.topology.is_enabled(Feature::IntegrityChecks) {

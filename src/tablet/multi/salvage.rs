@@ -30,6 +30,7 @@ use crate::{
     },
     storage::lsm::{Latest, Lsm, View},
     tablet::raft::Service,
+    txn::Broken,
 };
 use bytes::Bytes;
 use std::{
@@ -78,7 +79,7 @@ impl Salvage<'_> {
         let stored = host.raft.as_ref().and_then(|raft| raft.replica(tablet));
         // One that is out of service does not tell its mode.
         let is_multi = stored.as_ref().map_or_else(|| host.topology().is_multi(tablet), |stored| stored.is_private());
-        if !is_multi || host.controls.discards_evicted_replicas {
+        if !is_multi || Broken::DiscardsEvictedReplicas.is_selected(host.broken) {
             return true;
         }
         self.0.stop(tablet);

@@ -127,7 +127,7 @@ impl Replicas {
     async fn prepare(&self, replica: &Rc<Replica>, term: Term) {
         let is_elected = || replica.may_lead() == Some(term);
         // All earlier entries are applied, but the rows of their SSTables can be read only once the files are written.
-        while self.0.common.options.broken != Some(crate::txn::Broken::ServesBeforeIngestion)
+        while !crate::txn::Broken::ServesBeforeIngestion.is_selected(self.0.common.options.broken)
             && is_elected()
             && let Some(lsm) = replica.lsm()
             && lsm.ingested().await.is_err()

@@ -7,7 +7,7 @@ use crate::{
         time::Timestamp,
     },
     replication::raft::{ReplicaId, Term},
-    txn::Transactions,
+    txn::{Broken, Transactions},
 };
 use std::rc::Rc;
 
@@ -50,7 +50,8 @@ impl Replicas {
         let Some(replica) = self.elective(tablet) else { return false };
         let Some(term) = replica.leads() else { return false };
         let follower = follower.map(|it| (ReplicaId { node: it.node, incarnation: it.incarnation }, Term(it.term)));
-        self.0.common.options.read_controls.trust_leadership || replica.group.borrow().leads_with(term, follower)
+        Broken::TrustsLeadership.is_selected(self.0.common.options.broken)
+            || replica.group.borrow().leads_with(term, follower)
     }
 
     /// Whether this core's replica of a Raft tablet has applied the `index` that closed `at`, and so may be read at that timestamp
@@ -61,7 +62,8 @@ impl Replicas {
     pub fn has_applied(&self, tablet: TabletId, index: u64, at: Timestamp) -> bool {
         let Some(replica) = self.elective(tablet) else { return false };
         let has_rows = replica.lsm().is_some_and(|lsm| lsm.unwritten_commit().is_none_or(|commit| commit > at));
-        let has_applied = replica.applied() >= index || self.0.common.options.read_controls.ignore_follower_lag;
+        let has_applied =
+            replica.applied() >= index || Broken::IgnoresFollowerLag.is_selected(self.0.common.options.broken);
         let is_ready = has_rows && has_applied && replica.group.borrow().is_applied_voter();
         replica.serves_closed_reads.update(|serves| serves || is_ready);
         is_ready && !replica.integrity.is_damaged()

@@ -165,7 +165,7 @@ impl Replicas {
         let has_data = entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_)));
         if has_data
             && replica.lsm().is_some_and(|lsm| lsm.is_behind_on_ingestion())
-            && self.0.common.options.broken != Some(txn::Broken::UnboundedIngestion)
+            && !txn::Broken::UnboundedIngestion.is_selected(self.0.common.options.broken)
         {
             return false;
         }

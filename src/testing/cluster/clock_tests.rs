@@ -6,12 +6,15 @@ use super::{
     workload::divergence,
     *,
 };
-use crate::coordinator::{Export, RecordKey, RestoreStep};
+use crate::{
+    coordinator::{Export, RecordKey, RestoreStep},
+    txn::Broken,
+};
 
 const HOUR: i64 = 3600;
 const CREATE: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) WITH (replication = 'multi')";
 const ALONE: &str = "SET distdb.write_quorum = 'one'; SET distdb.read_quorum = 'one'";
-const STAMPS_ALONE: Adjust = |options| options.transactions.multi_controls.stamps_alone = true;
+const STAMPS_ALONE: Adjust = |options| options.transactions.broken = Some(Broken::StampsAlone);
 
 fn upsert(value: &str) -> String {
     format!("INSERT INTO t VALUES (1, '{value}') ON CONFLICT (k) DO UPDATE SET v = excluded.v")

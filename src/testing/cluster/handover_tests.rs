@@ -10,6 +10,7 @@ use crate::{
     cluster::{Change, Reads, Settings},
     coordinator::{DEFAULT_NAMESPACE, RecordKey, Session, TransactionOptions},
     node::client::run_script,
+    txn::Broken,
 };
 use std::cell::RefCell;
 
@@ -167,7 +168,7 @@ fn nodes_that_join_and_leave_fail_no_transaction() {
 /// The control.
 #[test]
 fn a_rolling_restart_without_the_handover_of_transactions_fails_some() {
-    let adjust: Adjust = |options| options.transactions.hand_over_without_transactions = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::BareHandover);
     let failures = failures(Plan { adjust, ..plan(1) }, "", async |scenario, load| scenario.restart_each(load).await);
     assert!(failures.iter().any(|failure| failure.contains("taken over by another replica")), "{failures:#?}");
 }
@@ -196,7 +197,7 @@ fn sum_after_restarts(adjust: Adjust) -> (Option<SqlState>, i64) {
 fn an_idle_transaction_keeps_its_writes() {
     assert_eq!(sum_after_restarts(|_| {}), (None, 400));
     // The control: the next leaders lack its writes, and say so.
-    let forgotten = sum_after_restarts(|options| options.transactions.forget_open_transactions = true);
+    let forgotten = sum_after_restarts(|options| options.transactions.broken = Some(Broken::ForgetsOpenTransactions));
     assert_eq!(forgotten, (Some(SqlState::SERIALIZATION_FAILURE), 0));
 }
 

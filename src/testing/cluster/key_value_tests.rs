@@ -10,6 +10,7 @@ use crate::{
     coordinator::{Coordinator, DEFAULT_NAMESPACE, RecordKey, TransactionHandle, TransactionOptions},
     error::Result,
     kv::records::RecordLayout,
+    txn::Broken,
 };
 
 fn bookings(seed: u64) -> Plan {
@@ -27,7 +28,7 @@ fn no_room_is_booked_twice() {
 
 #[test]
 fn write_skew_without_row_locks_is_caught() {
-    let adjust: Adjust = |options| options.transactions.ignore_row_locks = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresRowLocks);
     found(|seed| Plan { adjust, faults: 2, ..bookings(seed) }, &["is booked twice"]);
 }
 

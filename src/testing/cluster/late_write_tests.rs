@@ -12,6 +12,7 @@ use crate::{
     cluster::Change,
     coordinator::{PartitionAction, TableName},
     replication::multi::proto::ReplicaStatus,
+    txn::Broken,
 };
 use std::path::PathBuf;
 
@@ -116,7 +117,7 @@ fn the_writes_of_a_replaced_replica_are_merged() {
 
 #[test]
 fn discarding_a_replaced_replica_is_caught() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.discards_evicted_replicas = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::DiscardsEvictedReplicas);
     outlast_replacement(adjust, "1=old 2=old 3=later");
 }
 
@@ -360,7 +361,7 @@ fn a_multi_leader_replica_lists_its_late_writes_to_a_retired_storage() {
 
 #[test]
 fn forgetting_a_retired_storage_is_caught() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
     miss_schema_change(Plan { adjust, ..plan(1) }, LEADER, REWRITE, "");
     miss_schema_change(Plan { adjust, ..plan(1) }, LOOSE, TRUNCATE, "");
 }
@@ -372,19 +373,19 @@ fn is_cut_off_for_long(plan: &Plan) -> bool {
 
 #[test]
 fn random_runs_find_a_discarded_replica() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.discards_evicted_replicas = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::DiscardsEvictedReplicas);
     found_unaided(is_cut_off_for_long, adjust, &["of late_kept is neither there nor listed"]);
 }
 
 #[test]
 fn random_runs_find_a_forgotten_storage() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
     found_unaided(is_cut_off_for_long, adjust, &["is neither there nor listed"]);
 }
 
 #[test]
 fn random_runs_find_a_forgotten_storage_of_a_leader_table() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.forgets_retired_storages = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
     let is_tried = |plan: &Plan| plan.leader_tables && plan.long_partition.is_some_and(|time| time.as_secs() > 10);
     found_unaided(is_tried, adjust, &["of led_async is neither there nor listed"]);
 }

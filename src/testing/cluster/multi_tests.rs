@@ -17,7 +17,7 @@ use crate::{
     coordinator::{PartitionAction, Session, TableName},
     replication::multi::{AppliedSet, proto::ReplicaStatus},
     storage::lsm::Direction,
-    txn::ReadView,
+    txn::{Broken, ReadView},
 };
 use std::ops::Bound;
 
@@ -54,7 +54,7 @@ fn replicas_follow_the_nodes_that_come_and_go() {
 
 #[test]
 fn dropping_a_gap_is_caught() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.drops_gaps = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::DropsGaps);
     found(
         |seed| Plan { adjust, kinds: &[Fault::ProcessKilled], faults: 3, ..multi(seed) },
         &["fingerprints", "is lost"],
@@ -63,7 +63,7 @@ fn dropping_a_gap_is_caught() {
 
 #[test]
 fn purging_a_tombstone_early_is_caught() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.purges_early = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::PurgesEarly);
     with_table_of(Plan { adjust, ..plan(1) }, |Scenario { env, machines, .. }| async move {
         let (mut own, away) = (session(&machines.all[0]), &machines.all[2]);
         run_all(&mut own, &[LOOSE, "INSERT INTO t VALUES (1, '')"]).await;
@@ -138,7 +138,7 @@ fn partitions_move_between_tablets_and_back_while_they_are_written() {
 
 #[test]
 fn applying_an_increment_twice_is_caught() {
-    let adjust: Adjust = |options| options.transactions.multi_controls.applies_twice = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::AppliesTwice);
     found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], faults: 3, ..multi(seed) }, &["a counter is"]);
 }
 

@@ -7,7 +7,7 @@ use super::{
     tests::plan,
     workload::number,
 };
-use crate::{base::sqlstate::SqlState, coordinator::Fetch, node::client::run_script};
+use crate::{base::sqlstate::SqlState, coordinator::Fetch, node::client::run_script, txn::Broken};
 use futures_lite::future::zip;
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -82,7 +82,7 @@ fn a_joined_page_is_one_current_snapshot() {
 
 #[test]
 fn control_a_page_that_is_joined_to_the_latest_rows_is_torn() {
-    assert!(wrong_pages(THREE_NODES, |options| options.transactions.read_controls.ignore_newer_rows = true) > 0);
+    assert!(wrong_pages(THREE_NODES, |options| options.transactions.broken = Some(Broken::IgnoresNewerRows)) > 0);
 }
 
 /// Whether a transaction that reads a page and then writes may commit after another one has made a change meanwhile.

@@ -93,7 +93,7 @@ fn a_deposed_leader_gives_no_latest_row() {
     assert_eq!(deposed_leader_answers(|options| adjust_raft(options, |raft| raft.check_quorum = false)), [false; 2]);
     let control: Adjust = |options| {
         adjust_raft(options, |raft| raft.check_quorum = false);
-        options.transactions.read_controls.trust_leadership = true;
+        options.transactions.broken = Some(Broken::TrustsLeadership);
     };
     assert_eq!(deposed_leader_answers(control), [true; 2]);
 }

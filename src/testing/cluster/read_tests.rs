@@ -25,7 +25,7 @@ use crate::{
         raft::FollowerTerm,
         reads::{BatchView, REPLY_BYTES},
     },
-    txn::TableUse,
+    txn::{Broken, TableUse},
 };
 use std::cell::RefCell;
 
@@ -330,38 +330,38 @@ fn a_leader_without_a_majority_is_found_out() {
     // It never steps down by itself, as if it stood still.
     let adjust: Adjust = |options| {
         adjust_raft(options, |raft| raft.check_quorum = false);
-        options.transactions.read_controls.trust_leadership = true;
+        options.transactions.broken = Some(Broken::TrustsLeadership);
     };
     check_control(adjust, &[Reader::Point], Trouble::Isolation, "a read is stale");
 }
 
 #[test]
 fn a_node_that_ignores_its_peers_is_found_out() {
-    let adjust: Adjust = |options| options.transactions.read_controls.ignore_peers = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPeers);
     check_control(adjust, &[Reader::Scan], Trouble::Isolation, "a read is stale");
 }
 
 #[test]
 fn a_join_of_newer_rows_is_found_out() {
-    let adjust: Adjust = |options| options.transactions.read_controls.ignore_newer_rows = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresNewerRows);
     check_control(adjust, &[Reader::Join], Trouble::Faults, "a read is torn");
 }
 
 #[test]
 fn a_pipeline_out_of_order_is_found_out() {
-    let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPipelineOrder);
     check_control(adjust, &[Reader::Pipeline], Trouble::Faults, "out of order");
 }
 
 #[test]
 fn queries_that_ran_ahead_of_one_which_ran_alone_are_found_out() {
-    let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPipelineOrder);
     check_control(adjust, &[Reader::Queries], Trouble::Faults, "out of order");
 }
 
 #[test]
 fn a_follower_that_lags_is_found_out() {
-    let adjust: Adjust = |options| options.transactions.read_controls.ignore_follower_lag = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresFollowerLag);
     check_control(adjust, &[Reader::Closed], Trouble::Faults, "a read is");
 }
 

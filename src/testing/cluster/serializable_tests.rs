@@ -4,6 +4,7 @@ use super::{
     tests::{found, plan},
     *,
 };
+use crate::txn::Broken;
 
 fn shifts(seed: u64) -> Plan {
     Plan { clients: 0, serializable_clients: 4, ..plan(seed) }
@@ -20,7 +21,7 @@ fn serializable_transactions_show_no_write_skew() {
 
 #[test]
 fn write_skew_and_phantoms_without_validation_are_caught() {
-    let adjust: Adjust = |options| options.transactions.skip_read_validation = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SkipsReadValidation);
     for anomaly in ["write skew", "a phantom"] {
         found(|seed| Plan { adjust, faults: 2, ..shifts(seed) }, &[anomaly]);
     }

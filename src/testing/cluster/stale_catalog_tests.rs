@@ -5,6 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
+use crate::txn::Broken;
 
 const TABLE: &str = "DROP TABLE IF EXISTS d, fresh; CREATE TABLE d (id INT PRIMARY KEY, a INT); CREATE INDEX d_a ON d (a); \
                      INSERT INTO d SELECT g, g FROM generate_series(1, 20) g";
@@ -60,7 +61,7 @@ fn a_node_that_missed_a_schema_change_answers_from_the_new_schema() {
 
 #[test]
 fn a_tablet_that_trusts_the_schema_of_a_read_is_caught() {
-    let adjust: Adjust = |options| options.transactions.trust_read_schemas = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsReadSchemas);
     with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
         assert_eq!(after_missing(&scenario, TRUNCATE, BY_KEY).await, "Int4(7)\nSELECT 1");
     });

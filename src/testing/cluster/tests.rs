@@ -157,14 +157,14 @@ fn who_reads_from_a_deposed_leader_is_caught() {
 
 #[test]
 fn who_writes_to_a_partition_that_leaves_is_caught() {
-    let adjust: Adjust = |options| options.transactions.write_anywhere = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::WritesAnywhere);
     let expected = [STALE, LOST, TORN].concat();
     found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], ..plan(seed) }, &expected);
 }
 
 #[test]
 fn who_applies_before_anything_is_persisted_is_caught() {
-    let adjust: Adjust = |options| options.transactions.acknowledge_before_sync = true;
+    let adjust: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::AcknowledgesBeforeSync);
     let expected = [LOST, TORN].concat();
     found(|seed| Plan { adjust, kinds: &[Fault::PowerLostEverywhere], ..slow_disks(seed) }, &expected);
 }
