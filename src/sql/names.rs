@@ -2,7 +2,7 @@
 
 use super::{
     expr::functions::quote::literal,
-    parse::keywords::{self, Category},
+    keywords::{self, Category},
 };
 use crate::{
     base::limits::IDENTIFIER_BYTES_MAX,

@@ -11,6 +11,7 @@ pub mod drop;
 pub mod extension;
 pub mod from_query;
 pub mod schema;
+pub mod settings;
 pub mod target;
 pub mod view;
 

@@ -21,7 +21,6 @@ mod errors;
 mod expression;
 mod grants;
 mod identifiers;
-pub(super) mod keywords;
 mod lists;
 pub(crate) mod locking;
 pub(crate) mod modifiers;
@@ -53,6 +52,7 @@ pub(crate) mod views;
 mod walk;
 mod weight;
 
+use super::keywords;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},

@@ -9,7 +9,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        settings::stored::{AlterSettings, Change},
+        edit::settings::{AlterSettings, Change},
         utility::{Enclosing, Utility},
     },
 };

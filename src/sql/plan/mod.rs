@@ -1,19 +1,20 @@
 //! The physical plan: a tree of operators, cut at [`Node::Gather`] into fragments that run on the cores that hold rows.
 
 pub mod coordinated;
+mod dml;
 pub mod estimate;
 pub mod exchange;
 pub mod expressions;
 pub mod logical;
-mod statement;
 pub mod statistics;
 pub mod window;
 pub(crate) mod write;
 
-pub use statement::{
-    Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, ExplainShape, Insert, MultiUse, OnConflict,
-    PointRead, Statement, Update,
-};
+pub use dml::{ChangeFound, ConflictUpdate, Delete, Insert, OnConflict, PointRead, Update};
+
+// The former paths of items that have moved to a higher layer.
+#[doc(hidden)]
+pub use super::statement::{Body, Explain, ExplainFormat, ExplainShape, MultiUse, Statement};
 
 use super::expr::{Aggregate, Expr};
 use crate::{

@@ -5,7 +5,6 @@
 
 mod check;
 mod definitions;
-pub(crate) mod stored;
 mod units;
 
 pub(crate) use check::{check_changeable, check_permitted, checked, schema_names};

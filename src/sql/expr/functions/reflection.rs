@@ -17,7 +17,7 @@ use crate::{
             registry::{Entry, Rows, ScalarKernel, scalar, set_of, table},
             resolve::Slot,
         },
-        parse::keywords::{self, Category},
+        keywords::{self, Category},
         system::{
             Viewer, acl, class, constraints,
             database::TABLESPACES,

@@ -1,6 +1,6 @@
 //! ALTER SYSTEM, ALTER DATABASE and ALTER ROLE with SET or RESET: the settings that new sessions begin with.
 
-use super::{canonical, check_changeable, check_permitted, checked, unknown};
+use super::{CatalogEdit, Editor};
 use crate::{
     base::{
         ids::{DatabaseId, RoleId},
@@ -10,7 +10,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::statement::RoleName,
-        edit::{CatalogEdit, Editor},
+        settings::{canonical, check_changeable, check_permitted, checked, unknown},
     },
 };
 

@@ -1,0 +1,112 @@
+//! A planned statement: a query, a change of rows, or one of the statements that need no plan.
+
+use super::plan::{
+    ChangeFound, Delete, Field, Insert, Node, PointRead, Subplan, Update, estimate::Estimate, write::WritePlan,
+};
+use crate::base::types::DataType;
+use std::sync::Arc;
+
+/// A bound, planned statement, ready to run any number of times.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    pub body: Body,
+    /// Types of `$1`, `$2` …, all decided.
+    pub parameters: Vec<DataType>,
+    /// Columns of the rows it returns; empty for none.
+    pub fields: Vec<Field>,
+    /// Tables it was planned with (id and descriptor version): when one changed, it is planned again.
+    pub dependencies: Vec<(crate::base::ids::TableId, u32)>,
+    /// Whether it asks for the size of a table or database, which must be estimated before it runs.
+    pub reads_sizes: bool,
+    pub multi_use: MultiUse,
+    /// Subqueries in expressions. Those that are run once are run before the statement, in this order; their values are
+    /// `Context::subplans`, and later ones may use earlier ones.
+    pub subplans: Arc<[Subplan]>,
+    /// What the optimizer expects of the plan in `body`.
+    pub estimate: Estimate,
+    /// The privileges that it takes to run it.
+    pub needs: Vec<crate::sql::access::Need>,
+}
+
+/// Whether a statement reads or writes the rows of multi-leader tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MultiUse {
+    #[default]
+    None,
+    /// Beside those of other tables.
+    Mixed,
+    /// And of no other table, so it needs neither a snapshot nor the system tablet.
+    Only,
+}
+
+/// What a statement does.
+#[derive(Clone, Debug)]
+pub enum Body {
+    Query(Node),
+    /// A SELECT of one table's row by its whole primary key: the short path.
+    PointRead(PointRead),
+    Insert(Insert),
+    Update(Update),
+    Delete(Delete),
+    ChangeFound(ChangeFound),
+    /// Any change through the write pipeline.
+    Write(Box<WritePlan>),
+    Explain(Explain),
+    /// Anything that changes the catalog.
+    Define(crate::sql::define::Define),
+    /// Transactions, settings, cursors, COPY, and so on.
+    Utility(crate::sql::utility::Utility),
+}
+
+impl Body {
+    /// Whether it changes rows.
+    pub fn is_change(&self) -> bool {
+        matches!(self, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) | Body::Write(_))
+    }
+
+    /// The name of a statement that changes rows, as tags and messages have it.
+    pub fn command(&self) -> &'static str {
+        match self {
+            Body::Insert(_) => "INSERT",
+            Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
+            Body::Write(write) => write.change.as_ref().map_or("SELECT", |change| change.source.command()),
+            _ => "DELETE",
+        }
+    }
+
+    /// The command tag of such a statement.
+    pub fn tag(&self, rows: u64) -> String {
+        match self.command() {
+            "INSERT" => format!("INSERT 0 {rows}"),
+            command => format!("{command} {rows}"),
+        }
+    }
+}
+
+/// EXPLAIN.
+#[derive(Clone, Debug)]
+pub struct Explain {
+    pub statement: Box<Statement>,
+    pub shape: ExplainShape,
+}
+
+/// What EXPLAIN is asked to show.
+#[derive(Clone, Copy, Debug)]
+pub struct ExplainShape {
+    /// Run the statement and show what happened.
+    pub analyze: bool,
+    pub verbose: bool,
+    pub costs: bool,
+    /// Beside what operators did, how long it took them.
+    pub timing: bool,
+    /// Figures of the whole run.
+    pub summary: bool,
+    pub format: ExplainFormat,
+}
+
+/// Forms of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExplainFormat {
+    Text,
+    Json,
+}
