@@ -92,6 +92,11 @@ impl Catalog {
         table.id == TABLE && self.records_table().is_some_and(|found| found.id == TABLE)
     }
 
+    /// Whether the key-value calls write the rows of this table.
+    pub fn is_namespace(&self, table: &Table) -> bool {
+        self.is_built_in(table) || self.namespace_schema() == Some(table.schema) && table.namespace_type().is_some()
+    }
+
     /// All tables but the built-in ones and the companions of salted tables.
     pub fn user_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables().filter(|table| !self.is_built_in(table) && !table.is_companion() && !self.is_divergent_ops(table))

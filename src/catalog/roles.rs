@@ -25,6 +25,24 @@ impl RoleId {
     pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
     /// `pg_signal_backend`: its members may stop the sessions of all but superusers.
     pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
+    /// `pg_monitor`: a member of the next three.
+    pub const MONITOR: RoleId = RoleId(3373);
+    /// `pg_read_all_settings`. No setting is hidden from other roles.
+    pub const READ_ALL_SETTINGS: RoleId = RoleId(3374);
+    /// `pg_read_all_stats`: its members see the sessions and statements of all roles.
+    pub const READ_ALL_STATS: RoleId = RoleId(3375);
+    /// `pg_stat_scan_tables`. No function needs it.
+    pub const STAT_SCAN_TABLES: RoleId = RoleId(3377);
+    /// The predefined roles that take members.
+    pub const GRANTABLE: [RoleId; 7] = [
+        RoleId::SIGNAL_BACKEND,
+        RoleId::READ_ALL_DATA,
+        RoleId::WRITE_ALL_DATA,
+        RoleId::MONITOR,
+        RoleId::READ_ALL_SETTINGS,
+        RoleId::READ_ALL_STATS,
+        RoleId::STAT_SCAN_TABLES,
+    ];
     /// `pg_database_owner`.
     pub const DATABASE_OWNER: RoleId = RoleId(6171);
     /// No role has this id, so it has no privileges, not even those of PUBLIC.
@@ -37,10 +55,10 @@ const PREDEFINED: [(RoleId, &str); 12] = [
     (RoleId::WRITE_ALL_DATA, "pg_write_all_data"),
     (RoleId::SIGNAL_BACKEND, "pg_signal_backend"),
     (RoleId::DATABASE_OWNER, "pg_database_owner"),
-    (RoleId(3373), "pg_monitor"),
-    (RoleId(3374), "pg_read_all_settings"),
-    (RoleId(3375), "pg_read_all_stats"),
-    (RoleId(3377), "pg_stat_scan_tables"),
+    (RoleId::MONITOR, "pg_monitor"),
+    (RoleId::READ_ALL_SETTINGS, "pg_read_all_settings"),
+    (RoleId::READ_ALL_STATS, "pg_read_all_stats"),
+    (RoleId::STAT_SCAN_TABLES, "pg_stat_scan_tables"),
     (RoleId(4544), "pg_checkpoint"),
     (RoleId(4569), "pg_read_server_files"),
     (RoleId(4570), "pg_write_server_files"),
@@ -56,7 +74,13 @@ static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(|| {
         can_log_in: true,
         ..Role::new(RoleId::ADMINISTRATOR, ADMINISTRATOR_NAME)
     };
-    std::iter::once(administrator).chain(PREDEFINED.map(|(id, name)| Role::new(id, name))).collect()
+    let of_monitor = [RoleId::READ_ALL_SETTINGS, RoleId::READ_ALL_STATS, RoleId::STAT_SCAN_TABLES]
+        .map(|role| Membership { role, grantor: RoleId::ADMINISTRATOR, is_admin: false });
+    let predefined = PREDEFINED.map(|(id, name)| Role {
+        member_of: if id == RoleId::MONITOR { of_monitor.to_vec() } else { Vec::new() },
+        ..Role::new(id, name)
+    });
+    std::iter::once(administrator).chain(predefined).collect()
 });
 
 /// A user, or a group of users.
@@ -184,6 +208,12 @@ impl Roles {
         let mut settings: Vec<_> = all.filter(|setting| setting.database.is_none_or(|it| it == database)).collect();
         settings.sort_by_key(|setting| (setting.role.is_some(), setting.database.is_some()));
         settings
+    }
+
+    /// Whether [`Roles::settings_of`] may have this setting for any database. It allocates nothing.
+    pub fn may_have_setting(&self, role: RoleId, name: &str) -> bool {
+        let mut holders = [RoleId::ADMINISTRATOR, role].into_iter().filter_map(|id| self.stored.get(&id));
+        holders.any(|holder| holder.settings.iter().any(|setting| setting.name == name))
     }
 
     /// Whether clients must log in. They must from the moment that the administrator has a password.

@@ -179,6 +179,18 @@ impl Access<'_> {
         self.check(principal, |catalog, role| require(catalog, role, namespace_table(catalog, namespace)?, privileges))
     }
 
+    /// Fails with 25006 if its SQL sessions in the namespace's database would begin read-only.
+    pub fn check_writable(self, principal: &Principal, namespace: &str) -> Result<()> {
+        if !self.with_catalog(|catalog| is_read_only(catalog, principal.role(), namespace)) {
+            return Ok(());
+        }
+        Err(Error::new(
+            SqlState::READ_ONLY_SQL_TRANSACTION,
+            "cannot change or lock a record in a read-only transaction",
+        )
+        .with_hint("Reset default_transaction_read_only with ALTER ROLE, ALTER DATABASE or ALTER SYSTEM."))
+    }
+
     /// Fails with 42501 unless it has these privileges on a table.
     pub async fn check_table(self, principal: &Principal, name: &TableName, privileges: Privileges) -> Result<()> {
         if !self.is_administrator(principal) {
@@ -233,6 +245,19 @@ fn require(catalog: &Catalog, role: RoleId, table: &Table, privileges: Privilege
         catalog.require(role, database, Privileges::CONNECT)?;
     }
     catalog.require_on_table(role, table.id, privileges)
+}
+
+/// A request opens no session, so it reads the stored setting each time.
+fn is_read_only(catalog: &Catalog, role: RoleId, namespace: &str) -> bool {
+    const SETTING: &str = "default_transaction_read_only";
+    if !catalog.roles().may_have_setting(role, SETTING) {
+        return false;
+    }
+    // Another node may just have created the namespace.
+    let schema = namespace_table(catalog, namespace).map_or(catalog.namespace_schema(), |table| Some(table.schema));
+    let Some(schema) = schema.and_then(|id| catalog.schema(id)) else { return false };
+    let settings = catalog.roles().settings_of(role, schema.database);
+    settings.iter().rfind(|setting| setting.name == SETTING).is_some_and(|setting| setting.value == "on")
 }
 
 /// Why a role cannot log in. Only the audit log tells the first four apart.

@@ -2,7 +2,7 @@
 //!
 //! They work on the rows of `kv.records` whose tablets this core leads, and fail with 55000 for others. Writes are blind: the last
 //! one wins. A batch is atomic, and durable when its call returns, except with [`Shard::local_batch_unsynced`]. Writes also fail
-//! with 55000 if the table has an index or a further column. [`records`] does the work.
+//! with 55000 if the table has an index, a trigger or a further column. [`records`] does the work.
 //!
 //! If `kv.records` is a multi-leader table, they work on every core that has a replica. Reads then ask that replica alone, writes
 //! wait for the table's write quorum, and a batch is atomic only within one tablet and up to 1 MiB.

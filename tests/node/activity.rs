@@ -115,6 +115,12 @@ fn secrets_are_hidden(watcher: &mut Client, nodes: [&Node; 3]) {
     watcher.batch_execute("SET ROLE guest").unwrap();
     assert_eq!(value(watcher, &text), "<insufficient privilege>");
     assert_eq!(value(watcher, "SELECT count(*) FROM pg_stat_statements WHERE query ~ 'watched'"), "0");
+    for role in ["pg_read_all_stats", "pg_monitor"] {
+        let script = format!("RESET ROLE; CREATE ROLE in_{role} IN ROLE {role}; SET ROLE in_{role}");
+        watcher.batch_execute(&script).unwrap();
+        assert_eq!(value(watcher, &text), "CREATE ROLE guest PASSWORD '********'");
+        assert_eq!(value(watcher, "SELECT count(*) FROM pg_stat_statements WHERE query ~ '^CREATE ROLE guest'"), "1");
+    }
     assert_eq!(state(watcher, &format!("SELECT pg_terminate_backend({process})")), "42501");
     assert_eq!(state(watcher, "SELECT pg_stat_statements_reset()"), "42501");
 }

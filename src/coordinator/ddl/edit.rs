@@ -46,9 +46,7 @@ pub fn change_table(execution: &mut Execution<'_>, id: TableId, change: impl FnO
 
 /// Whether rows are also written without SQL statements: by replicas that merge them, or by the key-value calls.
 pub fn has_other_writers(catalog: &Catalog, table: &Table) -> bool {
-    table.is_multi()
-        || catalog.is_built_in(table)
-        || catalog.namespace_schema() == Some(table.schema) && table.namespace_type().is_some()
+    table.is_multi() || catalog.is_namespace(table)
 }
 
 /// Those writers evaluate no stored SQL, and know only indexes on columns and fields.
@@ -58,6 +56,8 @@ pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
     }
     let feature = if !table.checks.is_empty() {
         "a CHECK constraint"
+    } else if !table.triggers.is_empty() {
+        "a trigger"
     } else if table.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries()) {
         "this kind of index"
     } else if table.is_multi() && table.live_columns().any(|(_, column)| column.data_type.kind.user_oid().is_some()) {

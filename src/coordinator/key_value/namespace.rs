@@ -18,7 +18,7 @@ use crate::{
         value::Value,
         write::{Write, WriteKind, check_key_bytes},
     },
-    catalog::{Catalog, Column, Index, Keyspace, RECORDS_COLUMNS, Table},
+    catalog::{Catalog, Column, Index, Keyspace, RECORDS_COLUMNS, Table, trigger::TriggerEvent},
     error::{Error, Result},
     kv::{Kv, records::check_value},
     rpc::calls,
@@ -144,13 +144,15 @@ impl Namespace {
         Ok(Namespace {
             catalog: catalog.clone(),
             is_text: kind == TypeKind::Text,
-            is_plain: table.indexes.is_empty() && table.live_columns().count() == RECORDS_COLUMNS.len(),
+            is_plain: table.indexes.is_empty()
+                && table.triggers.is_empty()
+                && table.live_columns().count() == RECORDS_COLUMNS.len(),
             table: table.clone(),
             keyspace: keyspace.clone(),
         })
     }
 
-    /// Whether a row can be written without reading the old one.
+    /// Whether a row can be written without reading the old one or looking at triggers.
     pub fn is_plain(&self) -> bool {
         self.is_plain
     }
@@ -272,6 +274,19 @@ impl Namespace {
         self.check_encoding(value.unwrap_or_default())
     }
 
+    /// Fails with 0A000 if a put or delete would skip a trigger. CREATE TRIGGER refuses a namespace, but a catalog of an
+    /// earlier release may have one.
+    pub fn check_no_trigger(&self, is_delete: bool) -> Result<()> {
+        let events: &[TriggerEvent] =
+            if is_delete { &[TriggerEvent::Delete] } else { &[TriggerEvent::Insert, TriggerEvent::Update] };
+        let mut triggers = self.table.triggers.iter();
+        let skipped = triggers.find(|it| it.is_enabled(false) && it.events.iter().any(|event| events.contains(event)));
+        let Some(trigger) = skipped else { return Ok(()) };
+        let message =
+            format!("a key-value call cannot fire trigger \"{}\" of table \"{}\"", trigger.name, self.table.name);
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Write with SQL, or drop the trigger."))
+    }
+
     /// The only write that a change takes if the namespace [is plain](Namespace::is_plain).
     pub fn blind_write(&self, kv: &Kv, stored: Vec<u8>, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<Write> {
         check_value(kv, value)?;
@@ -368,5 +383,36 @@ pub(super) fn decode_key(mut columns: &[u8]) -> Result<[Vec<u8>; 2]> {
     match (decode_column(&mut columns), decode_column(&mut columns), columns) {
         (Some(partition), Some(clustering), []) => Ok([partition, clustering]),
         _ => Err(invalid("the cursor names no record", "Pass the `next` of the page before, unchanged.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::records::RecordLayout;
+    use serde_json::json;
+
+    #[test]
+    fn no_write_skips_a_stored_trigger() {
+        for (event, firing, refused) in [
+            ("Insert", "Origin", [true, false]),
+            ("Update", "Always", [true, false]),
+            ("Delete", "Origin", [false, true]),
+            ("Truncate", "Origin", [false, false]),
+            ("Insert", "Disabled", [false, false]),
+        ] {
+            let trigger = json!({
+                "oid": 20_001, "name": "guard", "function": 20_000, "timing": "Before", "events": [event], "for_each_row": false,
+                "columns": [], "arguments": [], "is_constraint": false, "deferral": "NotDeferrable", "firing": firing,
+            });
+            let mut catalog = Catalog::bootstrap(1);
+            let mut table = Table::clone(catalog.records_table().unwrap());
+            table.triggers.push(serde_json::from_value(trigger).unwrap());
+            catalog.put_table(table);
+            assert!(!RecordLayout::resolve(&catalog).unwrap().is_plain());
+            let namespace = Namespace::resolve(&Arc::new(catalog), DEFAULT_NAMESPACE).unwrap();
+            assert!(!namespace.is_plain());
+            assert_eq!([false, true].map(|is_delete| namespace.check_no_trigger(is_delete).is_err()), refused);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The library's calls on `kv.records`, whose keys have no clustering part, for keys of any core or node.
 //!
-//! Gets, and writes to a table without indexes or further columns, go to [`records`] without planning. Other writes are SQL
+//! Gets, and writes to a table without indexes, triggers or further columns, go to [`records`] without planning. Other writes are SQL
 //! statements, which maintain the indexes. So is the scan of a multi-leader table, or without the system tablet.
 
 use crate::{
@@ -90,7 +90,7 @@ impl Coordinator {
                 return Ok(());
             }
             let table = layout.table();
-            let is_unchanged = layout.is_plain() && table.checks.is_empty() && table.triggers.is_empty();
+            let is_unchanged = layout.is_plain() && table.checks.is_empty();
             if !is_unchanged || !table.foreign_keys.is_empty() || !self.shard().catalog().is_built_in(table) {
                 return Err(cannot_order("was changed or replaced"));
             }

@@ -219,6 +219,7 @@ impl RecordTransaction {
             let stored = namespace.stored_key(key)?;
             let columns = &stored[PREFIX_BYTES..];
             namespace.check_value(this.kv(), value)?;
+            namespace.check_no_trigger(value.is_none())?;
             let record = value.map(|value| Record::uncommitted(key, value, this.snapshot()));
             let replaced = this.accesses(namespace).and_then(|keys| keys.get(columns)?.write.as_ref()?.as_ref());
             let (before, after) = (replaced.map_or(0, Record::bytes), record.as_ref().map_or(0, Record::bytes));

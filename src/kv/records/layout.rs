@@ -83,6 +83,7 @@ impl RecordLayout {
             is_placed_by_key: table.partition_columns == Some(1),
             // Multi-leader replicas derive their indexes themselves.
             is_plain: (table.indexes.is_empty() || table.is_multi())
+                && table.triggers.is_empty()
                 && table.live_columns().count() == RECORDS_COLUMNS.len(),
             is_multi: table.is_multi(),
             table: table.clone(),
@@ -110,7 +111,7 @@ impl RecordLayout {
         [TableUse::of(&self.table)]
     }
 
-    /// Whether a row can be written without reading the old one: the table has neither indexes nor further columns.
+    /// Whether a row can be written without reading the old one: the table has no indexes, triggers or further columns.
     pub fn is_plain(&self) -> bool {
         self.is_plain
     }

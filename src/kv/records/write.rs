@@ -207,8 +207,8 @@ pub fn writable_layout(kv: &Kv) -> Result<Rc<RecordLayout>> {
     if layout.is_plain() {
         return Ok(layout);
     }
-    let message = format!("the table \"{}\" has an index or a further column", layout.table().name);
+    let message = format!("the table \"{}\" has an index, a trigger or a further column", layout.table().name);
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail("The shard-local writes do not read the old row, so they cannot maintain these.")
-        .with_hint("Write with Node::put, Node::batch or SQL, or drop the index or column."))
+        .with_hint("Write with Node::put, Node::batch or SQL, or drop the index, trigger or column."))
 }

@@ -6,7 +6,7 @@ use crate::{
     error::Result,
 };
 
-/// Fails with 42501 unless the principal may use the namespace in all these ways.
+/// Fails with 42501 unless the principal may use the namespace in all these ways, and with 25006 if it is read-only.
 #[inline]
 pub(in crate::server) async fn check_use(
     coordinator: &Coordinator,
@@ -15,6 +15,9 @@ pub(in crate::server) async fn check_use(
     uses: &[NamespaceUse],
 ) -> Result<()> {
     let access = coordinator.access();
+    if uses.iter().any(|wanted| *wanted != NamespaceUse::Read) {
+        access.check_writable(principal, namespace)?;
+    }
     let check = || uses.iter().try_for_each(|wanted| access.check_namespace(principal, namespace, *wanted));
     match check() {
         // Another node may just have created it.
@@ -34,7 +37,7 @@ pub(in crate::server) async fn check_change(
     change: RecordChange<'_>,
 ) -> Result<()> {
     if !coordinator.access().is_enabled() {
-        return Ok(());
+        return coordinator.access().check_writable(principal, namespace);
     }
     let is_delete = matches!(change, RecordChange::Write { value: None, .. });
     check_use(coordinator, principal, namespace, &[if is_delete { NamespaceUse::Delete } else { NamespaceUse::Write }])

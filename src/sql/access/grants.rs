@@ -16,6 +16,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         edit::target::{Finder, Kind, Target},
+        expr::registry,
         system,
     },
 };
@@ -172,9 +173,27 @@ pub(super) fn find_object(edit: &Edit<'_>, target: &Target) -> Result<Object> {
                 }
             },
         },
+        Kind::Function | Kind::Routine => match finder.find(target) {
+            Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION && names_built_in_function(edit, target) => {
+                let message = format!("the privileges of built-in function {} cannot be changed", name.name);
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
+                    "Every role may call the built-in functions. Those that affect other roles make their own checks.",
+                ));
+            }
+            found => found?.oid,
+        },
         _ => finder.find(target)?.oid,
     };
     catalog.object(oid).ok_or_else(|| Error::internal("an object has no descriptor"))
+}
+
+/// Built-in functions have no stable oids, under which the catalog could store their privileges.
+fn names_built_in_function(edit: &Edit<'_>, target: &Target) -> bool {
+    let mut named = registry::definitions().filter(|it| it.signature.name == target.name.name);
+    named.any(|it| match it.extension {
+        Some(extension) => edit.catalog.extension_named(edit.scope.database, extension).is_some(),
+        None => target.name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog"),
+    })
 }
 
 fn find_schema(edit: &Edit<'_>, name: &str) -> Result<SchemaId> {

@@ -198,7 +198,9 @@ pub(super) fn change_membership(edit: &mut Edit<'_>, change: &MembershipChange) 
         let role = edit.scope.role(&edit.catalog, role)?.id;
         require_admin(edit, role)?;
         for member in &change.members {
-            let member = edit.scope.role(&edit.catalog, member)?.id;
+            let member = edit.scope.role(&edit.catalog, member)?;
+            check_not_predefined(member)?;
+            let member = member.id;
             match change.is_grant {
                 true => add_member(edit, member, Membership { role, grantor, is_admin: change.admin_option })?,
                 false => remove_member(edit, member, role, change.admin_option),
@@ -213,11 +215,9 @@ fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()
     let roles = edit.catalog.roles();
     let (group, joining) = roles.get(new.role).zip(roles.get(member)).ok_or_else(lost_role)?;
     check_not_predefined(joining)?;
-    if group.is_predefined()
-        && ![RoleId::READ_ALL_DATA, RoleId::WRITE_ALL_DATA, RoleId::SIGNAL_BACKEND].contains(&group.id)
-    {
-        let hint =
-            "The predefined roles that take members are pg_read_all_data, pg_write_all_data and pg_signal_backend.";
+    if group.is_predefined() && !RoleId::GRANTABLE.contains(&group.id) {
+        let names = RoleId::GRANTABLE.map(|id| name_of(&edit.catalog, id)).join(", ");
+        let hint = format!("These predefined roles take members: {names}.");
         return Err(Error::unsupported(format_args!("membership in {}", group.name)).with_hint(hint));
     }
     if roles.memberships(new.role).contains(&member) {

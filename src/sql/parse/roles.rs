@@ -2,6 +2,7 @@
 
 use super::{
     dialect, grants, keywords,
+    normalize::without_passwords,
     scan::{Kind, Scanner},
     tokens,
     utility::Reader,
@@ -235,15 +236,22 @@ pub(super) fn without_password(error: Error, text: &str, scanner: Scanner<'_>) -
     }
 }
 
-/// The text of a statement about a role, with asterisks in place of its password, and without its comments.
+/// The text of a statement about a role, with asterisks in place of its password, and without its comments. In other
+/// definitions any string may be code or a part of it, so all are masked if there may be a password.
 pub(super) fn redacted(text: &str) -> Option<String> {
     let mut scanner = Scanner::new(text, 0..text.len());
-    password_offset(scanner.clone())?;
+    if password_offset(scanner.clone()).is_none() {
+        let first = scanner.next().ok()??;
+        let is_definition = ["create", "alter", "do"].iter().any(|word| first.text.eq_ignore_ascii_case(word));
+        return is_definition.then(|| without_passwords(text));
+    }
     let (mut words, mut is_secret) = (Vec::new(), false);
     while let Ok(Some(lexeme)) = scanner.next() {
         let is_string = matches!(lexeme.kind, Kind::String(_) | Kind::DollarString(_));
         words.push(if is_secret && is_string { "'********'" } else { lexeme.text });
-        is_secret = lexeme.text.eq_ignore_ascii_case("password");
+        // Also the value in `SET app.password TO`.
+        let is_assignment = lexeme.text == "=" || lexeme.text.eq_ignore_ascii_case("to");
+        is_secret = lexeme.text.eq_ignore_ascii_case("password") || is_secret && is_assignment;
     }
     Some(words.join(" "))
 }

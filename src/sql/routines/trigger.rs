@@ -61,6 +61,11 @@ impl CatalogEdit for CreateTrigger {
                     "Its writes are not part of a transaction, and arrive from other nodes without a session.",
                 ));
         }
+        if edit.catalog.is_namespace(&table) {
+            return Err(Error::unsupported(format_args!("a trigger on key-value table \"{}\"", table.name))
+                .with_detail("The key-value calls write its rows without evaluating SQL.")
+                .with_hint("Use a table outside the schema kv."));
+        }
         self.add(edit, &mut table)?;
         edit.catalog.put_table(table);
         Ok(())

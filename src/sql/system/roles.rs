@@ -32,8 +32,8 @@ const DEFAULT_ACL_OID_BASE: u32 = 1 << 29;
 /// All roles, with the predefined ones.
 pub(super) fn listed<'a>(viewer: &Viewer<'a>) -> impl Iterator<Item = &'a Role> + use<'a> {
     let roles = viewer.catalog.roles();
-    let predefined = [RoleId::SIGNAL_BACKEND, RoleId::DATABASE_OWNER, RoleId::READ_ALL_DATA, RoleId::WRITE_ALL_DATA];
-    roles.iter().chain(predefined.into_iter().filter_map(|id| roles.get(id)))
+    let predefined = RoleId::GRANTABLE.into_iter().chain([RoleId::DATABASE_OWNER]);
+    roles.iter().chain(predefined.filter_map(|id| roles.get(id)))
 }
 
 fn verifier(role: &Role) -> Option<String> {
@@ -84,7 +84,7 @@ fn users(viewer: &Viewer<'_>, password: fn(&Role) -> Option<String>) -> Vec<Row>
 
 fn groups(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut members = BTreeMap::<RoleId, Vec<RoleId>>::new();
-    for role in viewer.catalog.roles().iter() {
+    for role in listed(viewer) {
         role.member_of.iter().for_each(|it| members.entry(it.role).or_default().push(role.id));
     }
     let row = |group: &Role| {
@@ -94,7 +94,7 @@ fn groups(viewer: &Viewer<'_>) -> Vec<Row> {
 }
 
 fn members(viewer: &Viewer<'_>) -> Vec<Row> {
-    let all = viewer.catalog.roles().iter().flat_map(|role| role.member_of.iter().map(|it| (role.id, it)));
+    let all = listed(viewer).flat_map(|role| role.member_of.iter().map(|it| (role.id, it)));
     all.map(|(id, it)| row! { roleid: it.role, member: id, grantor: it.grantor, admin_option: it.is_admin }).collect()
 }
 

@@ -2,6 +2,7 @@
 
 mod callers;
 mod logins;
+mod records;
 mod roles;
 mod routes;
 mod statements;

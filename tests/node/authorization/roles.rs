@@ -155,6 +155,16 @@ fn attributes_hold_at_login(administrator: &mut Client, node: &Node) {
     }
 }
 
+const CODE_WITH_PASSWORDS: [&str; 6] = [
+    "CREATE FUNCTION rotate() RETURNS void LANGUAGE sql AS $$ALTER USER bob PASSWORD 'secret'$$; SELECT rotate()",
+    "CREATE PROCEDURE renew(word text = 'secret') LANGUAGE plpgsql \
+     AS 'BEGIN EXECUTE format(''ALTER USER bob PASSWORD %L'', word); END'; CALL renew()",
+    "DO $$ BEGIN ALTER USER bob PASSWORD 'secret'; END $$",
+    "DO $$ BEGIN EXECUTE 'CREATE TABLE made (a int); ALTER USER bob PASSWORD ''secret'''; END $$",
+    "DO $$ BEGIN CREATE PROCEDURE nested() LANGUAGE sql AS $b$ALTER USER bob PASSWORD 'secret'$b$; END $$",
+    "ALTER USER bob SET app.password TO 'secret'",
+];
+
 #[test]
 fn roles_hold_on_one_node_and_are_audited() {
     let folder = Folder::new();
@@ -175,6 +185,9 @@ fn roles_hold_on_one_node_and_are_audited() {
         let error = administrator.batch_execute(text).unwrap_err();
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }
+    for text in CODE_WITH_PASSWORDS {
+        expect(&mut administrator, text, "ok");
+    }
     drop(administrator);
     let (_, log) = node.terminate();
 
@@ -188,6 +201,7 @@ fn roles_hold_on_one_node_and_are_audited() {
         ("ddl", "distdb", "CREATE USER ann PASSWORD '********'"),
         ("ddl", "distdb", "CREATE ROLE \"two\nlines\""),
         ("ddl", "distdb", "DROP TABLE t"),
+        ("ddl", "distdb", "CREATE FUNCTION rotate() RETURNS void LANGUAGE sql AS '********'"),
         ("grant", "distdb", "REVOKE staff FROM ann"),
     ] {
         let is_it = |line: &Value| {
