@@ -107,6 +107,8 @@ impl SqlState {
     pub const IN_FAILED_SQL_TRANSACTION: SqlState = SqlState(*b"25P02");
     /// `25P03`
     pub const IDLE_IN_TRANSACTION_SESSION_TIMEOUT: SqlState = SqlState(*b"25P03");
+    /// `25P04`
+    pub const TRANSACTION_TIMEOUT: SqlState = SqlState(*b"25P04");
     /// `26000`
     pub const INVALID_SQL_STATEMENT_NAME: SqlState = SqlState(*b"26000");
     /// `28000`

@@ -26,7 +26,7 @@ mod state;
 pub(crate) mod vacuum;
 mod verify;
 
-use crate::{error::Result, rpc::Stop, shard::Shard};
+use crate::{base::ids::RoleId, error::Result, shard::Shard, sql::settings::REQUIRE_TLS};
 use jobs::auto_analyze::start_auto_analyze;
 use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
@@ -51,6 +51,7 @@ pub use session::{
     protocol::{Fetch, IdleLimit, Started, Watcher},
 };
 pub use state::{
+    activity::TlsInfo,
     audit::AuditKind,
     connection::{Notice, Startup},
     identity::Principal,
@@ -164,6 +165,15 @@ impl Coordinator {
         self.0.sessions_max.set(Some(sessions));
     }
 
+    /// Whether the stored setting `distdb.require_tls` is on for a client. Unknown names get the more general value.
+    pub fn requires_tls(&self, startup: &Startup) -> bool {
+        let catalog = self.shard().catalog();
+        let role = catalog.roles().named(&startup.user).map_or(RoleId::NOBODY, |role| role.id);
+        let database = catalog.database(&startup.database).map(|database| database.id).unwrap_or_default();
+        let stored = catalog.roles().settings_of(role, database);
+        stored.iter().rfind(|setting| setting.name == REQUIRE_TLS).is_some_and(|setting| setting.value == "on")
+    }
+
     /// Begins a session of the administrator under any name, or says why it may not: 3D000 for an unknown database, 22023 for a bad setting.
     pub fn open_session(&self, startup: Startup) -> Result<Session> {
         self.open_session_as(&Principal::trusted(), startup)
@@ -180,9 +190,14 @@ impl Coordinator {
         })
     }
 
-    /// Stops whatever the session with this process id runs, if the secret fits. It says nothing about success.
-    pub async fn cancel(&self, process_id: i32, secret: i32) {
-        if let Err(error) = self.0.stop(process_id, Stop { secret: Some(secret), ends: false }).await {
+    /// Gives a session the long cancel key of protocol 3.2 in place of its secret, unless the cluster has older nodes.
+    pub fn lengthen_cancel_key(&self, session: &Session) -> Option<Vec<u8>> {
+        self.0.lengthen_cancel_key(session.process_id())
+    }
+
+    /// Stops whatever the session with this process id runs, if the key fits. It says nothing about success.
+    pub async fn cancel(&self, process_id: i32, key: &[u8]) {
+        if let Err(error) = self.0.cancel_with_key(process_id, key).await {
             tracing::debug!(%error, "cancel request did not reach its core");
         }
     }

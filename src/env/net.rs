@@ -1,6 +1,6 @@
 //! Sockets: connections and who accepts them, UDP.
 
-use super::{glommio as real, sim};
+use super::{KeepaliveControl, glommio as real, sim};
 use futures_lite::{AsyncRead, AsyncWrite};
 use std::{
     io,
@@ -80,6 +80,14 @@ impl Socket {
         match &self.0 {
             StreamInner::Glommio(stream) => stream.local_addr(),
             StreamInner::Sim(stream) => Ok(stream.local_addr()),
+        }
+    }
+
+    /// Lets the caller change the TCP timers for as long as the connection is open.
+    pub fn keepalive_control(&self) -> KeepaliveControl {
+        match &self.0 {
+            StreamInner::Glommio(stream) => stream.keepalive_control(),
+            StreamInner::Sim(_) => KeepaliveControl::default(),
         }
     }
 

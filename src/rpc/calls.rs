@@ -186,6 +186,8 @@ family! {
     19 GetStatus -> Box<Status>, idempotent;
     /// Cancels a session's statement or ends the session. Replies whether the session exists.
     20 CancelSession { session: u32, how: Stop } -> bool, once;
+    /// [`CancelSession`] with the long key of protocol 3.2. Needs the feature `integrity_checks`.
+    226 CancelWithKey { session: u32, key: Vec<u8> } -> bool, once;
     /// Delivers a part of a tablet snapshot.
     26 InstallSnapshotPart { part: Vec<u8> } -> Vec<u8>, once;
     /// Makes a newer topology the current one. The first core stores it and passes it on to the others.

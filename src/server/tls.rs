@@ -2,13 +2,14 @@
 
 use crate::{
     base::{channel_binding::signature_hash, sqlstate::SqlState},
+    coordinator::TlsInfo,
     error::{Error, Result},
 };
 use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::{TlsAcceptor, server::TlsStream};
 use ring::digest;
 use rustls::{
-    ServerConfig,
+    CipherSuite, ProtocolVersion, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use std::{
@@ -66,6 +67,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
     pub fn is_tls(&self) -> bool {
         matches!(self, Stream::Tls(_))
     }
+
+    /// `None` without TLS.
+    pub fn tls_info(&self) -> Option<TlsInfo> {
+        let Stream::Tls(stream) = self else { return None };
+        let state = stream.get_ref().1;
+        Some(TlsInfo {
+            version: if state.protocol_version() == Some(ProtocolVersion::TLSv1_2) { "TLSv1.2" } else { "TLSv1.3" },
+            cipher: state.negotiated_cipher_suite().and_then(|suite| describe(suite.suite())),
+        })
+    }
+}
+
+/// OpenSSL's name of a cipher suite, and the bits of its key.
+fn describe(suite: CipherSuite) -> Option<(&'static str, i32)> {
+    Some(match suite {
+        CipherSuite::TLS13_AES_128_GCM_SHA256 => ("TLS_AES_128_GCM_SHA256", 128),
+        CipherSuite::TLS13_AES_256_GCM_SHA384 => ("TLS_AES_256_GCM_SHA384", 256),
+        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 => ("TLS_CHACHA20_POLY1305_SHA256", 256),
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 => ("ECDHE-ECDSA-AES128-GCM-SHA256", 128),
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384 => ("ECDHE-ECDSA-AES256-GCM-SHA384", 256),
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 => ("ECDHE-ECDSA-CHACHA20-POLY1305", 256),
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => ("ECDHE-RSA-AES128-GCM-SHA256", 128),
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 => ("ECDHE-RSA-AES256-GCM-SHA384", 256),
+        CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => ("ECDHE-RSA-CHACHA20-POLY1305", 256),
+        _ => return None,
+    })
 }
 
 fn broken() -> io::Error {

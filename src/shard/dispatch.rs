@@ -10,7 +10,7 @@ use crate::{
     env::{TaskClass, queue::Receiver, signal::Signal},
     error::{Effect, Error, Result},
     rpc::{
-        Dispatcher, Handling, Request, Response, Stop,
+        Dispatcher, Handling, Request, Response,
         activity::{ActivityReport, ActivityRequest},
         calls::{self, CoreReply, CoreRequest},
         codec::{self, Place, Refused},
@@ -28,7 +28,8 @@ use std::{
 
 /// Receives the rows that some core has written, by storage.
 pub type RowCountsHandler = Rc<dyn Fn(&[(StorageId, Counts)])>;
-type CancelHandler = Rc<dyn Fn(u32, Stop) -> bool>;
+/// Takes the number of a session, its cancel key unless the caller needs none, and whether the session ends.
+type CancelHandler = Rc<dyn Fn(u32, Option<&[u8]>, bool) -> bool>;
 type ActivityHandler = Rc<dyn Fn(ActivityRequest) -> ActivityReport>;
 type MetricsHandler = Rc<dyn Fn() -> Option<CoreMetrics>>;
 
@@ -73,6 +74,11 @@ impl Shard {
     /// Sets the handler of [`calls::CancelSession`].
     pub fn on_cancel(&self, handler: CancelHandler) {
         *self.0.dispatch.on_cancel.borrow_mut() = Some(handler);
+    }
+
+    fn cancel(&self, session: u32, key: Option<&[u8]>, ends: bool) -> bool {
+        let handler = self.0.dispatch.on_cancel.borrow().clone();
+        handler.is_some_and(|handler| handler(session, key, ends))
     }
 
     /// Sets the handler of [`calls::GetActivity`].
@@ -188,10 +194,11 @@ impl Shard {
                 CoreReply::InstallCatalog(())
             }
             CoreRequest::GetStatus(_) => CoreReply::GetStatus(Box::new(self.status())),
-            CoreRequest::CancelSession(call) => {
-                let handler = self.0.dispatch.on_cancel.borrow().clone();
-                CoreReply::CancelSession(handler.is_some_and(|handler| handler(call.session, call.how)))
+            CoreRequest::CancelSession(calls::CancelSession { session, how }) => {
+                let key = how.secret.map(|secret| secret.to_be_bytes().to_vec());
+                CoreReply::CancelSession(self.cancel(session, key.as_deref(), how.ends))
             }
+            CoreRequest::CancelWithKey(it) => CoreReply::CancelWithKey(self.cancel(it.session, Some(&it.key), false)),
             CoreRequest::GetReport(_) => {
                 let (replicas, ops) = (self.tablets().replica_reports(), self.kv().ops().report());
                 CoreReply::GetReport(Proto(CoreReport { replicas, ops }))

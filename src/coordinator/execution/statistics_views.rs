@@ -46,6 +46,10 @@ pub async fn rows(core: &Core, relation: &Relation, wanted: &[usize], context: &
                 .map(|(_, it)| row! { pid: it.process_id, gss_authenticated: false, encrypted: false })
                 .collect()
         }
+        "pg_stat_ssl" => {
+            let all = collect(ActivityRequest { sessions: true, ..none }).await?;
+            all.sessions().filter(|(_, it)| may_watch(&viewer, it.role)).map(|(_, it)| tls_row(it)).collect()
+        }
         "pg_locks" => core.shard.kv().list_locks().await?.iter().map(|lock| lock_row(&viewer, lock)).collect(),
         "pg_stat_statements" => {
             let all = collect(ActivityRequest { statements: true, ..none }).await?;
@@ -131,6 +135,16 @@ fn session_row(viewer: &Viewer<'_>, session: &SessionReport, locks: &[LockInfo])
         query: &session.text,
         backend_type: "client backend",
     })
+}
+
+fn tls_row(session: &SessionReport) -> Row {
+    row! {
+        pid: session.process_id,
+        ssl: !session.tls_version.is_empty(),
+        version: Some(session.tls_version.as_str()).filter(|name| !name.is_empty()),
+        cipher: Some(session.tls_cipher.as_str()).filter(|name| !name.is_empty()),
+        bits: Some(session.tls_bits).filter(|bits| *bits != 0),
+    }
 }
 
 fn lock_type(target: LockTarget) -> &'static str {

@@ -153,6 +153,16 @@ impl Session {
         self.connection.secret
     }
 
+    /// The TCP timers that its settings ask for.
+    pub fn keepalive(&self) -> crate::env::Keepalive {
+        self.connection.settings.limits().keepalive
+    }
+
+    /// Says how its client's connection is encrypted, for `pg_stat_ssl`.
+    pub fn set_tls(&self, tls: Option<super::TlsInfo>) {
+        self.connection.activity.tls.set(tls);
+    }
+
     /// The settings that are reported when a session begins.
     pub fn parameter_statuses(&self) -> Vec<(String, String)> {
         self.reported.clone()

@@ -135,7 +135,10 @@ impl Retry {
             return Err(error);
         }
         let portal = session.running_portal.take();
+        // All attempts are one transaction to the client.
+        let deadline = session.connection.cancel.transaction_deadline();
         session.abandon_statement().await;
+        session.connection.cancel.set_transaction_deadline(session.connection.core.shard.env(), deadline);
         // A read waits for the new leader by itself.
         if !self.is_read && error.has_lost_leader() || error.is_damaged_replica() {
             session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;

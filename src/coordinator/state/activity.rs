@@ -38,6 +38,14 @@ pub struct Client {
     pub remote: String,
 }
 
+/// What a TLS handshake has agreed on, in OpenSSL's names.
+#[derive(Clone, Copy, Debug)]
+pub struct TlsInfo {
+    pub version: &'static str,
+    /// The cipher suite and the bits of its key, if they are known.
+    pub cipher: Option<(&'static str, i32)>,
+}
+
 /// A statement as its session shows and counts it.
 pub struct Running {
     /// The start of its text, which may hold a password.
@@ -56,6 +64,7 @@ pub struct OwnObjects {
 pub struct SessionActivity {
     pub process_id: i32,
     client: Client,
+    pub tls: Cell<Option<TlsInfo>>,
     started_micros: i64,
     database: Rc<Cell<DatabaseReport>>,
     /// `application_name`, and the version of the settings that it is from.
@@ -165,6 +174,7 @@ impl SessionActivity {
         let wall = |at: Duration| env.wall_micros() - env.now().saturating_sub(at).as_micros() as i64;
         let began = statement.as_ref().map(|_| wall(self.began.get()));
         let transaction_started = self.transaction.get().map(|(_, started)| started);
+        let (tls_cipher, tls_bits) = self.tls.get().and_then(|tls| tls.cipher).unwrap_or_default();
         SessionReport {
             process_id: self.process_id,
             role: self.client.role.0,
@@ -185,6 +195,9 @@ impl SessionActivity {
             has_failed: self.has_failed.get(),
             text: statement.as_ref().map(|it| without_passwords(&it.text)).unwrap_or_default(),
             query_id: statement.as_ref().map_or(0, |it| it.entry.key.query_id),
+            tls_version: self.tls.get().map_or("", |tls| tls.version).into(),
+            tls_cipher: tls_cipher.into(),
+            tls_bits,
         }
     }
 }
@@ -213,6 +226,7 @@ impl Activity {
         Rc::new(SessionActivity {
             process_id,
             client,
+            tls: Cell::new(None),
             started_micros: env.wall_micros(),
             database,
             application: RefCell::default(),

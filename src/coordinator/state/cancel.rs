@@ -29,6 +29,8 @@ pub enum Reason {
     User,
     /// `statement_timeout` ran out.
     Timeout,
+    /// `transaction_timeout` ran out, which ends the session.
+    TransactionTimeout,
     /// Nobody is there to be answered.
     ClientGone,
     /// The node stops.
@@ -42,7 +44,7 @@ pub enum Reason {
 impl Reason {
     /// Whether it holds for the statements that follow as well.
     fn is_final(self) -> bool {
-        matches!(self, Reason::ClientGone | Reason::Shutdown | Reason::Terminated)
+        matches!(self, Reason::ClientGone | Reason::Shutdown | Reason::Terminated | Reason::TransactionTimeout)
     }
 }
 
@@ -53,6 +55,9 @@ pub struct Cancel {
     waker: RefCell<Option<Waker>>,
     /// When the running statement has had its time, on the core's clock.
     deadline: Cell<Option<Duration>>,
+    /// The same for the transaction.
+    transaction_deadline: Cell<Option<Duration>>,
+    transaction_timer: RefCell<Timer>,
 }
 
 impl Cancel {
@@ -69,9 +74,44 @@ impl Cancel {
         self.deadline.get().map(|deadline| deadline + GRACE)
     }
 
+    /// Applies `transaction_timeout`. As in PostgreSQL, a timer that runs keeps its deadline unless the limit is turned off.
+    #[inline]
+    pub fn limit_transaction(self: &Rc<Self>, env: &Env, limit: Option<Duration>) {
+        let deadline = limit.map(|limit| self.transaction_deadline().unwrap_or_else(|| env.now() + limit));
+        self.set_transaction_deadline(env, deadline);
+    }
+
+    /// When the transaction has had its time, on the core's clock.
+    pub fn transaction_deadline(&self) -> Option<Duration> {
+        self.transaction_deadline.get()
+    }
+
+    #[inline]
+    pub fn set_transaction_deadline(self: &Rc<Self>, env: &Env, deadline: Option<Duration>) {
+        match deadline {
+            Some(at) => self.transaction_timer.borrow_mut().start_until(env, self, Reason::TransactionTimeout, at),
+            None => self.transaction_deadline.set(None),
+        }
+    }
+
+    /// Stops the transaction's timer. A timeout during a commit is withdrawn, or the client would take the commit for failed.
+    #[inline]
+    pub fn end_transaction(&self, has_committed: bool) {
+        self.transaction_deadline.set(None);
+        if has_committed && self.reason.get() == Some(Reason::TransactionTimeout) {
+            self.reason.set(None);
+        }
+    }
+
+    fn deadline_for(&self, timeout: Reason) -> &Cell<Option<Duration>> {
+        if timeout == Reason::TransactionTimeout { &self.transaction_deadline } else { &self.deadline }
+    }
+
     /// Asks the running statement to stop.
     pub fn request(&self, reason: Reason) {
-        if !self.reason.get().is_some_and(Reason::is_final) {
+        // A transaction timeout can be withdrawn, so it must not hide another reason to end the session.
+        let gives_way = |old: Reason| !old.is_final() || old == Reason::TransactionTimeout && reason.is_final();
+        if self.reason.get().is_none_or(gives_way) {
             self.reason.set(Some(reason));
         }
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -102,7 +142,7 @@ impl Cancel {
     /// Resolves when the session is to end although nothing runs.
     pub async fn terminated(&self) -> Error {
         poll_fn(|context| match self.reason.get() {
-            Some(reason @ Reason::Terminated) => Poll::Ready(stopped(reason)),
+            Some(reason @ (Reason::Terminated | Reason::TransactionTimeout)) => Poll::Ready(stopped(reason)),
             _ => {
                 *self.waker.borrow_mut() = Some(context.waker().clone());
                 Poll::Pending
@@ -122,6 +162,9 @@ fn stopped(reason: Reason) -> Error {
     match reason {
         Reason::User => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),
         Reason::Timeout => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout"),
+        Reason::TransactionTimeout => {
+            Error::new(SqlState::TRANSACTION_TIMEOUT, "terminating connection due to transaction timeout")
+        }
         Reason::LocksLost => locks_lost(),
         Reason::ClientGone => Error::new(SqlState::CONNECTION_FAILURE, "connection to client lost"),
         Reason::Shutdown | Reason::Terminated => {
@@ -137,7 +180,7 @@ pub(super) fn locks_lost() -> Error {
         .with_hint("Take the locks again, and run the transaction again.")
 }
 
-/// The timer of a session's statements: one task at most, however many statements there are. A statement only says when it
+/// The timer of a session's statements or transactions: one task at most, however many there are. Each only says when it
 /// has had its time; the task sleeps until the earliest time that was said, and looks anew.
 #[derive(Default)]
 pub struct Timer {
@@ -148,29 +191,32 @@ pub struct Timer {
 impl Timer {
     /// The statement that just began is to stop when `time` is over.
     pub fn start(&mut self, env: &Env, cancel: &Rc<Cancel>, time: Duration) {
-        let deadline = env.now() + time;
-        cancel.deadline.set(Some(deadline));
+        self.start_until(env, cancel, Reason::Timeout, env.now() + time);
+    }
+
+    fn start_until(&mut self, env: &Env, cancel: &Rc<Cancel>, timeout: Reason, deadline: Duration) {
+        cancel.deadline_for(timeout).set(Some(deadline));
         if let Some((_, wakes)) = &self.task
             && wakes.get().is_some_and(|at| at <= deadline)
         {
             return;
         }
         let wakes = Rc::new(Cell::new(Some(deadline)));
-        let task = env.spawn(TaskClass::Query, watch(env.clone(), Rc::downgrade(cancel), wakes.clone()));
+        let task = env.spawn(TaskClass::Query, watch(env.clone(), Rc::downgrade(cancel), timeout, wakes.clone()));
         self.task = Some((task, wakes));
     }
 }
 
-/// Stops the statement that runs at its deadline; ends when none has one.
-async fn watch(env: Env, cancel: Weak<Cancel>, wakes: Rc<Cell<Option<Duration>>>) {
-    while let Some(deadline) = cancel.upgrade().and_then(|cancel| cancel.deadline.get()) {
+/// Stops the statement or transaction at its deadline; ends when none has one.
+async fn watch(env: Env, cancel: Weak<Cancel>, timeout: Reason, wakes: Rc<Cell<Option<Duration>>>) {
+    while let Some(deadline) = cancel.upgrade().and_then(|cancel| cancel.deadline_for(timeout).get()) {
         let now = env.now();
         if now < deadline {
             wakes.set(Some(deadline));
             env.sleep(deadline - now).await;
         } else if let Some(cancel) = cancel.upgrade() {
-            cancel.deadline.set(None);
-            cancel.request(Reason::Timeout);
+            cancel.deadline_for(timeout).set(None);
+            cancel.request(timeout);
         }
     }
     wakes.set(None);

@@ -14,6 +14,7 @@ impl Connection {
     pub fn open_transaction(&mut self) -> &mut SessionTransaction {
         self.transaction.get_or_insert_with(|| {
             let mut open = SessionTransaction::begin(self.core.shard.kv());
+            self.cancel.limit_transaction(self.core.shard.env(), self.settings.limits().transaction);
             open.kv.set_session(self.process_id);
             open.kv.set_level(self.settings.level());
             open.kv.recorder().set_statement_storages(&self.statement_storages);
@@ -87,6 +88,7 @@ impl Connection {
 
     fn note_end(&mut self, has_committed: bool) {
         self.granted = Default::default();
+        self.cancel.end_transaction(has_committed);
         self.settings.end_transaction(has_committed);
         self.activity.end_transaction(has_committed);
         self.temporary.end_transaction(has_committed, self.core.shard.temporary_storages());

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{DatabaseId, RoleId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -27,11 +28,15 @@ use std::{
     rc::{Rc, Weak},
     time::Duration,
 };
+use subtle::ConstantTimeEq;
 
 /// The low bits of a process id number the sessions of a node: the number modulo the node's cores is the session's core.
 /// The ten bits above name the node, as they do in a timestamp, so process ids are unique in the cluster.
 const SESSION_BITS: u32 = 21;
 const SESSION_MASK: u32 = (1 << SESSION_BITS) - 1;
+
+/// The length of a cancel key in protocol 3.2, as in PostgreSQL.
+const LONG_KEY_BYTES: usize = 32;
 
 /// What a coordinator counts.
 pub struct Metrics {
@@ -108,7 +113,7 @@ pub struct Core {
 }
 
 struct Canceller {
-    secret: i32,
+    key: Vec<u8>,
     cancel: Weak<Cancel>,
     activity: Rc<SessionActivity>,
 }
@@ -135,8 +140,8 @@ impl Core {
             stopping: Cell::new(false),
         });
         let canceller = Rc::downgrade(&core);
-        core.shard.on_cancel(Rc::new(move |number, how| {
-            canceller.upgrade().is_some_and(|core: Rc<Core>| core.stop_here(number, how))
+        core.shard.on_cancel(Rc::new(move |number: u32, key: Option<&[u8]>, ends: bool| {
+            canceller.upgrade().is_some_and(|core: Rc<Core>| core.stop_here(number, key, ends))
         }));
         let observer = Rc::downgrade(&core);
         core.shard.on_activity(Rc::new(move |request| {
@@ -185,16 +190,37 @@ impl Core {
         let (Some(seat), router) = (self.seat_of(process_id), self.shard.router()) else { return Ok(false) };
         if seat.node != router.node() {
             // Older nodes number their sessions in another way.
-            router.require_feature(crate::base::features::Feature::ApplicationSql)?;
+            router.require_feature(Feature::ApplicationSql)?;
         }
         router.call_seat(seat, calls::CancelSession { session: process_id as u32 & SESSION_MASK, how }).await
     }
 
-    fn stop_here(&self, number: u32, how: Stop) -> bool {
+    /// Cancels the statement of a session of any node; false unless the key is that session's.
+    pub async fn cancel_with_key(&self, process_id: i32, key: &[u8]) -> Result<bool> {
+        if let Ok(secret) = <[u8; 4]>::try_from(key) {
+            return self.stop(process_id, Stop { secret: Some(i32::from_be_bytes(secret)), ends: false }).await;
+        }
+        let (Some(seat), router) = (self.seat_of(process_id), self.shard.router()) else { return Ok(false) };
+        router.require_feature(Feature::IntegrityChecks)?;
+        router
+            .call_seat(seat, calls::CancelWithKey { session: process_id as u32 & SESSION_MASK, key: key.to_vec() })
+            .await
+    }
+
+    /// Replaces a session's cancel key by a long one. `None` while a node that may get the cancel request takes only short keys.
+    pub fn lengthen_cancel_key(&self, process_id: i32) -> Option<Vec<u8>> {
+        self.shard.router().require_feature(Feature::IntegrityChecks).ok()?;
+        let mut key = vec![0; LONG_KEY_BYTES];
+        self.shard.env().fill_random(&mut key);
+        self.sessions.borrow_mut().get_mut(&(process_id as u32 & SESSION_MASK))?.key.clone_from(&key);
+        Some(key)
+    }
+
+    fn stop_here(&self, number: u32, key: Option<&[u8]>, ends: bool) -> bool {
         let sessions = self.sessions.borrow();
-        let named = sessions.get(&number).filter(|session| how.secret.is_none_or(|secret| secret == session.secret));
+        let named = sessions.get(&number).filter(|session| key.is_none_or(|key| key.ct_eq(&session.key).into()));
         let Some(cancel) = named.and_then(|session| session.cancel.upgrade()) else { return false };
-        cancel.request(if how.ends { Reason::Terminated } else { Reason::User });
+        cancel.request(if ends { Reason::Terminated } else { Reason::User });
         true
     }
 
@@ -217,7 +243,8 @@ impl Core {
         self.next_session.set(number / cores + 1);
         let process_id = (node_bits(self.shard.router().node().0) | number) as i32;
         let activity = self.activity.open_session(process_id, client, self.shard.env());
-        sessions.insert(number, Canceller { secret, cancel: Rc::downgrade(cancel), activity: activity.clone() });
+        let key = secret.to_be_bytes().to_vec();
+        sessions.insert(number, Canceller { key, cancel: Rc::downgrade(cancel), activity: activity.clone() });
         self.metrics.sessions.set(sessions.len() as i64);
         Ok(activity)
     }

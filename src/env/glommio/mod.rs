@@ -37,6 +37,7 @@ mod timers;
 pub use file::File;
 pub use local::{LocalListener, LocalPart, parts, path_is_free};
 pub(super) use runnable::CancelOnDrop;
+pub(super) use socket::set_option;
 pub use socket::{Listener, Stream, Udp, bound};
 pub use start::{ShardThread, block_on, start_shard};
 

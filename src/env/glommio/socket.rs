@@ -9,6 +9,7 @@ use super::{
     network::{Network, Registration},
     outbox::KEPT_BYTES_MAX,
 };
+use crate::env::{Keepalive, KeepaliveControl};
 use futures_lite::{AsyncRead, AsyncWrite, ready};
 use mio::Interest;
 use std::{
@@ -66,6 +67,11 @@ impl Stream {
 
     pub(in crate::env) fn set_nodelay(&self, on: bool) -> io::Result<()> {
         self.socket.set_nodelay(on)
+    }
+
+    pub(in crate::env) fn keepalive_control(&self) -> KeepaliveControl {
+        // A Unix socket has no such address, and no timers.
+        self.local_addr().map(|_| KeepaliveControl::of(Rc::downgrade(&self.socket))).unwrap_or_default()
     }
 
     /// Waits until so many more bytes can be kept for the next send, or until none are, if they are too many to be kept.
@@ -200,6 +206,8 @@ impl Udp {
 impl Handle {
     pub(in crate::env) fn listen(&self, address: SocketAddr) -> io::Result<Listener> {
         let socket = bound(address, true)?;
+        // Accepted connections inherit it.
+        Keepalive::default().apply(&socket)?;
         // SAFETY: an open descriptor and an integer.
         checked(unsafe { libc::listen(socket.as_raw_fd(), BACKLOG) })?;
         let mut socket = mio::net::TcpListener::from_std(socket.into());
@@ -231,12 +239,12 @@ pub fn bound(address: SocketAddr, after_others: bool) -> io::Result<OwnedFd> {
     let descriptor = checked(unsafe { libc::socket(domain, kind, 0) })?;
     // SAFETY: the descriptor is open and nothing else owns it.
     let socket = unsafe { OwnedFd::from_raw_fd(descriptor) };
-    switch_on(&socket, libc::SOL_SOCKET, libc::SO_REUSEPORT)?;
+    set_option(&socket, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)?;
     if after_others {
-        switch_on(&socket, libc::SOL_SOCKET, libc::SO_REUSEADDR)?;
+        set_option(&socket, libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
     }
     if address.is_ipv6() {
-        switch_on(&socket, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY)?;
+        set_option(&socket, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 1)?;
     }
     bind(&socket, address)?;
     Ok(socket)
@@ -258,11 +266,10 @@ fn checked(result: i32) -> io::Result<i32> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-fn switch_on(socket: &OwnedFd, level: i32, option: i32) -> io::Result<()> {
-    let on: libc::c_int = 1;
+pub(in crate::env) fn set_option(socket: &impl AsRawFd, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
     let len = size_of::<libc::c_int>() as libc::socklen_t;
-    // SAFETY: the descriptor is open; pointer and length describe `on`, which lives through the call.
-    checked(unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const on).cast(), len) })?;
+    // SAFETY: the descriptor is open; pointer and length describe `value`, which lives through the call.
+    checked(unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), len) })?;
     Ok(())
 }
 

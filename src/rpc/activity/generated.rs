@@ -69,6 +69,13 @@ pub struct SessionReport {
     pub text: ::prost::alloc::string::String,
     #[prost(int64, tag = "15")]
     pub query_id: i64,
+    /// Empty without TLS.
+    #[prost(string, tag = "16")]
+    pub tls_version: ::prost::alloc::string::String,
+    #[prost(string, tag = "17")]
+    pub tls_cipher: ::prost::alloc::string::String,
+    #[prost(int32, tag = "18")]
+    pub tls_bits: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatementReport {

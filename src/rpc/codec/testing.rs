@@ -317,6 +317,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::VoidSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
         Request::of(calls::ReleaseSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
         Request::of(calls::Notify { notifications: Vec::new() }),
+        Request::of(calls::CancelWithKey { session: 1, key: vec![7; 32] }),
         Request::of(calls::GetActivity { request: Default::default() }),
         Request::of(calls::LockTable { table: TableId(3), transaction, expected: Expected::Nothing }),
         Request::of(calls::AdmitWriters {

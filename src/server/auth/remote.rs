@@ -8,6 +8,9 @@ use std::{
     rc::Rc,
 };
 
+/// The name of every client of the Unix socket.
+const UNIX_SOCKET: &str = "local";
+
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub(in crate::server) struct Remote {
@@ -33,7 +36,11 @@ impl Remote {
 
     /// A client of the Unix socket.
     pub fn local() -> Remote {
-        Remote { name: "local".into(), source: 0, is_local: true }
+        Remote { name: UNIX_SOCKET.into(), source: 0, is_local: true }
+    }
+
+    pub fn is_unix_socket(&self) -> bool {
+        self.name == UNIX_SOCKET
     }
 
     /// A driver or router, by the name of its certificate.

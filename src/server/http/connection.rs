@@ -82,7 +82,7 @@ pub(super) async fn serve(
     let Some(Ok(mut socket)) = context.env.timeout(options.idle_time_max, negotiate(context, socket)).await else {
         return;
     };
-    let guard = Rc::new(Guard::new(remote, socket.is_tls(), stranger));
+    let guard = Rc::new(Guard::new(remote, socket.tls_info(), stranger));
     let (deadline, handler, disconnect, has_unread_body) = Default::default();
     let connection = &Connection { context, options, guard, deadline, handler, disconnect, has_unread_body };
     connection.allow(options.idle_time_max, 0);

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::{AuditKind, Coordinator, Principal},
+    coordinator::{AuditKind, Coordinator, Principal, TlsInfo},
     error::{Error, Result},
     server::auth::{Login, Proof, Remote, Stranger},
 };
@@ -30,15 +30,15 @@ pub(super) const LOGIN_PATH: &str = "/login";
 /// What a connection knows of its client.
 pub(super) struct Guard {
     pub remote: Remote,
-    is_tls: bool,
+    pub tls: Option<TlsInfo>,
     /// The `Authorization` header that was last accepted here. Showing it again needs no turn of the throttle.
     proven: RefCell<Option<(Vec<u8>, Login)>>,
     stranger: RefCell<Option<Stranger>>,
 }
 
 impl Guard {
-    pub fn new(remote: Remote, is_tls: bool, stranger: Stranger) -> Guard {
-        Guard { remote, is_tls, proven: RefCell::new(None), stranger: RefCell::new(Some(stranger)) }
+    pub fn new(remote: Remote, tls: Option<TlsInfo>, stranger: Stranger) -> Guard {
+        Guard { remote, tls, proven: RefCell::new(None), stranger: RefCell::new(Some(stranger)) }
     }
 
     /// Whether no request has shown credentials so far.
@@ -55,14 +55,14 @@ impl Guard {
     pub async fn admit(&self, context: &Context, route: &Route, head: &Parts) -> Result<Option<Principal>, Response> {
         let coordinator = context.coordinator_for_logins();
         let is_required = context.authenticator.security.is_required(coordinator.as_ref().ok());
-        let checked = route.access.check(&head.headers, is_required, self.is_tls);
+        let checked = route.access.check(&head.headers, is_required, self.tls.is_some());
         checked.map_err(|error| Response::error(StatusCode::FORBIDDEN, &error))?;
         if !is_required {
             return Ok(Some(Principal::trusted()));
         }
         let (header, is_login) =
             (head.headers.get(AUTHORIZATION), route.method == Method::POST && route.path == LOGIN_PATH);
-        if !self.is_tls && !self.remote.is_local {
+        if self.tls.is_none() && !self.remote.is_local {
             return refuse_plain(route, head, header.is_some() || is_login).map_or(Ok(None), Err);
         }
         let principal = match header.filter(|_| !is_login) {

@@ -3,7 +3,7 @@
 use super::records::invalid;
 use crate::{
     base::{batch::Batch, sqlstate::SqlState, text, types::DataType, value::Value},
-    coordinator::{Coordinator, Fetch, Field, Memory, Principal, Session, Started, Startup},
+    coordinator::{Coordinator, Fetch, Field, Memory, Principal, Session, Started, Startup, TlsInfo},
     error::{Effect, Error, Result},
     transport::{
         Reply,
@@ -38,6 +38,8 @@ pub(super) async fn execute(
         .with_hint("Text cannot hold it; use bytea."));
     }
     let mut session = coordinator.open_session_as(principal, startup(request))?;
+    // QUIC always uses this version, and quinn does not tell the cipher suite.
+    session.set_tls(Some(TlsInfo { version: "TLSv1.3", cipher: None }));
     // A PostgreSQL client only gets a warning for some bad settings.
     if let Some(warning) = session.take_notices().pop() {
         return Err(warning.error);

@@ -9,7 +9,8 @@
 
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{Coordinator, Lookahead, Principal, Reach},
+    coordinator::{Coordinator, Lookahead, Principal, Reach, TlsInfo},
+    env::Keepalive,
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
@@ -37,9 +38,17 @@ pub(super) trait Sessions {
     fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
         None
     }
+    /// Whether this client must encrypt a TCP connection.
+    fn requires_tls(&self, _startup: &Startup) -> bool {
+        false
+    }
+    /// A cancel key for protocol 3.2, which replaces the session's secret.
+    fn lengthen_cancel_key(&self, _session: &Self::Session) -> Option<Vec<u8>> {
+        None
+    }
     fn open_session(&self, principal: &Principal, startup: Startup) -> Result<Self::Session>;
-    /// Cancels what a session of any core is doing, if the secret is right. Says nothing about whether it was.
-    async fn cancel(&self, process_id: i32, secret: i32);
+    /// Cancels what a session of any core is doing, if the key is right. Says nothing about whether it was.
+    async fn cancel(&self, process_id: i32, key: &[u8]);
 }
 
 /// What the door holds of a session while a call to it is under way.
@@ -66,6 +75,12 @@ pub(super) trait Backend {
 
     fn process_id(&self) -> i32;
     fn secret(&self) -> i32;
+    /// Says how the connection is encrypted.
+    fn set_tls(&self, _tls: Option<TlsInfo>) {}
+    /// The TCP timers that its settings ask for.
+    fn keepalive(&self) -> Keepalive {
+        Keepalive::default()
+    }
     /// All settings that are reported at the start.
     fn parameter_statuses(&self) -> Vec<(String, String)>;
     /// Reported settings that changed since the last call.

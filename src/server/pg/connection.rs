@@ -12,7 +12,11 @@ use super::{
     message::tag,
     output::Output,
 };
-use crate::{base::sqlstate::SqlState, error::Error};
+use crate::{
+    base::sqlstate::SqlState,
+    env::{Keepalive, KeepaliveControl},
+    error::Error,
+};
 use futures_lite::{
     AsyncRead, AsyncWrite,
     future::{or, pending, poll_fn, poll_once, yield_now},
@@ -36,6 +40,9 @@ const HALF_CLOSED_TIME_MAX: Duration = Duration::from_secs(1);
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a client may send nothing in the middle of a long message, of which it holds the memory.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Sessions of superusers that a full core still admits: `superuser_reserved_connections`.
+const RESERVED_SESSIONS: usize = 3;
 
 /// Why something did not go on.
 #[derive(Debug)]
@@ -137,8 +144,8 @@ impl Shared {
     }
 
     /// Lets one more session in; 53300 when there are enough.
-    pub fn admit(self: &Rc<Shared>) -> Result<Admission, Error> {
-        if self.sessions.get() >= self.sessions_max {
+    pub fn admit(self: &Rc<Shared>, may_use_reserve: bool) -> Result<Admission, Error> {
+        if self.sessions.get() >= self.sessions_max + if may_use_reserve { RESERVED_SESSIONS } else { 0 } {
             return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
                 .with_detail(format!("This core serves {} sessions at most.", self.sessions_max))
                 .with_hint("Close connections that are not used, or put a connection pool in front."));
@@ -178,18 +185,53 @@ pub struct Connection<S> {
     turn: u32,
     /// Once the client has ended its half: until when the statement that runs may go on.
     grace: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    keepalive: KeepaliveControl,
+    /// Resolves when the session is terminated, which must not wait for a client that does not read.
+    termination: Option<Pin<Box<dyn Future<Output = Error>>>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// A fresh connection.
-    pub fn new(stream: S, shared: Rc<Shared>) -> Connection<S> {
+    pub fn new(stream: S, keepalive: KeepaliveControl, shared: Rc<Shared>) -> Connection<S> {
         let (input, slot) = (Input::new(shared.budget.clone()), shared.register());
-        Connection { stream, input, output: Output::default(), shared, slot, turn: 0, grace: None }
+        Connection {
+            stream,
+            input,
+            output: Output::default(),
+            shared,
+            slot,
+            turn: 0,
+            grace: None,
+            keepalive,
+            termination: None,
+        }
+    }
+
+    /// From now on, the termination of this session ends a wait for the client to read.
+    pub fn watch<W: Watcher + 'static>(&mut self, watcher: W) {
+        self.termination = Some(Box::pin(async move { watcher.terminated().await }));
+    }
+
+    /// Gives the socket these TCP timers.
+    pub fn set_keepalive(&mut self, keepalive: Keepalive) {
+        if let Err(error) = self.keepalive.set(keepalive) {
+            tracing::warn!(%error, "cannot apply the tcp_* settings of a session");
+        }
     }
 
     /// Sends what is buffered.
     pub async fn flush(&mut self) -> Result<(), Failure> {
-        Ok(self.output.flush(&mut self.stream).await?)
+        poll_fn(|context| {
+            let poll = self.output.poll_flush(&mut self.stream, context);
+            if poll.is_pending()
+                && let Some(Poll::Ready(error)) = self.termination.as_mut().map(|it| it.as_mut().poll(context))
+            {
+                self.termination = None;
+                return Poll::Ready(Err(Failure::Fatal(error)));
+            }
+            poll.map_err(Failure::from)
+        })
+        .await
     }
 
     /// Sends what is buffered if it is much. A client that takes its answers as fast as they are written must not keep the

@@ -6,14 +6,17 @@ use super::{
     handshake::greet,
     session::Session,
 };
-use crate::server::{auth::Remote, tls::Stream};
+use crate::{
+    env::KeepaliveControl,
+    server::{auth::Remote, tls::Stream},
+};
 use futures_lite::{AsyncRead, AsyncWrite, future::or};
 use std::{future::Future, rc::Rc};
 
 /// Greets, serves and says good-bye. `deadline` ends a client that does not log in, and `greeting` is dropped when it
 /// did. Gives the connection back, flushed as far as its client lets it, and why it is over.
 pub(super) async fn converse<S, C, G>(
-    stream: S,
+    (stream, keepalive): (S, KeepaliveControl),
     shared: Rc<Shared>,
     sessions: &C,
     remote: &Remote,
@@ -24,7 +27,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    let mut connection = Connection::new(Stream::Plain(stream), shared);
+    let mut connection = Connection::new(Stream::Plain(stream), keepalive, shared);
     let late = async {
         deadline.await;
         Err(Failure::Gone)

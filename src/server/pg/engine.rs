@@ -7,6 +7,7 @@ use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sess
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
     coordinator::{self, Coordinator, Lookahead, Memory, Parsed, Prepared, Principal, Reach, Script, Session},
+    env::Keepalive,
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
@@ -36,12 +37,20 @@ impl Sessions for Engine {
         authenticator.security.is_required(Some(coordinator)).then_some((authenticator, coordinator))
     }
 
+    fn requires_tls(&self, startup: &Startup) -> bool {
+        self.coordinator.requires_tls(startup)
+    }
+
+    fn lengthen_cancel_key(&self, session: &Session) -> Option<Vec<u8>> {
+        self.coordinator.lengthen_cancel_key(session)
+    }
+
     fn open_session(&self, principal: &Principal, startup: Startup) -> Result<Session> {
         self.coordinator.open_session_as(principal, startup)
     }
 
-    async fn cancel(&self, process_id: i32, secret: i32) {
-        self.coordinator.cancel(process_id, secret).await;
+    async fn cancel(&self, process_id: i32, key: &[u8]) {
+        self.coordinator.cancel(process_id, key).await;
     }
 }
 
@@ -86,6 +95,14 @@ impl Backend for Session {
 
     fn secret(&self) -> i32 {
         Session::secret(self)
+    }
+
+    fn set_tls(&self, tls: Option<coordinator::TlsInfo>) {
+        Session::set_tls(self, tls);
+    }
+
+    fn keepalive(&self) -> Keepalive {
+        Session::keepalive(self)
     }
 
     fn parameter_statuses(&self) -> Vec<(String, String)> {

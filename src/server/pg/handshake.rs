@@ -8,6 +8,7 @@ use super::{
     startup::{self, Encryption, First, Opening},
 };
 use crate::{
+    base::sqlstate::SqlState,
     coordinator::Principal,
     error::Error,
     server::{Tls, auth::Remote, tls::Stream},
@@ -32,7 +33,7 @@ where
     C: Sessions,
 {
     let (mut asked, mut tls) = (Vec::new(), None);
-    let Opening { negotiate, unknown_options, startup } = loop {
+    let Opening { negotiate, takes_long_key, unknown_options, startup } = loop {
         let first = loop {
             match connection.input.take_startup().map_err(Failure::Fatal)? {
                 Some(body) => break startup::first(body, &remote.name).map_err(Failure::Fatal)?,
@@ -41,13 +42,13 @@ where
         };
         match first {
             First::Encryption(kind) => tls = encrypt(connection, sessions, kind, &mut asked).await?,
-            First::Cancel { process_id, secret } => {
+            First::Cancel { process_id, key } => {
                 if let Some((authenticator, _)) = sessions.authentication()
                     && !authenticator.may_cancel(remote).await
                 {
                     return Ok(None);
                 }
-                sessions.cancel(process_id, secret).await;
+                sessions.cancel(process_id, &key).await;
                 return Ok(None);
             }
             First::Startup(opening) => break opening,
@@ -56,6 +57,12 @@ where
     if let Some(version) = negotiate {
         connection.output.negotiate_protocol_version(version, &unknown_options);
     }
+    let is_exposed = !connection.stream.is_tls() && !remote.is_unix_socket();
+    let check_tls = || match is_exposed && sessions.requires_tls(&startup) {
+        true => Err(Failure::Fatal(tls_required(sessions.tls().is_some()))),
+        false => Ok(()),
+    };
+    check_tls()?;
     let principal = match sessions.authentication() {
         Some(authentication) => {
             let end_point = tls.as_deref().and_then(Tls::end_point);
@@ -63,7 +70,18 @@ where
         }
         None => Principal::trusted(),
     };
-    open(connection, sessions, &principal, startup).map(Some).map_err(Failure::Fatal)
+    // The login may have fetched a newer catalog.
+    check_tls()?;
+    open(connection, sessions, &principal, startup, takes_long_key).map(Some).map_err(Failure::Fatal)
+}
+
+fn tls_required(has_certificate: bool) -> Error {
+    let hint = match has_certificate {
+        true => "Connect with sslmode=verify-full or sslmode=require.",
+        false => "This node has no certificate. Give it a password or --tls-cert, or reset the setting by POST /sql.",
+    };
+    let message = "connections without TLS are refused, because distdb.require_tls is on";
+    Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)
 }
 
 /// Switches to TLS and gives the certificate; or answers N, so that the client goes on in plain text or leaves.
@@ -96,24 +114,30 @@ async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Opens the session and writes all that a client is told before its first statement.
 fn open<S, C>(
-    connection: &mut Connection<S>,
+    connection: &mut Connection<Stream<S>>,
     sessions: &C,
     principal: &Principal,
     startup: Startup,
+    takes_long_key: bool,
 ) -> Result<Opened<C::Session>, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    let admission = connection.shared.admit()?;
+    // Without passwords every client is a superuser, so a reserve would help nobody.
+    let may_use_reserve = sessions.authentication().is_some_and(|(_, it)| it.access().is_administrator(principal));
+    let admission = connection.shared.admit(may_use_reserve)?;
     let mut backend = sessions.open_session(principal, startup)?;
+    backend.set_tls(connection.stream.tls_info());
+    let long_key = if takes_long_key { sessions.lengthen_cancel_key(&backend) } else { None };
+    let key = long_key.unwrap_or_else(|| backend.secret().to_be_bytes().to_vec());
     let output = &mut connection.output;
     output.authentication_ok();
     for (name, value) in backend.parameter_statuses() {
         output.parameter_status(&name, &value);
     }
     backend.take_parameter_changes(); // they were all just told
-    output.backend_key_data(backend.process_id(), backend.secret());
+    output.backend_key_data(backend.process_id(), &key);
     backend.take_notices().iter().for_each(|notice| output.notice(notice));
     output.ready_for_query(backend.transaction_status());
     Ok(Opened { backend, admission })

@@ -160,10 +160,10 @@ impl Output {
         });
     }
 
-    pub fn backend_key_data(&mut self, process_id: i32, secret: i32) {
+    pub fn backend_key_data(&mut self, process_id: i32, key: &[u8]) {
         self.message(b'K', |bytes| {
             bytes.extend_from_slice(&process_id.to_be_bytes());
-            bytes.extend_from_slice(&secret.to_be_bytes());
+            bytes.extend_from_slice(key);
         });
     }
 

@@ -48,7 +48,7 @@ const LINGER_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug)]
 pub struct Options {
     pub address: SocketAddr,
-    /// Sessions of one core.
+    /// Sessions of one core, without the places that are reserved for superusers.
     pub sessions_max: usize,
     /// Connections of one core, logged in or not: what descriptors there are for. Further ones wait in the kernel's queue.
     pub connections_max: usize,
@@ -202,7 +202,7 @@ impl Sessions for NotServing {
             .with_hint("Start the other nodes of the cluster and connect again. `distdb status` shows the progress."))
     }
 
-    async fn cancel(&self, _: i32, _: i32) {}
+    async fn cancel(&self, _: i32, _: &[u8]) {}
 }
 
 async fn accept_all<C: Sessions + 'static>(
@@ -313,7 +313,8 @@ async fn run<C: Sessions>(
 ) {
     let deadline =
         env.sleep(greeting.connections.login_time_max * if sessions.authentication().is_some() { 2 } else { 1 });
-    let (connection, failure) = converse(stream, shared, sessions, &remote, deadline, greeting).await;
+    let keepalive = stream.keepalive_control();
+    let (connection, failure) = converse((stream, keepalive), shared, sessions, &remote, deadline, greeting).await;
     tracing::debug!(remote = remote.name, ?failure, "a PostgreSQL client's connection is over");
     linger(env, connection).await;
 }

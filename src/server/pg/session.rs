@@ -20,7 +20,7 @@ use crate::{
 };
 use futures_lite::{
     AsyncRead, AsyncWrite,
-    future::{or, pending},
+    future::{or, pending, poll_once},
 };
 use std::{collections::BTreeMap, pin::pin};
 
@@ -53,6 +53,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     /// Wraps a connection and the session opened for it.
     pub(super) fn new(connection: &'a mut Connection<S>, backend: B) -> Session<'a, S, B> {
         let watcher = backend.watcher();
+        connection.watch(watcher.clone());
+        connection.set_keepalive(backend.keepalive());
         Session {
             connection,
             backend,
@@ -202,6 +204,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         rows_max: usize,
     ) -> Result<Done, Failure> {
         self.put_notices();
+        self.connection.set_keepalive(self.backend.keepalive());
         match started {
             Started::Rows(fields) => {
                 if describe {
@@ -266,6 +269,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     pub(super) async fn fail(&mut self, error: Error) -> Result<(), Failure> {
         self.unsaid = None;
         self.put_notices();
+        // RAISE can give an error this state too.
+        if error.state() == SqlState::TRANSACTION_TIMEOUT && poll_once(self.watcher.terminated()).await.is_some() {
+            return Err(Failure::Fatal(error));
+        }
         let error = self.backend.style().types.resolve_error(error);
         self.connection.output.error("ERROR", &error);
         self.connection.attend(&self.watcher, pin!(self.backend.fail(&error))).await
@@ -284,6 +291,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         if let Some(inbox) = self.backend.inbox().filter(|_| status == b'I') {
             self.put_notifications(&inbox);
         }
+        self.connection.set_keepalive(self.backend.keepalive());
         self.connection.output.ready_for_query(status);
     }
 

@@ -4,7 +4,7 @@
 //! +------------+-----------------+-----------------------------+---+
 //! | length i32 | major u16 minor | name NUL value NUL …        | 0 |   startup
 //! |     8      | 1234.5679/5680  |                                     SSLRequest, GSSENCRequest: answered with S or N
-//! |    16      | 1234.5678       | process id i32 · secret i32 |       CancelRequest: no answer, the connection closes
+//! | 16 to 268  | 1234.5678       | process id i32 · key        |       CancelRequest: no answer, the connection closes
 //! +------------+-----------------+-----------------------------+---+
 //! ```
 //!
@@ -28,12 +28,14 @@ const SPECIAL_MAJOR: u16 = 1234;
 const CANCEL_MINOR: u16 = 5678;
 const SSL_MINOR: u16 = 5679;
 const GSS_MINOR: u16 = 5680;
+/// The lengths that the protocol allows for a cancel key.
+const KEY_BYTES: std::ops::RangeInclusive<usize> = 4..=256;
 
 /// What a first packet asks for.
 #[derive(Debug, PartialEq, Eq)]
 pub enum First {
     Encryption(Encryption),
-    Cancel { process_id: i32, secret: i32 },
+    Cancel { process_id: i32, key: Vec<u8> },
     Startup(Opening),
 }
 
@@ -50,6 +52,8 @@ pub struct Opening {
     /// The client asked for a newer version, or for protocol options: it must be told the version that it gets, which is never
     /// newer than the one it asked for.
     pub negotiate: Option<i32>,
+    /// The client speaks protocol 3.2, in which a cancel key may have more than 4 bytes.
+    pub takes_long_key: bool,
     pub unknown_options: Vec<String>,
     pub startup: Startup,
 }
@@ -60,9 +64,11 @@ pub fn first(body: &[u8], remote: &str) -> Result<First> {
     let (major, minor) = (reader.count()? as u16, reader.count()? as u16);
     match (major, minor) {
         (SPECIAL_MAJOR, CANCEL_MINOR) => {
-            let (process_id, secret) = (reader.int()?, reader.int()?);
-            reader.end()?;
-            Ok(First::Cancel { process_id, secret })
+            let process_id = reader.int()?;
+            if !KEY_BYTES.contains(&reader.0.len()) {
+                return Err(violation("invalid length of the key in a cancel request"));
+            }
+            Ok(First::Cancel { process_id, key: reader.0.to_vec() })
         }
         (SPECIAL_MAJOR, SSL_MINOR) if reader.0.is_empty() => Ok(First::Encryption(Encryption::Tls)),
         (SPECIAL_MAJOR, GSS_MINOR) if reader.0.is_empty() => Ok(First::Encryption(Encryption::Gss)),
@@ -100,6 +106,7 @@ fn opening(body: &[u8], minor: u16, remote: &str) -> Result<Opening> {
     Ok(Opening {
         negotiate: (minor > MINOR_VERSION || !given.protocol_options.is_empty())
             .then_some((3 << 16) | i32::from(minor.min(MINOR_VERSION))),
+        takes_long_key: minor >= 2,
         unknown_options: given.protocol_options,
         startup: Startup { user, database, parameters, remote: remote.to_string() },
     })
@@ -224,7 +231,8 @@ mod tests {
     #[test]
     fn a_cancel_request_is_recognised() {
         let body = packet(1234, 5678, &[0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff]);
-        assert_eq!(first(&body, "r").unwrap(), First::Cancel { process_id: 7, secret: -1 });
+        assert_eq!(first(&body, "r").unwrap(), First::Cancel { process_id: 7, key: vec![0xff; 4] });
         assert!(first(&packet(1234, 5678, &[0; 7]), "r").is_err());
+        assert_eq!([260, 261].map(|bytes| first(&packet(1234, 5678, &vec![0; bytes]), "r").is_ok()), [true, false]);
     }
 }

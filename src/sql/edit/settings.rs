@@ -112,7 +112,8 @@ impl AlterSettings {
 /// The name of a setting that a new session can begin with.
 fn storable(name: &str) -> Result<String> {
     let name = check_changeable(name)?;
-    if name.starts_with("transaction_") || matches!(name.as_str(), "session_authorization" | "distdb.session") {
+    let is_mode = name.starts_with("transaction_") && name != "transaction_timeout";
+    if is_mode || matches!(name.as_str(), "session_authorization" | "distdb.session") {
         let error = Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be stored"));
         return Err(error.with_hint("For the modes of transactions, use the parameters default_transaction_*."));
     }

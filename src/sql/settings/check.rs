@@ -1,8 +1,8 @@
 //! Whether a setting takes a value, and how the value is kept and shown.
 
 use super::{
-    definitions::{Kind, canonical, definition, unknown},
-    units::{SIZE_UNITS, duration_millis, shown_duration, shown_size, size_kib},
+    definitions::{Kind, REQUIRE_TLS, canonical, definition, unknown},
+    units::{SIZE_UNITS, duration_millis, shown_duration, shown_size, size_kib, time_in},
 };
 use crate::{
     base::{
@@ -41,10 +41,21 @@ pub(crate) fn check_changeable(name: &str) -> Result<String> {
 
 /// Fails with 42501 if only a superuser may change a setting.
 pub(crate) fn check_permitted(name: &str, is_superuser: bool) -> Result<()> {
-    if is_superuser || !name.eq_ignore_ascii_case("session_replication_role") {
+    let restricted = ["session_replication_role", "temp_file_limit", REQUIRE_TLS];
+    if is_superuser || !restricted.iter().any(|it| it.eq_ignore_ascii_case(name)) {
         return Ok(());
     }
     Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied to set parameter \"{name}\"")))
+}
+
+/// As [`check_permitted`], for the value of one session. A setting that decides whether a client gets a session can only be stored.
+pub(crate) fn check_permitted_in_session(name: &str, is_superuser: bool) -> Result<()> {
+    if name.eq_ignore_ascii_case(REQUIRE_TLS) {
+        let message = format!("parameter \"{name}\" cannot be changed now");
+        return Err(Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
+            .with_hint("Store it with ALTER SYSTEM, ALTER DATABASE or ALTER ROLE."));
+    }
+    check_permitted(name, is_superuser)
 }
 
 fn check_length(text: &str) -> Result<()> {
@@ -88,6 +99,12 @@ pub(crate) fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<
         Kind::Duration => duration_millis(value).map(shown_duration).ok_or_else(|| {
             invalid(name, value).with_hint("Give 0 to 2147483647 ms; the units are us, ms, s, min, h and d.")
         }),
+        Kind::Time { unit, max } => {
+            time_in(unit, value).filter(|time| *time <= max).map(|time| time.to_string()).ok_or_else(|| {
+                invalid(name, value)
+                    .with_hint(format!("Give 0 to {max} {unit}; the units are us, ms, s, min, h and d."))
+            })
+        }
         Kind::Quorum if value.trim().eq_ignore_ascii_case("default") => Ok("default".to_string()),
         Kind::Quorum => Quorum::parse(value)
             .map(|quorum| quorum.to_string())

@@ -18,6 +18,8 @@ pub(crate) enum Kind {
     Real(f64, f64),
     /// Milliseconds, with units ms, s, min, h, d; shown with the largest unit that is exact.
     Duration,
+    /// Up to `max` of a unit of time. It takes the units of `Duration`, and is shown as a bare number.
+    Time { unit: &'static str, max: u64 },
     /// Kibibytes, with units B, kB, MB, GB, TB; shown with the largest unit that is exact. At least so many; -1 is for none, if
     /// there may be none.
     Size { least: i64 },
@@ -52,6 +54,12 @@ impl Definition {
 }
 
 const TIMEZONE_VERSION: &str = "timezone_version";
+
+/// The stored setting with which the PostgreSQL port refuses unencrypted TCP connections.
+pub(crate) const REQUIRE_TLS: &str = "distdb.require_tls";
+
+/// The range that Linux takes for the timers of TCP keepalive.
+const KEEPALIVE_TIME: Kind = Kind::Time { unit: "s", max: 32_767 };
 
 const fn setting(name: &'static str, default: &'static str, kind: Kind) -> Definition {
     Definition { name, default, kind, reported: false }
@@ -104,6 +112,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("distdb.mixed_transactions", "off", Kind::Bool),
     setting("distdb.read_from", "leader", Kind::Word(&["leader", "any", "closed"])),
     setting("distdb.read_quorum", "default", Kind::Quorum),
+    setting(REQUIRE_TLS, "off", Kind::Bool),
     setting("distdb.session", "s1", Kind::Text),
     setting("distdb.sloppy", "default", Kind::Word(&["default", "on", "off"])),
     setting("distdb.write_quorum", "default", Kind::Quorum),
@@ -186,8 +195,13 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("session_replication_role", "origin", Kind::Word(&["origin", "replica", "local"])),
     reported("standard_conforming_strings", "on", Kind::Word(&["on"])),
     setting("statement_timeout", "0", Kind::Duration),
+    setting("superuser_reserved_connections", "3", Kind::ReadOnly),
     setting("synchronize_seqscans", "on", Kind::Bool),
     setting("synchronous_commit", "on", Kind::Word(&["on", "local", "remote_write", "remote_apply"])),
+    setting("tcp_keepalives_count", "6", Kind::Integer(0, 127)),
+    setting("tcp_keepalives_idle", "60", KEEPALIVE_TIME),
+    setting("tcp_keepalives_interval", "10", KEEPALIVE_TIME),
+    setting("tcp_user_timeout", "0", Kind::Time { unit: "ms", max: i32::MAX as u64 }),
     setting("temp_buffers", "8MB", Kind::Size { least: 800 }),
     setting("timezone_abbreviations", "Default", Kind::Only(&["Default"], &["Australia", "India"])),
     setting(TIMEZONE_VERSION, "", Kind::ReadOnly),
@@ -198,8 +212,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("transaction_deferrable", "off", Kind::Bool),
     setting("transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
     setting("transaction_read_only", "off", Kind::Bool),
-    // pg_dump 17 and later set it to 0.
-    setting("transaction_timeout", "0", Kind::Word(&["0"])),
+    setting("transaction_timeout", "0", Kind::Duration),
     setting("transform_null_equals", "off", Kind::Only(&["off"], &["on"])),
     setting("temp_file_limit", "16GB", Kind::Size { least: -1 }),
     setting("wal_level", "minimal", Kind::ReadOnly),
@@ -209,6 +222,11 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
 
 pub(crate) fn definition(name: &str) -> Option<&'static Definition> {
     DEFINITIONS.iter().find(|definition| definition.name.eq_ignore_ascii_case(name))
+}
+
+/// Whether a node without the feature `integrity_checks` would refuse every session that has this setting stored.
+pub(crate) fn needs_upgraded_nodes(name: &str) -> bool {
+    name.starts_with("tcp_") && !name.contains('.') || name == "transaction_timeout" || name == REQUIRE_TLS
 }
 
 /// The name as it is defined; names with a dot are lower case.

@@ -7,6 +7,6 @@ mod check;
 mod definitions;
 mod units;
 
-pub(crate) use check::{check_changeable, check_permitted, checked, schema_names};
-pub(crate) use definitions::{DEFINITIONS, Kind, canonical, definition, unknown};
+pub(crate) use check::{check_changeable, check_permitted, check_permitted_in_session, checked, schema_names};
+pub(crate) use definitions::{DEFINITIONS, Kind, REQUIRE_TLS, canonical, definition, needs_upgraded_nodes, unknown};
 pub(crate) use units::{duration_millis, size_kib};

@@ -18,6 +18,13 @@ pub(crate) fn duration_millis(value: &str) -> Option<u64> {
     (millis <= f64::from(i32::MAX)).then_some(millis as u64)
 }
 
+/// A time in whole `unit`s; a bare number counts these.
+pub(super) fn time_in(unit: &str, value: &str) -> Option<u64> {
+    let is_bare = value.trim_end().ends_with(|last: char| last.is_ascii_digit());
+    let millis = duration_millis(&format!("{value}{}", if is_bare { unit } else { "" }))?;
+    Some((millis as f64 / duration_millis(&format!("1{unit}"))? as f64).round_ties_even() as u64)
+}
+
 /// With the largest unit that is exact.
 pub(super) fn shown_duration(millis: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];

@@ -54,12 +54,13 @@ fn setting_rows(viewer: &Viewer<'_>) -> Vec<Row> {
         let default = definition.map_or("", |it| it.default_value());
         let initial = session.initial_settings.get(name).map_or(default, String::as_str);
         let is_fixed = matches!(kind, Kind::ReadOnly);
+        let context = if settings::check_permitted(name, false).is_ok() { "user" } else { "superuser" };
         values_of(kind).and(row! {
             name: name,
             setting: in_base_unit(kind, value),
             category: if is_fixed { "Preset Options" } else { "Client Connection Defaults" },
             short_desc: "",
-            context: if is_fixed { "internal" } else { "user" },
+            context: if is_fixed { "internal" } else { context },
             source: if is_fixed || value == default { "default" } else if value == initial { "client" } else { "session" },
             boot_val: in_base_unit(kind, default),
             reset_val: in_base_unit(kind, if is_fixed { value } else { initial }),
@@ -85,6 +86,7 @@ fn values_of(kind: Kind) -> Row {
         Kind::Integer(min, max) => row! { vartype: "integer", min_val: min, max_val: max },
         Kind::Real(min, max) => row! { vartype: "real", min_val: min.to_string(), max_val: max.to_string() },
         Kind::Duration => row! { unit: "ms", vartype: "integer", min_val: 0, max_val: i32::MAX },
+        Kind::Time { unit, max } => row! { unit: unit, vartype: "integer", min_val: 0, max_val: max },
         Kind::Size { least } => row! { unit: "kB", vartype: "integer", min_val: least, max_val: i32::MAX },
         Kind::Word(words) | Kind::Only(words, _) => row! { vartype: "enum", enumvals: words.to_vec() },
         _ => row! { vartype: "string" },

@@ -1,6 +1,6 @@
 //! Groups of settings in the form in which statements use them.
 
-use crate::base::modes::Quorum;
+use crate::{base::modes::Quorum, env::Keepalive, sql::settings::duration_millis};
 use std::time::Duration;
 
 /// The `distdb.*` settings. `None` leaves the choice to the table.
@@ -28,6 +28,38 @@ pub struct Limits {
     pub idle_in_transaction: Option<Duration>,
     /// `idle_session_timeout`: waiting for the client outside of one.
     pub idle_session: Option<Duration>,
+    /// `transaction_timeout`: from a transaction's start to its end.
+    pub transaction: Option<Duration>,
+    /// The `tcp_*` settings: waiting for a client that has vanished.
+    pub keepalive: Keepalive,
+}
+
+impl Limits {
+    /// `text` gives the value of a setting.
+    pub(super) fn read<'a>(text: impl Fn(&str) -> &'a str) -> Limits {
+        let duration = |name: &str| time_limit(text(name));
+        // As in PostgreSQL, 0 selects the default.
+        let timer = |name: &str, default: i32| text(name).parse::<i32>().ok().filter(|it| *it > 0).unwrap_or(default);
+        let default = Keepalive::default();
+        Limits {
+            statement: duration("statement_timeout"),
+            lock: duration("lock_timeout"),
+            idle_in_transaction: duration("idle_in_transaction_session_timeout"),
+            idle_session: duration("idle_session_timeout"),
+            transaction: duration("transaction_timeout"),
+            keepalive: Keepalive {
+                idle_seconds: timer("tcp_keepalives_idle", default.idle_seconds),
+                interval_seconds: timer("tcp_keepalives_interval", default.interval_seconds),
+                count: timer("tcp_keepalives_count", default.count),
+                user_timeout_millis: timer("tcp_user_timeout", default.user_timeout_millis),
+            },
+        }
+    }
+}
+
+/// The value of a setting in which 0 means that there is no limit.
+pub(super) fn time_limit(value: &str) -> Option<Duration> {
+    duration_millis(value).filter(|&millis| millis > 0).map(Duration::from_millis)
 }
 
 /// How much rows of a statement may take before they go elsewhere, in bytes.

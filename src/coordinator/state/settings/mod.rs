@@ -19,10 +19,7 @@ use crate::{
     error::{Error, Result},
     kv::Level,
     sql::{
-        settings::{
-            DEFINITIONS, canonical, check_changeable, checked, definition, duration_millis, schema_names, size_kib,
-            unknown,
-        },
+        settings::{DEFINITIONS, canonical, check_changeable, checked, definition, schema_names, size_kib, unknown},
         utility::Isolation,
     },
 };
@@ -30,7 +27,6 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
-    time::Duration,
 };
 
 /// What an entry of a map takes besides its texts.
@@ -362,8 +358,7 @@ impl Settings {
     fn changed(&mut self) {
         self.version += 1;
         let text = |name: &str| self.value(name).unwrap_or_default();
-        // 0 and -1 mean that there is no limit.
-        let duration = |name| duration_millis(text(name)).filter(|&millis| millis > 0).map(Duration::from_millis);
+        // -1 means that there is no limit.
         let bytes = |name| size_kib(text(name)).and_then(|kib| u64::try_from(kib).ok()).map(|kib| kib << 10);
         let level = "default_transaction_isolation";
         let is_level_named = self.entries.contains_key(level) || self.initial.contains_key(level);
@@ -375,12 +370,7 @@ impl Settings {
         self.derived = Derived {
             session_authorization: session_authorization.into(),
             role: role.map(Into::into),
-            limits: Limits {
-                statement: duration("statement_timeout"),
-                lock: duration("lock_timeout"),
-                idle_in_transaction: duration("idle_in_transaction_session_timeout"),
-                idle_session: duration("idle_session_timeout"),
-            },
+            limits: Limits::read(text),
             memory: MemoryLimits {
                 work: bytes("work_mem").map_or(usize::MAX, |bytes| bytes as usize),
                 temporary: bytes("temp_file_limit").unwrap_or(u64::MAX),
@@ -397,7 +387,8 @@ impl Settings {
                 read_quorum: Quorum::parse(text("distdb.read_quorum")),
                 sloppy: Some(text("distdb.sloppy")).filter(|word| *word != "default").map(|word| word == "on"),
                 read_from_any: text("distdb.read_from") == "any",
-                max_staleness: duration("distdb.max_staleness").filter(|_| text("distdb.read_from") == "closed"),
+                max_staleness: groups::time_limit(text("distdb.max_staleness"))
+                    .filter(|_| text("distdb.read_from") == "closed"),
                 mixed_transactions: text("distdb.mixed_transactions") == "on",
             },
         };

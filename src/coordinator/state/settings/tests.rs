@@ -1,6 +1,7 @@
 //! Values, limits and the bookkeeping of rollbacks. What SQL shows of them is tested in `tests/sql/settings.slt`.
 
 use super::*;
+use std::time::Duration;
 
 #[test]
 fn values_are_checked_and_shown_as_postgresql_does() {

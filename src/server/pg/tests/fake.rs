@@ -150,7 +150,8 @@ impl Sessions for Database {
         })
     }
 
-    async fn cancel(&self, process_id: i32, secret: i32) {
+    async fn cancel(&self, process_id: i32, key: &[u8]) {
+        let secret = i32::from_be_bytes(*key.first_chunk().unwrap());
         self.log.borrow_mut().push(format!("cancel {process_id} {secret}"));
     }
 }

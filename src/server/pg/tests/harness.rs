@@ -114,7 +114,7 @@ impl Bench {
             let (pipe, database, shared) = (pipe.clone(), database.clone(), shared.clone());
             async move {
                 let (mut connection, failure) = converse(
-                    pipe,
+                    (pipe, Default::default()),
                     shared,
                     &*database,
                     &crate::server::auth::Remote::local(),

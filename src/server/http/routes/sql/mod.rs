@@ -45,6 +45,7 @@ async fn answer(request: &Request) -> Result<Response> {
     let body: Body = request.json()?;
     refuse_nul("sql", &body.sql)?;
     let mut session = request.coordinator()?.open_session_as(request.principal()?, startup(&body)?)?;
+    session.set_tls(request.guard().tls);
     // A PostgreSQL client only gets a warning for some bad settings.
     if let Some(warning) = session.take_notices().pop() {
         return Err(warning.error);
