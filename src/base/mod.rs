@@ -28,6 +28,7 @@ pub mod password;
 pub mod position;
 pub mod random;
 pub mod row;
+pub(crate) mod saslprep;
 pub mod session;
 pub mod sqlstate;
 pub mod text;

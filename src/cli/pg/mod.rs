@@ -7,6 +7,7 @@ mod scram;
 mod target;
 
 pub use connection::{Column, Connection, Event, Row, Transaction};
+pub use scram::libpq_key;
 pub use target::{Target, TargetArgs};
 
 /// A name as a quoted SQL identifier.

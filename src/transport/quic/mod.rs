@@ -197,6 +197,12 @@ impl Quic {
     /// Takes in connections of peers, for ever.
     pub async fn accept(&self, local: &Rc<Local>) {
         while let Some(incoming) = self.endpoint.accept().await {
+            // A sender gets a place only after it has shown that it receives at its address (RFC 9000, 8.1.2).
+            if !incoming.remote_address_validated() {
+                // It fails only for an address that is validated.
+                let _ = incoming.retry();
+                continue;
+            }
             if self.incoming.get() >= limits::INCOMING_LINKS_MAX {
                 tracing::warn!(from = %incoming.remote_address(), "too many connections from peers; refused one");
                 incoming.refuse();
