@@ -49,6 +49,8 @@ features! {
     BatchedCalls = 5, "batched_calls";
     /// Calls and fields with which nodes check each other's state, such as what a transaction has left on a tablet.
     IntegrityChecks = 6, "integrity_checks";
+    /// Parameter defaults and SQL-standard bodies of routines are stored with the meanings of their names.
+    BoundRoutines = 7, "bound_routines";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -31,11 +31,15 @@ const IDLE_STACKS_MAX: usize = 4;
 /// Stack that one level of a recursion may use, with the non-recursive calls below it.
 const LEVEL_BYTES: usize = if cfg!(debug_assertions) { 1 << 20 } else { 256 << 10 };
 
+/// Stack that a fiber may use in all its segments. Each recursion has its own bound, so only a missing one leads here.
+const USED_BYTES_MAX: usize = if cfg!(debug_assertions) { 512 << 20 } else { 64 << 20 };
+
 /// Why a fiber is suspended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pause {
     SliceUsed,
     Parked,
+    Overflowed,
 }
 
 /// The fiber that runs on this thread now.
@@ -44,6 +48,8 @@ struct Running {
     yielder: NonNull<Yielder<(), Pause>>,
     /// The lowest address of the stack segment in use.
     stack_limit: usize,
+    /// Where the stack would begin if the used parts of all segments were contiguous.
+    stack_origin: usize,
 }
 
 thread_local! {
@@ -94,7 +100,7 @@ fn suspend(pause: Pause) {
 }
 
 /// Runs one level of a recursion whose depth a client controls, on a new stack segment if little of the current one is left.
-/// The depth still needs a bound: segments take memory.
+/// The depth still needs a bound: segments take memory, and [`Fiber::has_overflowed`] is the last resort.
 #[inline]
 pub fn recurse<T>(level: impl FnOnce() -> T) -> T {
     with_stack(LEVEL_BYTES, 8 * LEVEL_BYTES, level)
@@ -108,9 +114,20 @@ pub fn with_stack<T>(needed_bytes: usize, segment_bytes: usize, work: impl FnOnc
     if here.saturating_sub(running.stack_limit) >= needed_bytes {
         return work();
     }
+    let used_bytes = running.stack_origin.saturating_sub(here);
+    if used_bytes > USED_BYTES_MAX && !std::thread::panicking() {
+        suspend(Pause::Overflowed);
+    }
     let mut segment = new_stack(segment_bytes).unwrap_or_else(|error| panic!("{error}"));
-    let _previous = Restore(RUNNING.replace(Some(Running { stack_limit: segment.limit().get(), ..running })));
+    let (stack_limit, stack_origin) = (segment.limit().get(), segment.base().get() + used_bytes);
+    let _previous = Restore(RUNNING.replace(Some(Running { stack_limit, stack_origin, ..running })));
     corosensei::on_stack(&mut segment, work)
+}
+
+/// 54001, for work that nests too deeply.
+pub(crate) fn stack_overflow() -> Error {
+    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+        .with_hint("Look for a view, function, default or domain that refers to itself.")
 }
 
 fn new_stack(bytes: usize) -> Result<DefaultStack> {
@@ -124,7 +141,7 @@ fn new_stack(bytes: usize) -> Result<DefaultStack> {
 pub struct Fiber<'a, T> {
     /// `None` only while it is dropped.
     coroutine: Option<Coroutine<(), Pause, T>>,
-    is_parked: bool,
+    pause: Option<Pause>,
     borrowed: PhantomData<&'a mut ()>,
 }
 
@@ -132,16 +149,16 @@ impl<'a, T> Fiber<'a, T> {
     /// Nothing runs before [`Fiber::resume`].
     pub fn new(work: impl FnOnce() -> T + 'a) -> Result<Fiber<'a, T>> {
         let stack = IDLE_STACKS.with_borrow_mut(Vec::pop).map_or_else(|| new_stack(STACK_BYTES), Ok)?;
-        let stack_limit = stack.limit().get();
+        let (stack_limit, stack_origin) = (stack.limit().get(), stack.base().get());
         let body = move |yielder: &Yielder<(), Pause>, ()| {
-            RUNNING.set(Some(Running { yielder: NonNull::from(yielder), stack_limit }));
+            RUNNING.set(Some(Running { yielder: NonNull::from(yielder), stack_limit, stack_origin }));
             work()
         };
         // SAFETY: `work` runs only inside `resume` and `drop`, which cannot be called after `'a` has ended. If the fiber is
         // leaked, `work` never runs again and its stack is never reused. Only a scoped thread started by `work` could then
         // outlive a borrow, and the crate-private callers run code that starts no threads (`tests/tidy.rs` enforces that).
         let coroutine = unsafe { Coroutine::with_stack_unchecked(stack, body) };
-        Ok(Fiber { coroutine: Some(coroutine), is_parked: false, borrowed: PhantomData })
+        Ok(Fiber { coroutine: Some(coroutine), pause: None, borrowed: PhantomData })
     }
 
     /// Runs the next slice, and gives the result if that was the last. A panic of the work continues in the caller.
@@ -149,13 +166,18 @@ impl<'a, T> Fiber<'a, T> {
         let coroutine = self.coroutine.as_mut()?;
         UNITS_LEFT.set(SLICE_UNITS);
         let step = Self::enter(|| coroutine.resume(()));
-        self.is_parked = matches!(step, CoroutineResult::Yield(Pause::Parked));
+        self.pause = if let CoroutineResult::Yield(pause) = step { Some(pause) } else { None };
         step.as_return()
     }
 
     /// Whether it cannot go on before its task has done something else.
     pub(crate) fn is_parked(&self) -> bool {
-        self.is_parked
+        self.pause == Some(Pause::Parked)
+    }
+
+    /// Whether it has used all the stack that a fiber may have. Its task must drop it.
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.pause == Some(Pause::Overflowed)
     }
 
     fn enter<R>(switch: impl FnOnce() -> R) -> R {
@@ -225,6 +247,16 @@ mod tests {
         assert_eq!(Rc::strong_count(&shared), 2);
         drop(fiber);
         assert!(!finished && Rc::strong_count(&shared) == 1 && RUNNING.get().is_none());
+    }
+
+    #[test]
+    fn a_recursion_without_a_bound_is_stopped() {
+        let mut fiber = Fiber::new(|| descend(2 * USED_BYTES_MAX / (16 << 10))).unwrap();
+        while !fiber.has_overflowed() {
+            assert!(fiber.resume().is_none());
+        }
+        drop(fiber);
+        assert!(RUNNING.get().is_none());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::base::{
     ids::{ColumnId, IndexId, TableId},
-    types::user_array_oid,
+    types::{TypeCatalog, user_array_oid},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -149,6 +149,36 @@ impl Catalog {
             self.edges_of(holder).into_iter().filter(move |edge| old.binary_search(edge).is_err())
         });
         new_edges.map(|edge| edge.on.oid).filter(|oid| self.user_type(*oid).is_some()).collect()
+    }
+
+    /// The row types and enums of `base` whose fields or labels are different in this catalog, which was made from it.
+    pub fn types_changed_since(&self, base: &Catalog) -> Vec<u32> {
+        let [entries, _] = base.objects.entries.unshared(&self.objects.entries);
+        let oids = self.tables_changed_since(base).into_iter().map(|table| table.0).chain(entries.into_keys().copied());
+        let differs = |oid: &u32| {
+            base.composite_fields(*oid).zip(self.composite_fields(*oid)).is_some_and(|(old, new)| old != new)
+                || base.labels(*oid).zip(self.labels(*oid)).is_some_and(|(old, new)| old != new)
+        };
+        oids.filter(differs).collect()
+    }
+
+    /// The stored expressions of a table, view or domain.
+    pub fn expressions_of(&self, holder: u32) -> Vec<&StoredSql> {
+        let mut found = Vec::new();
+        if let Some(table) = self.visible_table(holder) {
+            found.extend(table.live_columns().flat_map(|(_, column)| column.default.iter().chain(&column.generated)));
+            found.extend(table.indexes.iter().flat_map(|index| index.stored_sql()));
+            found.extend(table.checks.iter().map(|check| &check.expression));
+            found.extend(table.triggers.iter().flat_map(|trigger| &trigger.condition));
+        }
+        if let Some(view) = self.view(holder) {
+            found.extend(view.columns.iter().flat_map(|column| &column.default));
+            found.extend(view.triggers.iter().flat_map(|trigger| &trigger.condition));
+        }
+        if let Some(domain) = self.user_type(holder).and_then(|it| it.domain()) {
+            found.extend(domain.default.iter().chain(domain.checks.iter().map(|check| &check.expression)));
+        }
+        found
     }
 
     /// A table that is being restored has copies of the OIDs of other tables' parts, so it stays out of the graph.

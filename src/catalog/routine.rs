@@ -1,6 +1,6 @@
 //! The descriptor of a user's function or procedure.
 
-use super::Dependency;
+use super::{Dependency, DependencyKind, Meanings, StoredSql};
 use crate::base::{ids::SchemaId, types::DeclaredType};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,9 @@ pub struct Routine {
     pub settings: Vec<(String, String)>,
     /// Oids of the objects that a SQL-standard body names.
     pub uses: Vec<u32>,
+    /// What the names of a SQL-standard body meant when it was stored. Needs the feature `bound_routines`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meanings: Option<Meanings>,
 }
 
 /// The language of a body.
@@ -65,8 +68,8 @@ pub struct RoutineParameter {
     pub name: Option<String>,
     pub mode: ParameterMode,
     pub declared: DeclaredType,
-    /// SQL text of its default.
-    pub default: Option<String>,
+    /// Without the feature `bound_routines` it has no meanings, and is encoded as a string.
+    pub default: Option<StoredSql>,
 }
 
 /// In which direction a parameter passes values.
@@ -131,14 +134,21 @@ impl Routine {
             rows: None,
             settings: Vec::new(),
             uses: Vec::new(),
+            meanings: None,
         }
     }
 
-    /// Its types, and what a SQL-standard body names.
+    /// Its types, and what its defaults and a SQL-standard body name.
     pub fn dependencies(&self) -> Vec<Dependency> {
         let types = self.parameters.iter().map(|parameter| parameter.declared).chain([self.result]);
         let oids = types.filter_map(|declared| declared.dependency()).chain(self.uses.iter().copied());
-        oids.map(Dependency::normal).collect()
+        let named = self.all_meanings().flat_map(|meanings| &meanings.uses).filter(|on| on.oid != self.oid);
+        oids.map(Dependency::normal).chain(named.map(|&on| Dependency { on, kind: DependencyKind::Normal })).collect()
+    }
+
+    /// Those of its defaults and its body.
+    pub fn all_meanings(&self) -> impl Iterator<Item = &Meanings> {
+        self.parameters.iter().flat_map(|parameter| &parameter.default).map(StoredSql::meanings).chain(&self.meanings)
     }
 
     /// The parameters that tell it from other routines of its name.

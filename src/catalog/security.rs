@@ -8,6 +8,7 @@ use crate::{
     base::{
         ids::{DatabaseId, RoleId, SchemaId, TableId},
         sqlstate::SqlState,
+        types::DeclaredType,
     },
     error::{Error, Result},
 };
@@ -195,6 +196,17 @@ impl Catalog {
             self.require(role, schema, Privileges::USAGE)?;
         }
         self.require(role, Object::Table(table), privileges)
+    }
+
+    /// Fails with 42501 unless a role may name a relation, type or routine, for which it needs USAGE on its schema.
+    pub fn require_schema_of(&self, role: RoleId, oid: u32) -> Result<()> {
+        let found = self.schema_and_name(oid).or_else(|| self.schema_and_name(self.holder_of(oid)?));
+        found.map_or(Ok(()), |(schema, _)| self.require(role, Object::Schema(schema), Privileges::USAGE))
+    }
+
+    /// The same for a type that may be built in, or an array. Gives the type back.
+    pub fn nameable_type(&self, role: RoleId, declared: DeclaredType) -> Result<DeclaredType> {
+        declared.dependency().map_or(Ok(()), |oid| self.require_schema_of(role, oid)).map(|()| declared)
     }
 
     /// Whether a role may act as the owner of an object.

@@ -31,11 +31,18 @@ pub struct Meanings {
     pub types: Vec<NamedObject>,
     /// One entry for each overload that is called.
     pub routines: Vec<NamedObject>,
-    /// All columns that each relation in a FROM clause had, by its OID. `*` and NATURAL mean these.
+    /// All columns that each relation in a FROM clause and each row type had, by its OID. `*` and NATURAL mean these.
     pub columns: Vec<(u32, Vec<(ColumnId, String)>)>,
     pub literals: Vec<StoredLiteral>,
     /// The objects and columns that cannot be dropped without it.
     pub uses: Vec<Address>,
+}
+
+impl Meanings {
+    /// The recorded columns of a relation or row type.
+    pub fn columns_of(&self, oid: u32) -> Option<&[(ColumnId, String)]> {
+        self.columns.iter().find(|(it, _)| *it == oid).map(|(_, columns)| columns.as_slice())
+    }
 }
 
 /// A name as it was written, and the object that it meant.

@@ -243,6 +243,7 @@ impl Env {
         loop {
             match fiber.resume() {
                 Some(result) => return result,
+                None if fiber.has_overflowed() => return Err(fiber::stack_overflow()),
                 // The future around this one serves the fiber's request.
                 None if fiber.is_parked() => futures_lite::future::yield_now().await,
                 None => self.yield_if_needed().await,

@@ -57,6 +57,7 @@ impl World {
             style: &Default::default(),
             fixes_clock: false,
             statistics: &self.known,
+            state: &Default::default(),
         };
         let statements: Result<Vec<Statement>> =
             parse::script(sql)?.iter().map(|parsed| prepare(parsed, &context, &[])).collect();

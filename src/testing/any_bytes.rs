@@ -271,6 +271,7 @@ pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::pl
         style: &Default::default(),
         fixes_clock: false,
         statistics: &sql::plan::statistics::Unknown,
+        state: &Default::default(),
     };
     sql::prepare(parsed, &context, &[])
 }

@@ -65,6 +65,9 @@ async fn edit_and_fill<T>(
         if let Some(database) = effects.ends_sessions_of {
             Box::pin(super::schema::end_sessions(execution, database)).await?;
         }
+        if effects.needs_temporary_schema || effects.creates_temporary {
+            execution.connection.check_unrestricted("create temporary objects")?;
+        }
         if effects.needs_temporary_schema {
             super::temporary::create_schema(execution).await?;
             continue;

@@ -3,7 +3,10 @@
 //! Reads every row that is committed now (writers are fenced) and those of the transaction itself, and writes under the
 //! transaction, as a bulk load: each tablet sorts its part and ingests it as SSTables. It does not stop other readers.
 
-use super::edit::{bound, change_table, current_table, new_storage};
+use super::{
+    edit::{bound, change_table, current_table, new_storage},
+    restricted::Restriction,
+};
 pub use crate::coordinator::state::not_null::contains_nulls;
 use crate::{
     base::{
@@ -63,8 +66,11 @@ impl RowMaker {
         for (place, (position, _)) in from.live_columns().enumerate().filter(|(_, it)| !into.columns[it.0].dropped) {
             sources[position] = Ok(place);
         }
-        let index_values = bound(execution, |bind| index_values(into, bind)).await?;
         let owner = execution.connection.catalog().owner(Object::Table(into.id));
+        let restriction = Restriction::enter(execution.connection, owner);
+        let index_values = bound(execution, |bind| index_values(into, bind)).await;
+        restriction.leave(execution.connection);
+        let index_values = index_values?;
         Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()), owner })
     }
 
@@ -100,9 +106,9 @@ impl RowMaker {
             batch.columns.extend(computed);
             Ok(batch)
         };
-        let caller = execution.connection.set_definer(Some(self.owner));
+        let restriction = Restriction::enter(execution.connection, self.owner);
         let rows = execution.evaluate(compute).await;
-        execution.connection.set_definer(caller);
+        restriction.leave(execution.connection);
         rows
     }
 }

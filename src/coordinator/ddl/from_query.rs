@@ -4,6 +4,7 @@ use super::{
     catalog_edit::Parameters,
     edit::{current_table, new_storage, replace_table},
     fill::fill_indexes,
+    restricted::Restriction,
 };
 use crate::{
     base::{
@@ -69,12 +70,12 @@ async fn open(execution: &mut Execution<'_>, query: &str) -> Result<Cursor> {
 /// The functions of the query and of the indexes run as the view's owner, not as an administrator who refreshes it.
 async fn refresh(execution: &mut Execution<'_>, id: TableId, concurrently: bool) -> Result<Option<u64>> {
     let owner = execution.connection.catalog().owner(Object::Table(id));
-    let definer = execution.connection.set_definer(Some(owner));
+    let restriction = Restriction::enter(execution.connection, owner);
     let rows = match concurrently && has_current_rows(execution, id) {
         true => Box::pin(replace_rows_in_place(execution, id)).await.map(|()| None),
         false => replace_rows(execution, id).await,
     };
-    execution.connection.set_definer(definer);
+    restriction.leave(execution.connection);
     rows
 }
 

@@ -21,7 +21,9 @@ mod index;
 mod keyspace;
 pub(crate) mod like;
 mod lock;
+mod older_views;
 mod quorums;
+mod restricted;
 pub(crate) mod retype;
 mod schema;
 pub(crate) mod sequence;
@@ -84,6 +86,7 @@ pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, v
     if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
         Box::pin(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
     }
+    Box::pin(older_views::keep_meanings(execution, &before)).await?;
     tables_in_use::check_unchanged(execution, &before, &tag)?;
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
@@ -111,6 +114,11 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
         if matches!(define, Define::Edit(_)) {
             // It finds and locks its tables itself.
             return Ok(statement);
+        }
+        if let Define::CreateTable(create) = define
+            && (create.schema == MISSING_TEMPORARY_SCHEMA || catalog.is_temporary(create.schema))
+        {
+            execution.connection.check_unrestricted("create temporary table")?;
         }
         if matches!(define, Define::CreateTable(create) if create.schema == MISSING_TEMPORARY_SCHEMA) {
             temporary::create_schema(execution).await?;

@@ -72,7 +72,7 @@ pub async fn set_types(execution: &mut Execution<'_>, old: &Arc<Table>, changes:
     if rewrites {
         assignments.iter().for_each(|(position, _)| new.columns[*position].missing = None);
     }
-    let new = bound(execution, |bind| rebind(new, &impacts, bind)).await?;
+    let new = bound(execution, |bind| bind.state.unevaluated(|| rebind(new, &impacts, bind))).await?;
     let new = replace_table(execution, new)?;
     retype_sequences(execution, &new, &impacts)?;
     if rewrites {

@@ -8,7 +8,7 @@ use crate::{
     },
     catalog::{Database, Object, Schema},
     coordinator::{
-        execution::{Execution, nested},
+        execution::{Execution, nested, plan::CachedPlan},
         state::cluster_activity::ClusterActivity,
     },
     error::{Error, Result},
@@ -74,6 +74,13 @@ pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: b
     Ok(())
 }
 
+/// The client has written it, so its names need privileges that those of [`nested::run_sql`] do not.
+async fn run_element(execution: &mut Execution<'_>, text: &str) -> Result<()> {
+    let parsed = nested::parse(execution, text).await?;
+    let plan = Box::pin(CachedPlan::with_types(execution.connection, parsed, &[])).await?;
+    nested::run(execution, &plan, Vec::new()).await.map(drop)
+}
+
 /// Creates a schema and its elements. They find it first in the search path, and belong to its owner.
 pub async fn run_script(execution: &mut Execution<'_>, script: &SchemaScript) -> Result<()> {
     let id = SchemaId(execution.connection.catalog().oids_end());
@@ -86,7 +93,7 @@ pub async fn run_script(execution: &mut Execution<'_>, script: &SchemaScript) ->
     let definer = connection.set_definer(Some(catalog.owner(Object::Schema(id))));
     let mut outcome = Ok(());
     for element in &script.elements {
-        outcome = nested::run_sql(execution, element, &[], Vec::new()).await.map(drop);
+        outcome = run_element(execution, element).await;
         if outcome.is_err() {
             break;
         }

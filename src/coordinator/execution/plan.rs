@@ -329,6 +329,10 @@ impl Statistics for Known<'_> {
         self.connection.core.shard.router().is_enabled(Feature::ApplicationSql)
     }
 
+    fn has_bound_routines(&self) -> bool {
+        self.connection.core.shard.router().is_enabled(Feature::BoundRoutines)
+    }
+
     fn is_followed(&self, table: &Table) -> bool {
         is_followed(self.connection, table.id)
     }
@@ -338,6 +342,8 @@ impl Statistics for Known<'_> {
     }
 }
 
+/// Binds as the session's role. A statement takes the privileges that it needs with it. Those of anything else that `body` binds,
+/// such as a default for COPY, are checked here.
 pub fn with_bind_context<T>(
     connection: &Connection,
     catalog: &Catalog,
@@ -348,7 +354,8 @@ pub fn with_bind_context<T>(
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
     let statistics = Known { connection, catalog, live, cores, newer: connection.newer() };
     connection.with_scope(catalog, |scope| {
-        body(&sql::BindContext {
+        let state = sql::bind::BindState::default();
+        let bound = body(&sql::BindContext {
             catalog,
             database: connection.database,
             search_path: scope.search_path,
@@ -357,6 +364,8 @@ pub fn with_bind_context<T>(
             style,
             fixes_clock: false,
             statistics: &statistics,
-        })
+            state: &state,
+        })?;
+        sql::access::check_needs(&state.into_needs(), catalog, scope.actor.role).map(|()| bound)
     })
 }

@@ -10,6 +10,9 @@ use crate::{
 
 /// Runs a statement; false if it is of another kind.
 pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<bool> {
+    if matches!(utility, Utility::Listen(_) | Utility::Unlisten(_) | Utility::DiscardSequences) {
+        execution.connection.check_unrestricted("execute LISTEN, UNLISTEN or DISCARD")?;
+    }
     match utility {
         Utility::Set { name, value, local } => set(execution, name, value.as_deref(), *local)?,
         Utility::Reset(Some(name)) => set(execution, name, None, false)?,

@@ -15,7 +15,6 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, sqlstate::SqlState, value::Value},
-    catalog::{Object, Privileges},
     coordinator::{
         ddl::run_define_with,
         dml::{
@@ -36,12 +35,11 @@ use crate::{
             subplans::statement_context,
         },
         routines::is_raised,
-        state::{audit::AuditKind, connection::Connection},
+        state::audit::AuditKind,
     },
     error::{Error, Result},
     sql::{
         self,
-        access::Need,
         parse::Tree,
         plan::{Body, Explain, Statement},
         utility::Utility,
@@ -127,7 +125,7 @@ impl Session {
             let Err(error) = attempt else { return attempt };
             self.state.take_cursors();
             let error = Box::pin(self.cause_of(error, retry.is_read())).await;
-            let error = without_unreadable_values(error, &statement, &self.connection);
+            let error = self.connection.without_unreadable_key(error);
             if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
                 return Err(error);
             }
@@ -224,8 +222,7 @@ impl Session {
     }
 
     async fn start_explain(&mut self, explain: &Explain, values: Vec<Value>, prepared: &Prepared) -> Result<Started> {
-        let lines = run_explain(&mut self.execution(), explain, values, run_change).await;
-        let lines = lines.map_err(|error| without_unreadable_values(error, &explain.statement, &self.connection))?;
+        let lines = run_explain(&mut self.execution(), explain, values, run_change).await?;
         text_rows(self, lines.into_iter().map(|line| vec![line]).collect(), 1, "EXPLAIN");
         Ok(Started::Rows(prepared.shared_fields()))
     }
@@ -537,20 +534,6 @@ impl Session {
         }
         self.connection.roll_back()
     }
-}
-
-/// The detail of a violated constraint shows values of the row, which a role that may only update it must not see.
-fn without_unreadable_values(error: Error, statement: &Statement, connection: &Connection) -> Error {
-    if !error.state().as_str().starts_with("23") {
-        return error;
-    }
-    let catalog = connection.catalog();
-    let role = connection.actor(&catalog).role;
-    let is_blind = |need: &Need| {
-        matches!(*need, Need::Table(table, privileges)
-            if privileges.contains(Privileges::UPDATE) && !catalog.allows(role, Object::Table(table), Privileges::SELECT))
-    };
-    if statement.needs.iter().any(is_blind) { error.without_detail() } else { error }
 }
 
 /// The first `max_rows` rows and the rest.

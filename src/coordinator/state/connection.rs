@@ -86,6 +86,8 @@ pub struct Connection {
     pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,
+    /// A security-restricted operation is running (`ddl/restricted.rs`).
+    pub is_restricted: bool,
     /// Collects the tables that a statement changes or locks rows of, once it has met many conflicts.
     pub contended: Option<BTreeSet<TableId>>,
     /// In a read-only transaction: the statement that was planned last writes to temporary tables only.
@@ -144,6 +146,7 @@ impl Connection {
             cursor_rows: Default::default(),
             writes_only_temporary: false,
             definer: None,
+            is_restricted: false,
             contended: None,
             statement_storages: BTreeSet::new(),
             core,
@@ -375,7 +378,7 @@ impl Connection {
                 crate::txn::stale_snapshot()
             }
             Some(key) => {
-                let named = sql::modify::duplicate_key(&self.catalog(), key);
+                let named = self.without_unreadable_key(sql::modify::duplicate_key(&self.catalog(), key));
                 let named = if error.is_stale_snapshot() { named.with_stale_snapshot() } else { named };
                 match error.row() {
                     Some(row) => named.with_row(row),
@@ -384,6 +387,33 @@ impl Connection {
             }
             None => error,
         }
+    }
+
+    /// Whether errors may show values of a table. A cascade, a view or a default can reach values that the role may not read.
+    pub fn may_show_values(&self, table: TableId) -> bool {
+        let catalog = self.catalog();
+        catalog.allows(self.actor(&catalog).role, Object::Table(table), Privileges::SELECT)
+    }
+
+    /// Removes the values from the error of a duplicate key, unless the role may read its table. An error with a context comes from
+    /// a routine, and has passed here as the routine's role.
+    pub fn without_unreadable_key(&self, error: Error) -> Error {
+        let key = error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION && error.context().is_none());
+        let Some((storage, ..)) = key.and_then(crate::base::key::split) else { return error };
+        let is_hidden = self.catalog().table_of_storage(storage).is_some_and(|table| !self.may_show_values(table.id));
+        if is_hidden { error.without_detail() } else { error }
+    }
+
+    /// Fails with 42501 within a security-restricted operation. `action` completes "cannot".
+    pub fn check_unrestricted(&self, action: &str) -> Result<()> {
+        if !self.is_restricted {
+            return Ok(());
+        }
+        Err(Error::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            format!("cannot {action} within security-restricted operation"),
+        )
+        .with_hint("The functions of a materialized view or an index must leave nothing behind in the session."))
     }
 
     /// Refuses writes in a read-only transaction (25006), except to the rows of temporary tables.

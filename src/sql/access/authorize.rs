@@ -24,43 +24,43 @@ use crate::{
 pub enum Need {
     /// These privileges, and USAGE on the table's schema.
     Table(TableId, Privileges),
-    /// The same for a view.
+    /// The same for a view or sequence.
     Named(Object, Privileges),
-    /// These privileges on what a view uses, of its owner or else of the role itself.
+    /// These privileges on what a view or a stored body uses, of the view's owner or else of the role itself.
     ThroughView(Option<RoleId>, Object, Privileges),
     /// EXECUTE on a routine that the statement calls.
     Routine { oid: u32, may_write: bool },
-    /// The name of a system catalog that only superusers may read.
-    Superuser(&'static str),
+    /// The name of a system catalog that only superusers may read, after the owner of the view that reads it.
+    Superuser(Option<RoleId>, &'static str),
+}
+
+/// Fails with 42501 unless a role, and the owners of the views that it uses, have the privileges.
+pub fn check_needs(needs: &[Need], catalog: &Catalog, role: RoleId) -> Result<()> {
+    let is_superuser = !needs.is_empty() && catalog.roles().is_superuser(role);
+    needs.iter().try_for_each(|need| match *need {
+        Need::ThroughView(owner, object, privileges) => catalog.require(owner.unwrap_or(role), object, privileges),
+        Need::Superuser(owner, _) if catalog.roles().is_superuser(owner.unwrap_or(role)) => Ok(()),
+        Need::Superuser(_, name) => Err(denied(format!("permission denied for table {name}"))),
+        _ if is_superuser => Ok(()),
+        Need::Table(table, privileges) => catalog.require_on_table(role, table, privileges),
+        Need::Named(object, privileges) => {
+            catalog.require_schema_of(role, object.oid()).and_then(|()| catalog.require(role, object, privileges))
+        }
+        Need::Routine { oid, .. } => catalog.require(role, Object::Routine(oid), Privileges::EXECUTE),
+    })
 }
 
 /// Fails with 42501 unless the session's role may run the statement.
 pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Result<()> {
     let role = scope.actor.role;
-    for need in &statement.needs {
-        if let Need::ThroughView(owner, object, privileges) = *need {
-            catalog.require(owner.unwrap_or(role), object, privileges)?;
-        }
-    }
     if catalog.roles().is_superuser(role) {
-        return Ok(());
+        return check_needs(&statement.needs, catalog, role);
     }
     let is_about_session = matches!(&statement.body, Body::Utility(utility) if is_about_session(utility));
     if catalog.roles().get(role).is_none() && !is_about_session {
         return Err(lost_role());
     }
-    for need in &statement.needs {
-        match *need {
-            Need::Table(table, privileges) => catalog.require_on_table(role, table, privileges)?,
-            Need::Named(object, privileges) => {
-                catalog.parent_of(object).map_or(Ok(()), |schema| catalog.require(role, schema, Privileges::USAGE))?;
-                catalog.require(role, object, privileges)?;
-            }
-            Need::Routine { oid, .. } => catalog.require(role, Object::Routine(oid), Privileges::EXECUTE)?,
-            Need::ThroughView(..) => {}
-            Need::Superuser(name) => return Err(denied(format!("permission denied for table {name}"))),
-        }
-    }
+    check_needs(&statement.needs, catalog, role)?;
     match &statement.body {
         Body::Define(define) => check_define(define, catalog, scope),
         Body::Utility(Utility::Show(Some(name))) if name == "jobs" => Err(denied("must be superuser to show jobs")),
@@ -155,6 +155,10 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
         },
         // It checks as it runs.
         Define::Edit(_) => Ok(()),
+        Define::Truncate { tables, restart_identity: true, .. } => {
+            let mut sequences = tables.iter().flat_map(|table| catalog.owned_sequences(*table));
+            sequences.try_for_each(|oid| catalog.require_owner(role, Object::Sequence(oid)))
+        }
         Define::Truncate { .. } | Define::AlterMissingTable { .. } => Ok(()),
     }
 }

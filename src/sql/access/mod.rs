@@ -20,7 +20,7 @@ use crate::{
     error::{Error, Result},
 };
 
-pub use authorize::{Need, check};
+pub use authorize::{Need, check, check_needs};
 pub(super) use owners::check_transfer;
 pub use roles::password_verifier;
 

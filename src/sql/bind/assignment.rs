@@ -59,7 +59,7 @@ pub(super) fn is_default(tree: &ast::Expr) -> bool {
 }
 
 /// The fields of `(a, b)` or `ROW(a, b)`.
-fn row_fields(tree: &ast::Expr) -> Option<Vec<&ast::Expr>> {
+pub(in crate::sql) fn row_fields(tree: &ast::Expr) -> Option<Vec<&ast::Expr>> {
     let call = match tree {
         ast::Expr::Tuple(fields) => return Some(fields.iter().collect()),
         ast::Expr::Function(call) => call,

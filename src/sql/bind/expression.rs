@@ -37,13 +37,14 @@ impl Binder<'_> {
 
     /// Binds one level further down, if that is not too deep.
     pub(super) fn descend(&mut self, level: impl FnOnce(&mut Self) -> Result<Expr>) -> Result<Expr> {
-        if self.expression_depth >= EXPRESSION_DEPTH_MAX {
+        let depth = &self.context.state.expression_depth;
+        if depth.get() >= EXPRESSION_DEPTH_MAX {
             return Err(expr::too_deep());
         }
         fiber::charge(NODE_UNITS);
-        self.expression_depth += 1;
+        depth.set(depth.get() + 1);
         let bound = fiber::recurse(|| level(self));
-        self.expression_depth -= 1;
+        depth.set(depth.get() - 1);
         bound
     }
 

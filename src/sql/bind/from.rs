@@ -123,8 +123,9 @@ impl Binder<'_> {
         if self.relation(&name).is_none()
             && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
         {
-            self.needs
-                .extend(relation.is_for_superusers().then_some(crate::sql::access::Need::Superuser(relation.name)));
+            if relation.is_for_superusers() {
+                self.context.state.need(crate::sql::access::Need::Superuser(self.lookup.owner, relation.name));
+            }
             return self.system_relation(relation, &name, alias);
         }
         let Stored { plan, columns, oid, table } = self.stored_source(&name)?;

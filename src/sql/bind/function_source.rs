@@ -3,6 +3,7 @@
 use super::{
     Binder,
     from::Source,
+    rows::field_origin,
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
     set_calls::{has_set_call, set_call},
 };
@@ -132,16 +133,30 @@ impl Binder<'_> {
         for (position, BoundCall { call, name, column: named, span }) in bound.iter().enumerate() {
             let value = column(position, call.data_type);
             match named {
-                None if is_row(call.data_type) => outputs.extend(self.expand_row(value, *span)?),
-                _ => outputs.push((named.as_ref().unwrap_or(if is_alone { &table } else { name }).clone(), value)),
+                None if is_row(call.data_type) => {
+                    // Only the record and the trace may take such a field for a column of its type's table.
+                    let is_followed = self.lookup.follows_columns();
+                    let origin = |at: usize| field_origin(call.data_type, at).filter(|_| is_followed);
+                    outputs.extend(
+                        self.field_values(value, *span)?.into_iter().map(|(at, name, it)| (name, it, origin(at))),
+                    );
+                    if let Some(trace) = &self.lookup.trace {
+                        trace.borrow_mut().function(&table, call.data_type.oid());
+                    }
+                }
+                _ => {
+                    outputs.push((named.as_ref().unwrap_or(if is_alone { &table } else { name }).clone(), value, None))
+                }
             }
         }
         let is_scalar = is_alone && !functions.has_ordinality && bound.iter().all(|only| !is_row(only.call.data_type));
-        let ordinality = ("ordinality".to_owned(), column(bound.len(), DataType::of(TypeKind::Int8)));
+        let ordinality = ("ordinality".to_owned(), column(bound.len(), DataType::of(TypeKind::Int8)), None);
         outputs.extend(functions.has_ordinality.then_some(ordinality));
 
-        let named =
-            outputs.iter().enumerate().map(|(position, (name, value))| plain(name, position, value.data_type(), None));
+        let named = outputs
+            .iter()
+            .enumerate()
+            .map(|(position, (name, value, origin))| plain(name, position, value.data_type(), *origin));
         let columns = self.renamed_columns(named.collect(), &table, &renamed, span)?;
         let mut namespace = Namespace::of_table(&table, None, columns.clone());
         // The whole row of a scalar function is its value.
@@ -150,7 +165,7 @@ impl Binder<'_> {
 
         let calls = SetFunctions::of(bound.into_iter().map(|bound| bound.call).collect());
         let plan = self.function_rows(SetFunctions { has_ordinality: functions.has_ordinality, ..calls })?;
-        Ok(((plan.projected(outputs.into_iter().map(|(_, value)| value).collect()), namespace), span))
+        Ok(((plan.projected(outputs.into_iter().map(|(_, value, _)| value).collect()), namespace), span))
     }
 
     /// The alias and the names that it gives the columns. Where it gives them types too, they become the call's definitions.

@@ -154,6 +154,7 @@ impl Binder<'_> {
             let names = target.column_names().into_iter();
             columns.extend(names.map(|name| self.column_of_target(target, name, "insert into", span).map(whole)));
         } else if named.is_empty() {
+            self.uses_target_columns(target);
             columns.extend(target.table.live_columns().map(|(position, _)| Ok(whole(position))));
         }
         for name in target.columns_with_view_default() {

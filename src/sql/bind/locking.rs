@@ -3,7 +3,7 @@
 //! A query is first bound without its clause. Then the keys of the rows to lock are carried from the scans to the top of the plan,
 //! where a filter locks each row that comes out. If a row has changed since the snapshot, the whole statement runs again.
 
-use super::{Binder, Query, clauses::Factor, scope::Namespace};
+use super::{Binder, Query, clauses::Factor, lock_privileges::need_to_lock, scope::Namespace};
 use crate::{
     base::{
         fiber,
@@ -85,10 +85,15 @@ impl Binder<'_> {
         };
         let Query { plan, fields } = self.settle_query(query)?;
         let (plan, keys) = with_keys(plan, wanted)?;
+        let is_locked =
+            |name: &str| namespace.tables.iter().zip(&strengths).any(|(it, lock)| it.name == name && lock.is_some());
+        let named = need_to_lock(self, from, &is_locked)?;
         let mut conditions = Vec::with_capacity(keys.len());
         for (position, (table, (mode, wait))) in (fields.len()..).zip(&keys) {
             self.check_lockable(table)?;
-            self.need_on(Object::Table(table.id), Privileges::UPDATE);
+            if !named.contains(&table.id) {
+                self.need(table, Privileges::UPDATE);
+            }
             conditions.push(row_lock(table.id, key_column(position), *mode, *wait)?);
             self.volatile_calls += 1;
         }
@@ -204,7 +209,11 @@ impl Binder<'_> {
                     let is_invoked = catalog.view(oid).is_some_and(|view| view.security_invoker);
                     let (role, below) =
                         (if is_invoked { role } else { catalog.owner(object) }, Object::Table(table.id));
-                    self.needs.push(Need::ThroughView(Some(role), below, lock_privilege(catalog, role, below, mode)));
+                    self.context.state.need(Need::ThroughView(
+                        Some(role),
+                        below,
+                        lock_privilege(catalog, role, below, mode),
+                    ));
                 }
                 tables.push(table.id);
             }

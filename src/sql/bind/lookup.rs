@@ -11,13 +11,10 @@ use super::{
 use crate::{
     base::{
         ids::{ColumnId, RoleId, SchemaId},
-        text::{self, Style},
-        types::{DataType, TypeKind},
+        types::{DataType, RowField},
     },
-    catalog::{
-        Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, TypeDefinition, temporary_alias,
-    },
-    sql::{deparse::Trace, expr::Expr},
+    catalog::{Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
+    sql::{deparse::Trace, expr::Expr, routines::variables::Resolution},
 };
 use sqlparser::{ast, tokenizer::Span};
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
@@ -26,6 +23,8 @@ use std::{borrow::Cow, cell::RefCell, sync::Arc};
 #[derive(Default)]
 pub(super) struct Lookup {
     pub mode: Mode,
+    /// The role has not written the text, and needs no USAGE on the schemas that it names.
+    pub is_trusted: bool,
     /// Within a view, the role whose privileges count in place of the user's.
     pub owner: Option<RoleId>,
     /// The views whose queries enclose the text, the outermost first.
@@ -42,15 +41,30 @@ pub(super) enum Mode {
     Searching,
     Recording(RefCell<Meanings>),
     Replaying(StoredSql),
+    /// Replays, and adds to a copy of the record what an older release has left out.
+    Completing(StoredSql, RefCell<Meanings>),
 }
 
 impl Lookup {
+    pub fn of(resolution: &Resolution) -> Lookup {
+        match resolution {
+            Resolution::Checked => Lookup::default(),
+            Resolution::Trusted => Lookup { is_trusted: true, ..Lookup::default() },
+            Resolution::Recorded(stored) => Lookup::replaying(stored),
+        }
+    }
+
+    pub fn completing(stored: &StoredSql) -> Lookup {
+        let mode = Mode::Completing(stored.clone(), RefCell::new(stored.meanings().clone()));
+        Lookup { mode, is_trusted: true, only_describes: true, ..Lookup::default() }
+    }
+
     pub fn recording() -> Lookup {
         Lookup { mode: Mode::Recording(RefCell::default()), only_describes: true, ..Lookup::default() }
     }
 
     pub fn replaying(stored: &StoredSql) -> Lookup {
-        Lookup { mode: Mode::Replaying(stored.clone()), ..Lookup::default() }
+        Lookup { mode: Mode::Replaying(stored.clone()), is_trusted: true, ..Lookup::default() }
     }
 
     pub fn tracing(stored: &StoredSql) -> Lookup {
@@ -58,18 +72,49 @@ impl Lookup {
     }
 
     pub fn replayed(&self) -> Option<&Meanings> {
-        if let Mode::Replaying(stored) = &self.mode { Some(stored.meanings()) } else { None }
+        if let Mode::Replaying(stored) | Mode::Completing(stored, _) = &self.mode {
+            Some(stored.meanings())
+        } else {
+            None
+        }
     }
 
     pub fn record(&self, add: impl FnOnce(&mut Meanings)) {
-        if let Mode::Recording(meanings) = &self.mode {
+        if let Mode::Recording(meanings) | Mode::Completing(_, meanings) = &self.mode {
             add(&mut meanings.borrow_mut());
         }
     }
 
+    /// Whether the columns that the text reads are recorded or traced.
+    pub fn follows_columns(&self) -> bool {
+        matches!(self.mode, Mode::Recording(_) | Mode::Completing(..)) || self.trace.is_some()
+    }
+
+    /// The fields of a named row type under the names that the text knows. One that it does not know has an empty name.
+    pub fn known_fields(&self, oid: u32, fields: &[RowField]) -> Arc<[RowField]> {
+        let numbered = || (0..).map(ColumnId).zip(fields);
+        self.record(|meanings| {
+            if meanings.columns_of(oid).is_none() {
+                let live = numbered().filter(|(_, field)| !field.dropped);
+                meanings.columns.push((oid, live.map(|(id, field)| (id, field.name.clone())).collect()));
+            }
+        });
+        let mut recorded = self.replayed().and_then(|meanings| meanings.columns_of(oid)).map(|it| it.iter().peekable());
+        let known = |(id, field): (ColumnId, &RowField)| {
+            let name = match &mut recorded {
+                Some(recorded) => recorded.next_if(|(it, _)| *it == id).map(|(_, name)| name),
+                None => Some(&field.name).filter(|_| !field.dropped),
+            };
+            RowField { name: name.cloned().unwrap_or_default(), ..*field }
+        };
+        numbered().map(known).collect()
+    }
+
     /// All that was recorded.
     pub fn take_meanings(&mut self) -> Meanings {
-        let Mode::Recording(meanings) = &mut self.mode else { return Meanings::default() };
+        let (Mode::Recording(meanings) | Mode::Completing(_, meanings)) = &mut self.mode else {
+            return Meanings::default();
+        };
         let mut meanings = meanings.take();
         meanings.uses.sort_unstable();
         meanings.uses.dedup();
@@ -99,6 +144,11 @@ pub(in crate::sql) fn recorded(list: &[NamedObject], schema: Option<&str>, name:
 }
 
 impl<'a> Binder<'a> {
+    /// The role that needs USAGE on the schema of each routine and type that the text names.
+    pub(super) fn naming_role(&self) -> RoleId {
+        if self.lookup.is_trusted { RoleId::ADMINISTRATOR } else { self.context.actor.role }
+    }
+
     /// The schemas in which a name is looked for, in order.
     fn searched(&self, schema: Option<&str>) -> Vec<SchemaId> {
         let context = self.context;
@@ -167,7 +217,10 @@ impl<'a> Binder<'a> {
         if let Some((trace, namespace)) = self.lookup.trace.as_ref().zip(namespace) {
             let is_it = |other: &ScopeColumn| other.name == column.name && other.expression.is_same(&column.expression);
             let table = namespace.tables.iter().find(|table| table.columns.iter().any(is_it));
-            let origin = column.origin.filter(|_| table.is_some_and(|table| table.is_relation));
+            let is_own = |(oid, _): &(u32, u16)| {
+                table.is_some_and(|table| table.is_relation || trace.borrow().is_function(&table.name, *oid))
+            };
+            let origin = column.origin.filter(is_own);
             trace.borrow_mut().column(span, table.map(|table| table.name.as_str()), &column.name, origin);
         }
     }
@@ -183,30 +236,9 @@ impl<'a> Binder<'a> {
     /// The text to read a literal from. In stored SQL a time means what it meant to the session that wrote it, and an enum label
     /// is followed through renames.
     pub(super) fn literal_text<'t>(&self, written: &'t str, to: DataType) -> Cow<'t, str> {
-        if matches!(self.lookup.mode, Mode::Searching) {
-            return written.into();
-        }
-        let labels = match self.context.catalog.user_type(to.oid()).map(|found| &found.definition) {
-            Some(TypeDefinition::Enum(labels)) if !to.array => Some(labels),
-            _ => None,
-        };
-        if self.lookup.replayed().is_some() {
-            let meaning = self.replayed_literal(written, to.oid());
-            let label = |id: &str| labels?.iter().find(|it| it.oid.to_string() == id).map(|it| it.label.clone());
-            let text =
-                meaning.and_then(|meaning| if labels.is_some() { label(meaning) } else { Some(meaning.to_owned()) });
-            return text.map_or(written.into(), Cow::Owned);
-        }
-        if let Some(labels) = labels {
-            labels
-                .iter()
-                .filter(|it| it.label == written)
-                .for_each(|it| self.record_literal(written, to.oid(), it.oid.to_string()));
-            return written.into();
-        }
-        let Some(meaning) = portable_text(written, to, self.context.style) else { return written.into() };
-        self.record_literal(written, to.oid(), meaning.clone());
-        meaning.into()
+        let is_stored = !matches!(self.lookup.mode, Mode::Searching);
+        let present = is_stored.then(|| super::literal_text::present_text(self, written, to));
+        present.flatten().map_or(written.into(), Cow::Owned)
     }
 
     pub(super) fn replayed_literal(&self, written: &str, type_oid: u32) -> Option<&str> {
@@ -215,19 +247,8 @@ impl<'a> Binder<'a> {
     }
 
     pub(super) fn record_literal(&self, written: &str, type_oid: u32, meaning: String) {
-        self.lookup.record(|it| it.literals.push(StoredLiteral { written: written.to_owned(), type_oid, meaning }));
+        if self.replayed_literal(written, type_oid).is_none() {
+            self.lookup.record(|it| it.literals.push(StoredLiteral { written: written.to_owned(), type_oid, meaning }));
+        }
     }
-}
-
-/// The text of a date, time or interval that every session reads as this one does, unless it is written so.
-fn portable_text(written: &str, to: DataType, style: &Style) -> Option<String> {
-    use TypeKind::{Date, Interval, Time, Timestamp, Timestamptz, Timetz};
-    if !matches!(to.kind, Date | Time | Timetz | Timestamp | Timestamptz | Interval) {
-        return None;
-    }
-    let value = text::parse_with(written, to, style).ok()?;
-    if to.kind == Interval && text::parse(written, to).is_ok_and(|usual| usual == value) {
-        return None;
-    }
-    Some(text::to_text(&value, to)).filter(|text| text != written)
 }

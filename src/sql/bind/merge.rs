@@ -18,7 +18,7 @@ use crate::{
         expr::Expr,
         plan::{
             JoinKind,
-            expressions::{column, columns, conjuncts},
+            expressions::{column, columns, columns_of, conjuncts},
             logical::Logical,
             write::{ChangeSource, MergeAction},
         },
@@ -67,7 +67,7 @@ impl Binder<'_> {
         let foreign =
             [(!into, "a table without INTO"), (output.is_some(), "RETURNING"), (clauses.is_empty(), "no WHEN clause")];
         self.reject_clauses("MERGE", &foreign, span)?;
-        let target = self.target("MERGE", table, Privileges::SELECT, span)?;
+        let target = self.target("MERGE", table, Privileges::NONE, span)?;
         if target.is_view() || target.table.is_multi() {
             let kind = if target.is_view() { "a view" } else { "a multi-leader table" };
             return Err(Error::unsupported(format_args!("MERGE into {kind}"))
@@ -77,6 +77,9 @@ impl Binder<'_> {
         let (source_names, offset) = (source.1.clone(), source.0.width());
         let (mut plan, both) = self.cross(source, target.rows(), JoinKind::Left, span)?;
         let bound = self.condition(on, "JOIN/ON", Scope { namespace: &both, clause: Clause::JoinCondition })?;
+        let own = offset..plan.width() - 1;
+        let reads_target = |expression: &Expr| columns_of(expression).iter().any(|position| own.contains(position));
+        let joins_by_target = reads_target(&bound);
         if let Logical::Join { condition, .. } = &mut plan {
             *condition = conjuncts(bound);
         }
@@ -85,6 +88,12 @@ impl Binder<'_> {
         let mut bound = Clauses::default();
         for clause in clauses {
             self.merge_clause(clause, &joined, &mut bound)?;
+        }
+        let values = bound.values.iter().flatten().map(|(_, value)| value);
+        let mut expressions = bound.branches.iter().map(|(condition, _)| condition).chain(values);
+        // DO NOTHING has no privilege of its own.
+        if joins_by_target || expressions.any(reads_target) || bound.actions.len() < clauses.len() {
+            self.need(&target.table, Privileges::SELECT);
         }
         let input = rows_with_actions(plan, &joined, bound.branches, bound.values);
         let source = ChangeSource::Merge(bound.actions);

@@ -23,6 +23,7 @@ mod compare;
 mod composite;
 mod conflict;
 mod constraint;
+mod context;
 mod copy;
 mod create_table;
 mod default;
@@ -47,6 +48,8 @@ pub(crate) mod lateral;
 pub(crate) mod lazy_subquery;
 mod like;
 mod literal;
+mod literal_text;
+mod lock_privileges;
 pub(crate) mod locking;
 pub(crate) mod lookup;
 pub(crate) mod merge;
@@ -64,6 +67,7 @@ mod power;
 mod query;
 mod relation;
 pub(crate) mod routine;
+pub(crate) mod routine_sql;
 pub(crate) mod row_identity;
 pub(crate) mod rows;
 mod scope;
@@ -93,24 +97,23 @@ pub(crate) mod write;
 pub(crate) mod write_rules;
 
 use super::{
-    access::{Actor, Need, Scope},
+    access::Need,
     expr::{Aggregate, Expr},
     parse::{Parsed, SourceText, Tree},
     plan::{
         ExplainFormat, ExplainShape, Field, OnConflict,
         logical::{BoundSubplan, Logical},
-        statistics::Statistics,
     },
 };
 use crate::{
     base::{
-        ids::{DatabaseId, TableId},
+        ids::TableId,
         limits,
         sqlstate::SqlState,
         text::Style,
         types::{DataType, TypeKind},
     },
-    catalog::{Catalog, Object, Privileges, Table},
+    catalog::{Object, Privileges, Table},
     error::{Error, Result},
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -118,31 +121,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
+pub use context::{BindContext, BindState};
 pub use placement::is_placement_option;
 pub use types::data_type as ast_type;
-
-/// What binding may look at.
-pub struct BindContext<'a> {
-    pub catalog: &'a Catalog,
-    pub database: DatabaseId,
-    /// Schemas in the order they are searched, `$user` resolved, without the implicit `pg_catalog`.
-    pub search_path: &'a [String],
-    pub actor: Actor<'a>,
-    /// Values of the session's settings.
-    pub settings: &'a dyn Fn(&str) -> Option<String>,
-    /// How the literals of the statement are read.
-    pub style: &'a Style,
-    /// Whether `'now'` and `'today'` mean the time in `style`, as in a prepared statement, or are read when the plan runs.
-    pub fixes_clock: bool,
-    pub statistics: &'a dyn Statistics,
-}
-
-impl<'a> BindContext<'a> {
-    /// The part that checks of privileges look at.
-    pub fn scope(&self) -> Scope<'a> {
-        Scope { actor: self.actor, database: self.database, search_path: self.search_path, style: self.style }
-    }
-}
 
 /// What a statement was bound into.
 #[derive(Debug)]
@@ -233,14 +214,15 @@ pub fn statement(
     }
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
-    let mut binder = Binder::new(context, &parsed.source);
+    let mut binder =
+        Binder::with_lookup(context, &parsed.source, lookup::Lookup::of(&parsed.source.variables.resolution));
     binder.parameters = parameter_types.to_vec();
-    binder.style = Some(context.style);
-    let bound = parsed.with_stack(|| binder.tree(parsed.tree()))?;
-    binder.finish(bound)
+    let state = context.state;
+    let (bound, needs) = state.with_needs(|| state.nested(|| parsed.with_stack(|| binder.tree(parsed.tree()))))?;
+    binder.finish(bound, needs)
 }
 
-/// The state of binding one statement.
+/// The state of binding one text of a statement.
 pub(in crate::sql) struct Binder<'a> {
     pub(super) context: &'a BindContext<'a>,
     pub(super) source: &'a SourceText,
@@ -252,7 +234,6 @@ pub(in crate::sql) struct Binder<'a> {
     /// The queries around the subquery that is being bound, the innermost last.
     around: Vec<Around>,
     dependencies: Vec<(TableId, u32)>,
-    needs: Vec<Need>,
     with: With,
     select: select_state::SelectState,
     modifying_with: write::ModifyingWith,
@@ -263,10 +244,6 @@ pub(in crate::sql) struct Binder<'a> {
     read: BTreeMap<usize, (Span, String)>,
     /// Relations in the FROM clause that is being bound, so far.
     relations: usize,
-    /// Levels of expressions around the one that is being bound.
-    expression_depth: usize,
-    /// See [`Binder::count_implied`].
-    implied_nodes: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
     volatile_calls: usize,
     /// Whether a function that gives the size of a table or database is called.
@@ -283,7 +260,6 @@ impl<'a> Binder<'a> {
             subplans: Vec::new(),
             around: Vec::new(),
             dependencies: Vec::new(),
-            needs: Vec::new(),
             with: With::default(),
             select: select_state::SelectState::default(),
             modifying_with: write::ModifyingWith::default(),
@@ -291,14 +267,17 @@ impl<'a> Binder<'a> {
             aggregates: None,
             read: BTreeMap::new(),
             relations: 0,
-            expression_depth: 0,
-            implied_nodes: 0,
             volatile_calls: 0,
             reads_sizes: false,
         }
     }
 
-    fn finish(mut self, mut bound: Bound) -> Result<BoundStatement> {
+    /// Literals are read in the session's style, unless the text is replayed.
+    fn with_lookup(context: &'a BindContext<'a>, source: &'a SourceText, lookup: lookup::Lookup) -> Binder<'a> {
+        Binder { style: lookup.replayed().is_none().then_some(context.style), lookup, ..Binder::new(context, source) }
+    }
+
+    fn finish(mut self, mut bound: Bound, needs: Vec<Need>) -> Result<BoundStatement> {
         with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
         gate::add_gates(bound.plan_mut(), &mut self.subplans)?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
@@ -315,7 +294,7 @@ impl<'a> Binder<'a> {
             subplans: self.subplans,
             dependencies: self.dependencies,
             reads_sizes: self.reads_sizes,
-            needs: self.needs,
+            needs,
         })
     }
 
@@ -393,10 +372,7 @@ impl<'a> Binder<'a> {
 
     /// Notes that the role that runs the statement must have privileges on a table.
     fn need(&mut self, table: &Table, privileges: Privileges) {
-        let need = self.need_of(Object::Table(table.id), privileges);
-        if !self.needs.contains(&need) {
-            self.needs.push(need);
-        }
+        self.need_on(Object::Table(table.id), privileges);
     }
 
     /// Puts the position of a piece of the tree on an error that has none.

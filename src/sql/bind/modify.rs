@@ -18,7 +18,7 @@ use crate::{
         parse::dml::CURRENT_OF,
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
-            expressions::{RoutineCalls, column, conjuncts, needs_coordinator},
+            expressions::{RoutineCalls, any, column, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
@@ -64,6 +64,21 @@ impl Modification {
         self.condition.iter().chain(values).chain(self.returning.iter().flat_map(|returning| &returning.expressions))
     }
 
+    /// Moves the conditions that reveal nothing to the target's scan, where they can choose an index.
+    fn filter_below_barrier(&mut self) {
+        let mut scan = &mut self.rows;
+        while let Logical::Join { left: input, .. } | Logical::Limit { input, .. } | Logical::Filter { input, .. } =
+            scan
+        {
+            scan = input;
+        }
+        if matches!(scan, Logical::Scan { .. }) {
+            let width = scan.width();
+            let moved = self.condition.extract_if(.., |condition| is_leakproof(condition, width)).collect();
+            *scan = std::mem::replace(scan, Logical::one_row()).filtered(moved);
+        }
+    }
+
     /// Whether rows may leave their primary keys.
     fn moves_rows(&self, table: &Table) -> bool {
         let assigned = self.assignments.as_ref();
@@ -95,6 +110,17 @@ impl Modification {
         });
         (plan.projected(expressions), updated, returning)
     }
+}
+
+/// Whether a condition only compares scalars among the first `width` columns and constants, so that no row can make it fail.
+fn is_leakproof(condition: &Expr, width: usize) -> bool {
+    let is_constant = |part: &Expr| matches!(part, Expr::Literal { .. } | Expr::Parameter { .. });
+    !any(condition, &|part| match part {
+        Expr::Column { position, data_type } => *position >= width || data_type.kind.is_row(),
+        Expr::Compare { .. } | Expr::InList { .. } | Expr::IsNull { .. } | Expr::And(_) => false,
+        Expr::Cast { operand, .. } => !is_constant(operand),
+        other => !is_constant(other),
+    })
 }
 
 /// Whether a change of a table can involve none of its triggers, index expressions and referencing tables.
@@ -210,6 +236,9 @@ impl Binder<'_> {
         let mut change = Modification { rows, condition, assignments, returning };
         self.need_to_read_target(target, change.expressions())?;
         change.condition.splice(0..0, target.view_conditions());
+        if target.has_barrier() {
+            change.filter_below_barrier();
+        }
         let table = target.table.clone();
         if table.is_multi() {
             self.check_multi_leader(target)?;

@@ -46,7 +46,9 @@ pub fn converted_value(table: &Table, change: &TypeChange, context: &BindContext
     let (name, to) = (names::quote(&change.column), change.to.data_type);
     let text = change.using.as_ref().unwrap_or(&name);
     let error = match store_expression(text, Purpose::Transform, Row::Table(table), Some(to), context) {
-        Ok((_, value)) => return within_domain(value, change.to, context),
+        Ok((sql, _)) => {
+            return within_domain(bind_stored(&sql, Row::Table(table), Some(to), context)?, change.to, context);
+        }
         Err(error) => error,
     };
     if error.state() != SqlState::DATATYPE_MISMATCH || !error.message().contains("USING expression") {

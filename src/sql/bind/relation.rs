@@ -123,7 +123,7 @@ impl Binder<'_> {
         if let Some(oid) = self.replayed_literal(written, type_oid).and_then(|meaning| meaning.parse().ok()) {
             return Ok(oid);
         }
-        let names = Names::of(context.catalog, context.scope());
+        let names = Names { role: self.naming_role(), ..Names::of(context.catalog, context.scope()) };
         let oid = system::resolve::reg_oid(names, context.actor.session_name, kind, written);
         let oid = oid.map_err(|error| self.at(error, span))?;
         self.record_literal(written, type_oid, oid.to_string());

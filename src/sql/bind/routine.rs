@@ -1,9 +1,11 @@
 //! Calls of users' functions, CALL and DO, and the variables of a function's body.
 
 use super::{
-    BindContext, Binder, Bound, Query,
+    Binder, Bound, Query,
     position::Start,
+    routine_sql::bind_default,
     scope::{Clause, Namespace, Scope},
+    stored::contains,
 };
 use crate::{
     base::{
@@ -24,7 +26,7 @@ use crate::{
             resolve::{Failure, is_unknown},
         },
         names,
-        parse::{self, routine::RoutineTree},
+        parse::{Parsed, Tree, Visited, routine::RoutineTree},
         plan::{
             Field, SubplanKind, SubplanRuns, expressions,
             logical::{BoundSubplan, Logical},
@@ -46,24 +48,6 @@ use std::sync::Arc;
 const INLINED_DEPTH_MAX: usize = 4;
 const INLINED_NODES_MAX: usize = 500;
 const INLINED_BODY_BYTES_MAX: usize = 2 << 10;
-
-/// The default of a parameter, in its type. A polymorphic one keeps the type of its expression.
-pub fn bind_default(text: &str, to: DataType, context: &BindContext<'_>) -> Result<Expr> {
-    let bound = parse::with_expression(text, |tree, source| {
-        let (mut binder, namespace) = (Binder::new(context, source), Namespace::default());
-        binder.style = Some(context.style);
-        let value = binder.expression(tree, Scope { namespace: &namespace, clause: Clause::Default })?;
-        if !binder.subplans.is_empty() || !binder.parameters.is_empty() {
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"));
-        }
-        if to.kind.is_pseudo() {
-            binder.settle(value, Span::empty())
-        } else {
-            binder.assign(value, "DEFAULT", to, Span::empty())
-        }
-    });
-    bound.map_err(Error::without_position)
-}
 
 impl<'a> Binder<'a> {
     /// The variable of a function's body that a name means, if it does. `column` is the outcome of looking for a column instead.
@@ -233,6 +217,7 @@ impl<'a> Binder<'a> {
         chosen: &Candidate<'_>,
         given: &[(Expr, &ast::Expr)],
     ) -> Result<Expr> {
+        self.context.catalog.require_schema_of(self.naming_role(), routine.oid)?;
         let data_type = overloads::result_type(routine, chosen.element);
         if chosen.element.is_none() && chosen.types.iter().chain([&data_type]).any(|it| it.kind.is_polymorphic()) {
             let message = "could not determine polymorphic type because input has type unknown";
@@ -241,10 +226,7 @@ impl<'a> Binder<'a> {
         let mut arguments = self.routine_arguments(routine, chosen, given)?;
         let inlined = self.inlined(routine, &arguments, data_type);
         let is_volatile = routine.volatility == RoutineVolatility::Volatile;
-        let need = Need::Routine { oid: routine.oid, may_write: is_volatile && inlined.is_none() };
-        if !self.needs.contains(&need) {
-            self.needs.push(need);
-        }
+        self.context.state.need(Need::Routine { oid: routine.oid, may_write: is_volatile && inlined.is_none() });
         if let Some(body) = inlined {
             self.volatile_calls += usize::from(expr::volatility(&body) == Volatility::Volatile);
             return Ok(body);
@@ -276,8 +258,9 @@ impl<'a> Binder<'a> {
             arguments.push(match &parameter.default {
                 _ if !parameter.mode.is_input() => continue,
                 _ if chosen.spreads && place + 1 == parameters.len() => Expr::Array { elements: values, data_type },
-                Some(text) if values.is_empty() => {
-                    let value = bind_default(text, data_type, self.context)?;
+                Some(stored) if values.is_empty() => {
+                    let value = bind_default(stored, data_type, self.context)?;
+                    self.count_implied(expressions::size(&value).saturating_sub(1))?;
                     self.volatile_calls += usize::from(expr::volatility(&value) == Volatility::Volatile);
                     value
                 }
@@ -309,7 +292,7 @@ impl<'a> Binder<'a> {
         replace_parameters(&mut body, &|number, _| arguments[number].clone());
         let value =
             if body.data_type() == result { body } else { self.convert(body, result, false, Span::empty()).ok()? };
-        self.needs.extend(needs);
+        needs.into_iter().for_each(|need| self.context.state.need(need));
         if !routine.is_strict || arguments.is_empty() {
             return Some(value);
         }
@@ -320,7 +303,7 @@ impl<'a> Binder<'a> {
     }
 
     fn simple_body(&self, routine: &Routine, arguments: &[Expr]) -> Option<(Expr, Vec<Need>)> {
-        let around = &self.source.variables.inlined;
+        let around = &self.context.state.inlined;
         let is_plain = |declared: DeclaredType| {
             declared.domain.is_none() && !declared.data_type.kind.is_row() && declared.data_type.kind != TypeKind::Void
         };
@@ -340,16 +323,18 @@ impl<'a> Binder<'a> {
             && routine.body.len() <= INLINED_BODY_BYTES_MAX
             && routine.inputs().map(|parameter| parameter.declared).chain([routine.result]).all(is_plain);
         if !is_simple
-            || around.len() >= INLINED_DEPTH_MAX
-            || around.contains(&routine.oid)
+            || around.borrow().len() >= INLINED_DEPTH_MAX
+            || around.borrow().contains(&routine.oid)
             || !arguments.iter().all(may_repeat)
         {
             return None;
         }
-        let [parsed] =
-            <[_; 1]>::try_from(body::statements(routine, [around, &[routine.oid][..]].concat()).ok()?).ok()?;
+        let [parsed] = <[_; 1]>::try_from(body::statements(routine).ok()?).ok().filter(|[only]| reads_no_rows(only))?;
         let types: Vec<Option<DataType>> = arguments.iter().map(|argument| Some(argument.data_type())).collect();
-        let bound = super::statement(&parsed, self.context, &types).ok()?;
+        around.borrow_mut().push(routine.oid);
+        let bound = super::statement(&parsed, self.context, &types);
+        around.borrow_mut().pop();
+        let bound = bound.ok()?;
         let Bound::Query(Query { plan: Logical::Project { input, expressions: mut list }, .. }) = bound.bound else {
             return None;
         };
@@ -360,6 +345,16 @@ impl<'a> Binder<'a> {
             .filter(|body| has_one_row && is_alone && list.is_empty() && !expressions::needs_coordinator(body))?;
         Some((body, bound.needs))
     }
+}
+
+/// Whether it is a SELECT without FROM and subqueries. Binding any other to find that out could lead back to its caller.
+fn reads_no_rows(parsed: &Parsed) -> bool {
+    let Tree::Sql(statement) = parsed.tree() else { return false };
+    let ast::Statement::Query(query) = &**statement else { return false };
+    let has_subquery = || contains(&*query.body, |node| matches!(node, Visited::Query));
+    query.with.is_none()
+        && matches!(&*query.body, ast::SetExpr::Select(select) if select.from.is_empty())
+        && !parsed.with_stack(has_subquery)
 }
 
 fn choose<'r>(

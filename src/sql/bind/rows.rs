@@ -49,14 +49,28 @@ pub(super) fn field_at(row: Expr, position: usize, data_type: DataType) -> Resul
     }
 }
 
+/// The type's OID and the column number, for a field of a named row type.
+pub(super) fn field_origin(row: DataType, position: usize) -> Option<(u32, u16)> {
+    if let TypeKind::Composite(oid) = row.kind { Some((oid, position as u16 + 1)) } else { None }
+}
+
+/// Whether a field of [`Binder::fields_of`] has a place in the text. In stored SQL, one that was dropped since keeps it.
+fn is_known(field: &RowField, row: DataType) -> bool {
+    if row.kind == TypeKind::Record { !field.dropped } else { !field.name.is_empty() }
+}
+
 impl Binder<'_> {
-    /// The fields of a row type, dropped ones included. `what` describes the syntax that needs them.
+    /// The fields of a row type, dropped ones included, as [`Lookup::known_fields`](super::lookup::Lookup::known_fields) gives
+    /// them. `what` describes the syntax that needs them.
     fn fields_of(&self, data_type: DataType, what: &str, span: Span) -> Result<Arc<[RowField]>> {
         if data_type.array || !data_type.kind.is_row() {
             let message = format!("{what} applied to type {}, which is not a composite type", type_name(data_type));
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let fields = self.context.catalog.row_fields(data_type);
+        let fields = self.context.catalog.row_fields(data_type).map(|fields| match data_type.kind {
+            TypeKind::Composite(oid) => self.lookup.known_fields(oid, &fields),
+            _ => fields,
+        });
         fields.ok_or_else(|| self.error(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered", span))
     }
 
@@ -75,10 +89,19 @@ impl Binder<'_> {
             };
             return Err(self.error(SqlState::UNDEFINED_COLUMN, message, span));
         };
-        if let TypeKind::Composite(oid) = data_type.kind {
+        self.uses_field(data_type, position, &name, span);
+        Ok((position, fields))
+    }
+
+    /// Notes that a field is read. `span` is where it is named, or where the row before `.*` begins.
+    fn uses_field(&self, row: DataType, position: usize, name: &str, span: Span) {
+        let origin = field_origin(row, position);
+        if let Some((oid, _)) = origin {
             self.lookup.record(|meanings| meanings.uses.push(Address::column(oid, ColumnId(position as u16))));
         }
-        Ok((position, fields))
+        if let Some(trace) = &self.lookup.trace {
+            trace.borrow_mut().field(span, name, origin);
+        }
     }
 
     /// `(row).name`
@@ -89,11 +112,22 @@ impl Binder<'_> {
 
     /// `(row).*`: the name and value of each field. As in PostgreSQL, the row is computed once for each.
     pub(super) fn expand_row(&mut self, row: Expr, span: Span) -> Result<Vec<(String, Expr)>> {
+        let data_type = row.data_type();
+        let fields = self.field_values(row, span)?;
+        fields.iter().for_each(|(position, name, _)| self.uses_field(data_type, *position, name, span));
+        Ok(fields.into_iter().map(|(_, name, value)| (name, value)).collect())
+    }
+
+    /// The same with their positions, for a caller that may not read them all.
+    pub(super) fn field_values(&mut self, row: Expr, span: Span) -> Result<Vec<(usize, String, Expr)>> {
         let fields = self.fields_of(row.data_type(), "column notation .*", span)?;
         let mut expanded = Vec::with_capacity(fields.len());
-        for (position, field) in fields.iter().enumerate().filter(|(_, field)| !field.dropped) {
-            let value = field_at(self.repeat(&row)?, position, field.data_type)?;
-            expanded.push((field.name.clone(), self.settle(value, span)?));
+        for (position, field) in fields.iter().enumerate().filter(|(_, field)| is_known(field, row.data_type())) {
+            let value = match field.dropped {
+                true => Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Text) },
+                false => field_at(self.repeat(&row)?, position, field.data_type)?,
+            };
+            expanded.push((position, field.name.clone(), self.settle(value, span)?));
         }
         Ok(expanded)
     }
@@ -127,7 +161,10 @@ impl Binder<'_> {
         let mut values = values.into_iter().zip(1..);
         let mut converted = Vec::with_capacity(fields.len());
         for field in fields.iter() {
-            if field.dropped {
+            if field.dropped || !is_known(field, to) {
+                if is_known(field, to) {
+                    values.next();
+                }
                 converted.push(Expr::Literal { value: Value::Null, data_type: field.data_type });
                 continue;
             }

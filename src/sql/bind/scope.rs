@@ -79,7 +79,7 @@ impl Namespace {
     /// The namespace of the table that a statement changes: by its alias, or else by its name with or without schema.
     pub fn of_target(table: &Table, name: &Name, alias: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let schema = name.schema.as_deref().filter(|_| alias.is_none());
-        Namespace::of_table(alias.unwrap_or(&table.name), schema, columns).with_hidden(table)
+        Namespace::of_table(alias.unwrap_or(&name.name), schema, columns).with_hidden(table)
     }
 
     /// The same with the hidden columns of its only table, at their places in [`scan`](super::from::scan).

@@ -10,7 +10,7 @@ use crate::{
 const COLUMNS: [(&str, TypeKind); 3] =
     [("last_value", TypeKind::Int8), ("log_cnt", TypeKind::Int8), ("is_called", TypeKind::Bool)];
 
-/// Its only row, and the columns of that. The privilege is checked when the row is read.
+/// Its only row, and the columns of that.
 pub(super) fn source(oid: u32) -> Result<(Logical, Vec<ScopeColumn>)> {
     let (mut expressions, mut columns) = (Vec::new(), Vec::new());
     for (position, (name, kind)) in COLUMNS.into_iter().enumerate() {

@@ -12,8 +12,9 @@ impl Binder<'_> {
     /// Counts columns and expression nodes that binding makes although the text does not spell them out.
     pub(super) fn count_implied(&mut self, nodes: usize) -> Result<()> {
         fiber::charge(100 * nodes);
-        self.implied_nodes += nodes;
-        if self.implied_nodes > limits::IMPLIED_COLUMNS_MAX {
+        let count = &self.context.state.implied_nodes;
+        count.set(count.get() + nodes);
+        if count.get() > limits::IMPLIED_COLUMNS_MAX {
             let most = limits::IMPLIED_COLUMNS_MAX;
             return Err(too_complex(format!(
                 "All items of FROM, uses of * and repeated rows may have {most} columns together."

@@ -13,7 +13,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Column, Object, Privileges, StoredSql, Table},
+    catalog::{Column, Meanings, StoredSql, Table},
     error::{Error, Result},
     sql::{
         deparse::Trace,
@@ -116,7 +116,8 @@ pub(super) fn is_mutable(node: &Expr) -> bool {
     }
 }
 
-/// Checks an expression and records what its names mean. `to` is the type that it is assigned to.
+/// Checks an expression and records what its names mean. `to` is the type that it is assigned to. The bound expression is not for
+/// evaluating, since its privileges are not recorded.
 pub fn store_expression(
     text: &str,
     purpose: Purpose,
@@ -124,7 +125,7 @@ pub fn store_expression(
     to: Option<DataType>,
     context: &BindContext<'_>,
 ) -> Result<(StoredSql, Expr)> {
-    store(text, purpose, row, to.map(|to| ("", to)), context)
+    context.state.unevaluated(|| store(text, purpose, row, to.map(|to| ("", to)), context))
 }
 
 /// The same for the default of a column; `None` if it is NULL.
@@ -138,18 +139,32 @@ pub fn store_default(
     parse::check_default_height(text).map_err(Error::without_position)?;
     // `'now'` is the time at which the default is made.
     let style = context.style();
+    let bind = BindContext { style: &style, ..*bind };
     let (stored, bound) =
-        store(text, Purpose::Default, Row::None, Some((column, to)), &BindContext { style: &style, ..*bind })?;
+        bind.state.unevaluated(|| store(text, Purpose::Default, Row::None, Some((column, to)), &bind))?;
     Ok(Some(stored).filter(|_| !matches!(bound, Expr::Literal { value: Value::Null, .. })))
 }
 
 /// Binds a stored expression again.
 pub fn bind_stored(stored: &StoredSql, row: Row<'_>, to: Option<DataType>, context: &BindContext<'_>) -> Result<Expr> {
-    parse::with_expression(stored.text(), |tree, source| {
-        let mut binder = Binder { lookup: Lookup::replaying(stored), ..Binder::new(context, source) };
-        binder.over_row(tree, row, to)
+    let bind = |tree: &ast::Expr, source: &SourceText| {
+        Binder::with_lookup(context, source, Lookup::replaying(stored)).over_row(tree, row, to)
+    };
+    context.state.nested(|| parse::with_expression(stored.text(), bind)).map_err(Error::without_position)
+}
+
+/// A stored query with all that this release records.
+pub fn completed_query(stored: &StoredSql, context: &BindContext<'_>) -> Result<StoredSql> {
+    parse::with_query(stored.text(), |tree, source| {
+        let mut binder = Binder::with_lookup(context, source, Lookup::completing(stored));
+        binder.described(tree)?;
+        Ok(StoredSql::new(stored.text(), binder.lookup.take_meanings()))
     })
-    .map_err(Error::without_position)
+}
+
+/// Stored SQL does not look up the names of its relations again, so its author needs USAGE on their schemas.
+pub(super) fn require_schemas(meanings: &Meanings, context: &BindContext<'_>) -> Result<()> {
+    meanings.relations.iter().try_for_each(|it| context.catalog.require_schema_of(context.actor.role, it.oid))
 }
 
 /// Checks the query of a view and records what its names mean. Also gives its columns.
@@ -159,16 +174,10 @@ pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, 
             let message = "views must not contain data-modifying statements in WITH";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let mut binder =
-            Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
-        let fields = binder.query(tree)?.fields;
-        binder.refuse_parameters()?;
+        let mut binder = Binder::with_lookup(context, source, Lookup::recording());
+        let fields = binder.described(tree)?;
         let meanings = binder.lookup.take_meanings();
-        // Reading the view checks the privileges on its relations, but no longer looks up their names.
-        let qualified = meanings.relations.iter().filter_map(|it| context.catalog.schema_and_name(it.oid));
-        for (schema, _) in qualified {
-            context.catalog.require(context.actor.role, Object::Schema(schema), Privileges::USAGE)?;
-        }
+        require_schemas(&meanings, context)?;
         Ok((StoredSql::new(text, meanings), fields))
     });
     stored.map_err(Error::without_position)
@@ -195,7 +204,7 @@ pub(in crate::sql) fn trace_query(
     context: &BindContext<'_>,
 ) -> Result<Trace> {
     let mut binder = Binder { lookup: Lookup::tracing(stored), ..Binder::new(context, source) };
-    binder.query(tree)?;
+    binder.described(tree)?;
     Ok(binder.lookup.trace.take().unwrap_or_default().into_inner())
 }
 
@@ -203,9 +212,7 @@ pub(in crate::sql) fn trace_query(
 pub fn describe_query(text: &str, context: &BindContext<'_>) -> Result<Vec<Field>> {
     let fields = parse::with_query(text, |tree, source| {
         let lookup = Lookup { only_describes: true, ..Lookup::default() };
-        let mut binder = Binder { lookup, style: Some(context.style), ..Binder::new(context, source) };
-        let query = binder.query(tree)?;
-        binder.refuse_parameters().map(|()| query.fields)
+        Binder::with_lookup(context, source, lookup).described(tree)
     });
     fields.map_err(Error::without_position)
 }
@@ -224,8 +231,7 @@ fn store(
                 format!("cannot use subquery in {}", purpose.name()),
             ));
         }
-        let mut binder =
-            Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
+        let mut binder = Binder::with_lookup(context, source, Lookup::recording());
         let namespace = namespace(row, &[]);
         let bound = binder.expression(tree, Scope { namespace: &namespace, clause: Clause::Default });
         let bound = bound.map_err(|error| reworded(error, purpose, tree))?;
@@ -324,6 +330,13 @@ impl Binder<'_> {
         }
     }
 
+    /// The columns of a query that does not run.
+    fn described(&mut self, tree: &ast::Query) -> Result<Vec<Field>> {
+        let state = self.context.state;
+        let query = state.unevaluated(|| state.nested(|| self.query(tree)))?;
+        self.refuse_parameters().map(|()| query.fields)
+    }
+
     fn refuse_parameters(&self) -> Result<()> {
         match self.parameters.len() {
             0 => Ok(()),
@@ -347,7 +360,7 @@ impl Binder<'_> {
 }
 
 /// Whether a tree has a node that `test` picks.
-fn contains(tree: &impl ast::Visit, test: fn(&Visited<'_>) -> bool) -> bool {
+pub(super) fn contains(tree: &impl ast::Visit, test: fn(&Visited<'_>) -> bool) -> bool {
     parse::visit(tree, &mut |node| if test(&node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         .is_break()
 }

@@ -3,9 +3,10 @@
 use super::{
     Binder,
     from::{Source, scan},
+    lookup::Mode,
     relation::Name,
     scope::{Namespace, ScopeColumn, nearest},
-    view_target::ViewTarget,
+    view_target::{ViewCondition, ViewTarget},
 };
 use crate::{
     base::{
@@ -20,7 +21,7 @@ use crate::{
         expr::Expr,
         names,
         plan::{
-            expressions::{any, columns},
+            expressions::{any, columns, conjuncts},
             logical::Logical,
         },
     },
@@ -38,13 +39,15 @@ pub(super) struct Target {
     name: Name,
     alias: Option<String>,
     view: Option<Box<ThroughView>>,
+    /// The columns of the table as the stored body of a routine knows them.
+    recorded: Option<Vec<ScopeColumn>>,
 }
 
 /// The view that the statement names. Its expressions are over the live columns of [`Target::table`].
 struct ThroughView {
     columns: Vec<ScopeColumn>,
     defaults: Vec<Option<StoredSql>>,
-    conditions: Vec<Expr>,
+    conditions: Vec<ViewCondition>,
     checks: Vec<(String, Expr)>,
     /// The rows of a view with INSTEAD OF triggers.
     rows: Option<Logical>,
@@ -65,17 +68,30 @@ impl Target {
         self.view.as_ref().map_or(&[], |view| &view.checks)
     }
 
-    /// What a row of the table must meet to be one of the view.
+    /// The conditions of the view: those behind a security barrier, and the others.
+    fn conditions(&self) -> (&[ViewCondition], &[ViewCondition]) {
+        let all = self.view.as_ref().map_or(&[][..], |view| &view.conditions);
+        all.split_at(all.iter().rposition(|it| it.is_barrier).map_or(0, |last| last + 1))
+    }
+
+    /// Whether [`Target::rows`] has a security barrier above the scan.
+    pub fn has_barrier(&self) -> bool {
+        !self.conditions().0.is_empty()
+    }
+
+    /// What a row of [`Target::rows`] must meet to be one of the view.
     pub fn view_conditions(&self) -> Vec<Expr> {
-        self.view.as_ref().map(|view| view.conditions.clone()).unwrap_or_default()
+        self.conditions().1.iter().map(|it| it.expression.clone()).collect()
     }
 
     /// The names of its columns.
     pub fn namespace(&self) -> Namespace {
         let alias = self.alias.as_deref();
         match &self.view {
-            None => Namespace::of_target(&self.table, &self.name, alias, scan(&self.table, false).1)
-                .with_oid(self.table.id.0),
+            None => {
+                let columns = self.recorded.clone().unwrap_or_else(|| scan(&self.table, false).1);
+                Namespace::of_target(&self.table, &self.name, alias, columns).with_oid(self.table.id.0)
+            }
             Some(view) => {
                 let schema = self.name.schema.as_deref().filter(|_| alias.is_none());
                 Namespace::of_table(alias.unwrap_or(&self.name.name), schema, view.columns.clone())
@@ -86,7 +102,10 @@ impl Target {
     /// All rows with their keys. [`Target::view_conditions`] are still to be applied.
     pub fn rows(&self) -> Source {
         let plan = match self.view.as_ref().and_then(|view| view.rows.as_ref()) {
-            None => scan(&self.table, true).0,
+            None => self.conditions().0.iter().fold(scan(&self.table, true).0, |plan, condition| {
+                let plan = plan.filtered(conjuncts(condition.expression.clone()));
+                if condition.is_barrier { plan.fenced() } else { plan }
+            }),
             Some(rows) => {
                 let mut expressions = columns(rows.types());
                 expressions.push(Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Bytea) });
@@ -139,7 +158,9 @@ impl Binder<'_> {
     pub(super) fn named_target(&mut self, name: Name, alias: Option<String>, privileges: Privileges) -> Result<Target> {
         let (table, view) = match self.view_target(&name, privileges)? {
             None => (self.table(&name, privileges)?, None),
-            Some(ViewTarget::Table { table, columns, defaults, conditions, checks, .. }) => {
+            Some(ViewTarget::Table { table, columns, defaults, conditions }) => {
+                let checked = conditions.iter().filter(|it| it.is_checked);
+                let checks = checked.map(|it| (it.view.clone(), it.expression.clone())).collect();
                 (table, Some(ThroughView { columns, defaults, conditions, checks, rows: None }))
             }
             Some(ViewTarget::Triggers { view, plan, columns }) => {
@@ -150,7 +171,9 @@ impl Binder<'_> {
             }
         };
         self.check_changeable(&table)?;
-        Ok(Target { table, name, alias, view: view.map(Box::new) })
+        let is_stored = view.is_none() && !matches!(self.lookup.mode, Mode::Searching);
+        let recorded = is_stored.then(|| self.recorded_columns(table.id.0, scan(&table, false).1));
+        Ok(Target { table, name, alias, view: view.map(Box::new), recorded })
     }
 
     /// Refuses a materialized view.
@@ -197,7 +220,7 @@ impl Binder<'_> {
     pub(super) fn need_on_target(&mut self, target: &Target, privileges: Privileges) -> Result<()> {
         match target.is_view() {
             false => self.need(&target.table, privileges),
-            true => self.need_on_view(&target.name, privileges)?,
+            true => self.need_on_view(&target.name, privileges, !target.has_instead_triggers())?,
         }
         Ok(())
     }
@@ -218,6 +241,12 @@ impl Binder<'_> {
 
     /// The stored position of a column that is written to. `verb` is "insert into" or "update".
     pub(super) fn column_of_target(&self, target: &Target, name: &str, verb: &str, span: Span) -> Result<usize> {
+        if let Some(column) = target.recorded.iter().flatten().find(|column| column.name == name)
+            && let Some((_, number)) = column.origin
+        {
+            self.uses_column(column, None, span);
+            return Ok(usize::from(number - 1));
+        }
         let Some(view) = &target.view else { return self.column_of_table(&target.table, name, span) };
         let relation = &target.name.name;
         let Some(column) = view.columns.iter().find(|column| column.name == name) else {
@@ -229,6 +258,11 @@ impl Binder<'_> {
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_detail("View columns that are not columns of their base relation are not updatable.")
         })
+    }
+
+    /// Notes that an INSERT without a column list relies on the order of the table's columns.
+    pub(super) fn uses_target_columns(&self, target: &Target) {
+        target.recorded.iter().flatten().for_each(|column| self.uses_column(column, None, Span::empty()));
     }
 
     /// The position of a column by name, with the nearest name if there is none.

@@ -28,7 +28,9 @@ const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path
 impl Binder<'_> {
     /// The type that a type name means, built in or user-defined.
     pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        sql::types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))
+        let found =
+            sql::types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))?;
+        self.context.catalog.nameable_type(self.naming_role(), found)
     }
 }
 

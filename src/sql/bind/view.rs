@@ -57,6 +57,7 @@ impl Binder<'_> {
                 (plan, columns, oid, None)
             }
             Some(Relation::Sequence(oid)) => {
+                self.need_on(Object::Sequence(oid), Privileges::SELECT);
                 let (plan, columns) = super::sequence::source(oid)?;
                 return Ok(Stored { plan, columns, oid, table: None });
             }
@@ -157,14 +158,15 @@ impl Binder<'_> {
     pub(super) fn recorded_columns(&self, oid: u32, columns: Vec<ScopeColumn>) -> Vec<ScopeColumn> {
         let id = |column: &ScopeColumn| column.origin.map(|(_, number)| ColumnId(number.saturating_sub(1)));
         self.lookup.record(|meanings| {
-            if meanings.columns.iter().all(|(known, _)| *known != oid) {
+            if meanings.columns_of(oid).is_none() {
                 meanings
                     .columns
                     .push((oid, columns.iter().filter_map(|it| Some((id(it)?, it.name.clone()))).collect()));
             }
         });
-        let recorded = self.lookup.replayed().and_then(|meanings| meanings.columns.iter().find(|(it, _)| *it == oid));
-        let Some((_, recorded)) = recorded else { return columns };
+        let Some(recorded) = self.lookup.replayed().and_then(|meanings| meanings.columns_of(oid)) else {
+            return columns;
+        };
         let mut present = columns.into_iter().peekable();
         let column = |(wanted, name): &(ColumnId, String)| match present.next_if(|it| id(it) == Some(*wanted)) {
             Some(column) => ScopeColumn { name: name.clone(), ..column },
@@ -177,19 +179,12 @@ impl Binder<'_> {
         recorded.iter().map(column).collect()
     }
 
-    /// What the statement requires when the text that is being bound uses an object.
-    pub(super) fn need_of(&self, object: Object, privileges: Privileges) -> Need {
-        match object {
-            Object::Table(table) if self.lookup.views.is_empty() => Need::Table(table, privileges),
-            _ if self.lookup.views.is_empty() => Need::Named(object, privileges),
-            _ => Need::ThroughView(self.lookup.owner, object, privileges),
-        }
-    }
-
-    pub(super) fn need_on(&mut self, object: Object, privileges: Privileges) {
-        let need = self.need_of(object, privileges);
-        if !self.needs.contains(&need) {
-            self.needs.push(need);
-        }
+    /// Records that the text that is being bound uses a relation.
+    pub(super) fn need_on(&self, object: Object, privileges: Privileges) {
+        self.context.state.need(match object {
+            _ if self.lookup.replayed().is_some() => Need::ThroughView(self.lookup.owner, object, privileges),
+            Object::Table(table) => Need::Table(table, privileges),
+            _ => Need::Named(object, privileges),
+        });
     }
 }

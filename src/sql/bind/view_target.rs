@@ -30,13 +30,21 @@ pub(super) enum ViewTarget {
         /// Those of the view. One can be written if it is a plain column.
         columns: Vec<ScopeColumn>,
         defaults: Vec<Option<StoredSql>>,
-        /// What the rows of the view meet.
-        conditions: Vec<Expr>,
-        /// The conditions that new rows must meet, the innermost first, each with the name of its view.
-        checks: Vec<(String, Expr)>,
+        /// What the rows of the view meet, the innermost first.
+        conditions: Vec<ViewCondition>,
     },
     /// By INSTEAD OF triggers.
     Triggers { view: Arc<View>, plan: Logical, columns: Vec<ScopeColumn> },
+}
+
+/// The WHERE clause of a view.
+pub(super) struct ViewCondition {
+    pub view: String,
+    pub expression: Expr,
+    /// New rows must meet it.
+    pub is_checked: bool,
+    /// A security barrier lies above it, so nothing further out may see the rows that it rejects.
+    pub is_barrier: bool,
 }
 
 /// A view, or the table at the bottom, in terms of that table.
@@ -44,8 +52,7 @@ struct Level {
     table: Arc<Table>,
     columns: Vec<ScopeColumn>,
     defaults: Vec<Option<StoredSql>>,
-    /// Each with the name of its view, and whether it is checked.
-    conditions: Vec<(String, Expr, bool)>,
+    conditions: Vec<ViewCondition>,
 }
 
 /// The parts of a query that can be updated.
@@ -61,7 +68,7 @@ const NOT_ONE_TABLE: &str = "Views that do not select from a single table or vie
 /// For each column of a view whether it can be written; 55000 with the reason as its detail if the view cannot.
 pub fn updatable_columns(view: &View, context: &BindContext<'_>) -> Result<Vec<bool>> {
     let source = SourceText::new("");
-    let level = Binder::new(context, &source).level(view, Privileges::UPDATE)?;
+    let level = context.state.unevaluated(|| Binder::new(context, &source).level(view, Privileges::UPDATE))?;
     Ok(level.columns.iter().map(|column| matches!(column.expression, Expr::Column { .. })).collect())
 }
 
@@ -82,6 +89,7 @@ impl Binder<'_> {
         self.need_on(Object::View(view.oid), privileges);
         if has_instead_trigger(&view, privileges) {
             let (plan, columns) = self.view_rows(&view)?;
+            let columns = self.recorded_columns(view.oid, columns);
             return Ok(Some(ViewTarget::Triggers { view, plan, columns }));
         }
         let Level { table, columns, defaults, conditions } = self.level(&view, privileges)?;
@@ -89,19 +97,16 @@ impl Binder<'_> {
             let reason = "Views that have no updatable columns are not automatically updatable.";
             return Err(not_updatable(&view, privileges, reason));
         }
-        let checked = conditions.iter().filter(|(_, _, is_checked)| *is_checked);
-        let checks = checked.map(|(view, condition, _)| (view.clone(), condition.clone())).collect();
-        let conditions = conditions.into_iter().map(|(_, condition, _)| condition).collect();
-        Ok(Some(ViewTarget::Table { table, columns, defaults, conditions, checks }))
+        Ok(Some(ViewTarget::Table { table, columns: self.recorded_columns(view.oid, columns), defaults, conditions }))
     }
 
-    /// Notes further privileges that the statement needs on its target view, and so each view's owner on what lies below.
-    pub(super) fn need_on_view(&mut self, name: &Name, privileges: Privileges) -> Result<()> {
+    /// Notes further privileges that the statement needs on its target view. If it `writes_through` the view, each view's owner
+    /// needs them on what lies below.
+    pub(super) fn need_on_view(&mut self, name: &Name, privileges: Privileges, writes_through: bool) -> Result<()> {
         let catalog = self.context.catalog;
         let Some(Relation::View(oid)) = self.relation(name) else { return Ok(()) };
         self.need_on(Object::View(oid), privileges);
-        let mut view =
-            catalog.view(oid).filter(|view| view.triggers.iter().all(|it| it.timing != TriggerTiming::InsteadOf));
+        let mut view = catalog.view(oid).filter(|_| writes_through);
         // The statement was bound through these views, so they form no cycle.
         while let Some(upper) = view {
             let below = self.within_view(upper, |binder, query| {
@@ -131,11 +136,21 @@ impl Binder<'_> {
             };
             let namespace = namespace.with_oid(oid);
             if let Some(tree) = simple.selection {
-                let condition =
+                let expression =
                     binder.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where })?;
-                level.conditions.push((view.name.clone(), condition, view.check_option.is_some()));
+                let is_checked = view.check_option.is_some();
+                level.conditions.push(ViewCondition {
+                    view: view.name.clone(),
+                    expression,
+                    is_checked,
+                    is_barrier: false,
+                });
             }
-            level.conditions.iter_mut().for_each(|it| it.2 |= view.check_option == Some(CheckOption::Cascaded));
+            level
+                .conditions
+                .iter_mut()
+                .for_each(|it| it.is_checked |= view.check_option == Some(CheckOption::Cascaded));
+            level.conditions.last_mut().into_iter().for_each(|it| it.is_barrier |= view.security_barrier);
             // The query was valid when it was stored. RETURNING takes all that a select list takes, except for these.
             let computes =
                 "Views that return aggregate, window or set-returning functions are not automatically updatable.";

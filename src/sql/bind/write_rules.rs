@@ -9,6 +9,7 @@ use crate::{
     catalog::{Column, Table},
     error::{Error, Result},
     sql::{
+        access::Need,
         expr::{Expr, functions::sequences::identity_value},
         optimize,
         parse::SourceText,
@@ -101,7 +102,7 @@ pub(super) fn program(expressions: Vec<Expr>) -> RowProgram {
     for expression in &mut expressions {
         move_columns(expression, &|position| inputs.partition_point(|(other, _)| *other < position));
     }
-    RowProgram { inputs, expressions, query: None }
+    RowProgram { inputs, expressions, query: None, routines: Vec::new() }
 }
 
 /// Whether evaluating an expression may run statements or take locks. Sequences do neither.
@@ -123,9 +124,13 @@ fn declared(column: &Column) -> DeclaredType {
     DeclaredType { data_type: column.data_type, domain: column.domain }
 }
 
-fn listed<T>(items: Vec<(T, Expr)>) -> Option<(Vec<T>, RowProgram)> {
-    let (labels, expressions): (Vec<T>, Vec<Expr>) = items.into_iter().unzip();
-    (!labels.is_empty()).then(|| (labels, program(expressions)))
+/// Binds stored SQL as a program with its own privileges, so that a statement needs only those of the programs that it evaluates.
+/// `None` if there are no expressions.
+fn stored_program(context: &BindContext<'_>, bind: impl FnOnce() -> Result<Vec<Expr>>) -> Result<Option<RowProgram>> {
+    let (expressions, needs) = context.state.with_needs(bind)?;
+    // A stored expression has no subquery, and so needs nothing else.
+    let routines = needs.iter().filter_map(|need| if let Need::Routine { oid, .. } = need { Some(*oid) } else { None });
+    Ok((!expressions.is_empty()).then(|| RowProgram { routines: routines.collect(), ..program(expressions) }))
 }
 
 impl Binder<'_> {
@@ -153,27 +158,39 @@ impl Binder<'_> {
     }
 
     pub(super) fn rules_of(&mut self, table: &Arc<Table>, is_view: bool) -> Result<TableRules> {
-        let (mut domains, mut generated) = (Vec::new(), Vec::new());
-        for (position, stored) in table.live_columns() {
-            if let Some(sql) = &stored.generated {
+        let context = self.context;
+        let computed =
+            || table.live_columns().filter_map(|(position, it)| Some((position, it, it.generated.as_ref()?)));
+        let generated = stored_program(context, || {
+            let values = computed().map(|(_, stored, sql)| {
                 let value = self.stored_expression(sql, Row::Table(table), Some(stored.data_type))?;
-                generated.push((position, self.enforce_domains(value, declared(stored))?));
-            } else if self.has_domain(stored) {
-                domains.push(self.enforce_domains(column(position, stored.data_type), declared(stored))?);
-            }
-        }
-        let mut checks = Vec::with_capacity(table.checks.len());
-        for check in &table.checks {
-            checks
-                .push((check.name.clone(), self.stored_expression(&check.expression, Row::Table(table), Some(BOOL))?));
-        }
-        checks.sort_by(|left, right| left.0.cmp(&right.0));
-        let index_values = super::new_values::index_values(table, self.context)?;
+                self.enforce_domains(value, declared(stored))
+            });
+            values.collect()
+        })?;
+        let domains = stored_program(context, || {
+            let checked =
+                Vec::from_iter(table.live_columns().filter(|(_, it)| it.generated.is_none() && self.has_domain(it)));
+            checked.into_iter().map(|(at, it)| self.enforce_domains(column(at, it.data_type), declared(it))).collect()
+        })?;
+        let mut sorted = Vec::from_iter(&table.checks);
+        sorted.sort_by_key(|check| &check.name);
+        let checks = stored_program(context, || {
+            sorted
+                .iter()
+                .map(|check| self.stored_expression(&check.expression, Row::Table(table), Some(BOOL)))
+                .collect()
+        })?;
         let mut triggers = Vec::with_capacity(table.triggers.len());
         for trigger in &table.triggers {
-            let condition = trigger.condition.as_ref();
-            let condition = condition.map(|sql| self.stored_expression(sql, Row::OldNew(table), Some(BOOL)));
-            triggers.push((trigger.clone(), condition.transpose()?.map(|condition| program(vec![condition]))));
+            let condition = stored_program(context, || {
+                trigger
+                    .condition
+                    .iter()
+                    .map(|sql| self.stored_expression(sql, Row::OldNew(table), Some(BOOL)))
+                    .collect()
+            })?;
+            triggers.push((trigger.clone(), condition));
         }
         triggers.sort_by(|left, right| left.0.name.cmp(&right.0.name));
         Ok(TableRules {
@@ -181,10 +198,10 @@ impl Binder<'_> {
             schema: self.context.catalog.schema(table.schema).map(|schema| schema.name.clone()).unwrap_or_default(),
             is_view,
             live: table.live_columns().map(|(position, _)| position).collect(),
-            domains: (!domains.is_empty()).then(|| program(domains)),
-            generated: listed(generated),
-            checks: listed(checks),
-            index_values: (!index_values.is_empty()).then(|| program(index_values)),
+            domains,
+            generated: generated.map(|values| (computed().map(|(position, ..)| position).collect(), values)),
+            checks: checks.map(|conditions| (sorted.iter().map(|check| check.name.clone()).collect(), conditions)),
+            index_values: stored_program(context, || super::new_values::index_values(table, context))?,
             triggers,
         })
     }

@@ -244,6 +244,7 @@ impl Printer<'_> {
         };
         for access in chain {
             text += &match access {
+                ast::AccessExpr::Dot(ast::Expr::Identifier(field)) => format!(".{}", self.name_part(field)),
                 ast::AccessExpr::Dot(field) => format!(".{field}"),
                 ast::AccessExpr::Subscript(subscript) => format!("[{}]", self.generic(subscript, 0)),
             };

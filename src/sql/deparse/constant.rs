@@ -6,11 +6,16 @@ use super::{
 };
 use crate::{
     base::{
+        ids::ColumnId,
         text::{self, Style},
         types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    sql::{bind::lookup::recorded, expr::Expr, system, types},
+    sql::{
+        bind::{assignment::row_fields, lookup::recorded},
+        expr::Expr,
+        system, types,
+    },
 };
 use sqlparser::ast;
 
@@ -47,8 +52,21 @@ impl Printer<'_> {
     pub(super) fn assigned(&self, tree: &ast::Expr, bound: &Expr) -> String {
         match is_untyped(tree) {
             true => self.argument(tree, Some(bound)).text,
-            false => self.expression(tree, None).text,
+            false => self.refitted_row(tree, bound.data_type()).unwrap_or_else(|| self.expression(tree, None)).text,
         }
+    }
+
+    /// A row constructor with the fields that its type has now, if some were added or dropped since.
+    fn refitted_row(&self, tree: &ast::Expr, to: DataType) -> Option<Piece> {
+        let (known, fields) = (self.meanings.columns_of(to.oid())?, self.names.catalog.row_fields(to)?);
+        let live = || (0..).map(ColumnId).zip(fields.iter()).filter(|(_, field)| !field.dropped).map(|(id, _)| id);
+        let is_changed = !live().eq(known.iter().map(|(id, _)| *id));
+        let values = row_fields(unnested(tree)).filter(|values| is_changed && values.len() == known.len())?;
+        let value = |id: ColumnId| match known.iter().position(|(it, _)| *it == id) {
+            Some(place) => self.argument_as(values[place], None, Some(fields[usize::from(id.0)].data_type)).text,
+            None => "NULL".to_owned(),
+        };
+        Some(Piece::atom(format!("ROW({})", Vec::from_iter(live().map(value)).join(", "))))
     }
 
     /// An operand with the cast that turned it into `used`, if that is known.
@@ -60,6 +78,9 @@ impl Printer<'_> {
     pub(super) fn argument_as(&self, tree: &ast::Expr, used: Option<&Expr>, to: Option<DataType>) -> Piece {
         if let Some(to) = to.filter(|to| is_untyped(tree) && !to.kind.is_pseudo()) {
             return Piece::atom(self.typed(tree, used, to.bare().into()));
+        }
+        if let Some(row) = to.and_then(|to| self.refitted_row(tree, to)) {
+            return row;
         }
         let before_cast = used.map(|used| match used {
             Expr::Cast { operand, .. } if self.trace.bound(tree).is_none() => &**operand,
@@ -108,7 +129,7 @@ impl Printer<'_> {
             let literal = Piece::atom(self.typed(operand, bound, to.data_type.into()));
             return if to.domain.is_some() { self.cast_to(literal, to) } else { literal };
         }
-        let piece = self.expression(operand, None);
+        let piece = self.refitted_row(operand, to.data_type).unwrap_or_else(|| self.expression(operand, None));
         let from = self.trace.bound(operand).map(Expr::data_type);
         match unnested(operand) {
             ast::Expr::Array(array) if array.elem.is_empty() => Piece::atom(format!("ARRAY[]::{}", self.type_name(to))),

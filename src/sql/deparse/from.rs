@@ -3,6 +3,7 @@
 use super::{Printer, expression::Piece, trace::TracedColumn};
 use crate::{
     base::ids::{ColumnId, TableId},
+    catalog::TypeDefinition,
     sql::{
         bind::{lookup::recorded, stored::Row},
         expr::Expr,
@@ -17,10 +18,11 @@ impl Printer<'_> {
         let traced = parts.first().and_then(|first| self.trace.columns_at(first.span.start).first());
         Piece::atom(match (traced, parts) {
             (Some(column), _) => self.traced(column).0,
+            (None, [name]) if self.source.variables.find(&[fold(name)]).is_some() => quote(&fold(name)),
             (None, [table]) if bound.is_some_and(|bound| bound.data_type().kind.is_row()) => {
                 format!("{}.*", self.whole_row(Some(table)))
             }
-            (None, _) => parts.iter().map(|part| quote(&fold(part))).collect::<Vec<_>>().join("."),
+            (None, _) => parts.iter().map(|part| self.name_part(part)).collect::<Vec<_>>().join("."),
         })
     }
 
@@ -48,11 +50,24 @@ impl Printer<'_> {
         self.column_name(oid, id).filter(|_| self.former_names(oid).is_none())
     }
 
+    /// The name that a field of a row has now.
+    pub(super) fn field_name<'n>(&'n self, field: &'n TracedColumn) -> &'n str {
+        field.origin.and_then(|(oid, number)| self.column_name(oid, ColumnId(number - 1))).unwrap_or(&field.name)
+    }
+
+    /// The same for a part of a dotted name, which may be no field.
+    pub(super) fn name_part(&self, written: &ast::Ident) -> String {
+        let field = self.trace.fields_at(written.span.start).iter().find(|field| field.name == fold(written));
+        field.map_or_else(|| quote(&fold(written)), |field| quote(self.field_name(field)))
+    }
+
     /// `None` for a column that was dropped.
-    fn column_name(&self, oid: u32, id: ColumnId) -> Option<&str> {
-        match self.names.catalog.table(TableId(oid)) {
-            Some(table) => Some(&table.columns.get(usize::from(id.0)).filter(|column| !column.dropped)?.name),
-            None => Some(&self.names.catalog.view(oid)?.columns.get(usize::from(id.0))?.name),
+    pub(super) fn column_name(&self, oid: u32, id: ColumnId) -> Option<&str> {
+        let (catalog, position) = (self.names.catalog, usize::from(id.0));
+        match (catalog.table(TableId(oid)), catalog.user_type(oid).map(|it| &it.definition)) {
+            (Some(table), _) => Some(&table.columns.get(position).filter(|column| !column.dropped)?.name),
+            (_, Some(TypeDefinition::Composite(fields))) => Some(&fields.get(position).filter(|it| !it.dropped)?.name),
+            _ => Some(&catalog.view(oid)?.columns.get(position)?.name),
         }
     }
 

@@ -9,6 +9,7 @@ mod expression;
 mod from;
 mod names;
 mod query;
+mod routine;
 mod trace;
 
 use super::{
@@ -24,6 +25,7 @@ use crate::{
     error::Result,
 };
 pub use names::Names;
+pub use routine::body;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -87,7 +89,7 @@ pub fn view(view: &View, names: Names<'_>, pretty: bool) -> Result<String> {
 
 /// Binding for printing needs no session: no privilege is checked, and no plan is made.
 fn with_context<T>(names: Names<'_>, work: impl FnOnce(&BindContext<'_>) -> T) -> T {
-    let Names { catalog, database, search_path, style } = names;
+    let Names { catalog, database, search_path, style, role: _ } = names;
     let (actor, settings) = (Actor::administrator(""), &|_: &str| None);
     work(&BindContext {
         catalog,
@@ -98,6 +100,7 @@ fn with_context<T>(names: Names<'_>, work: impl FnOnce(&BindContext<'_>) -> T) -
         style,
         fixes_clock: false,
         statistics: &Unknown,
+        state: &Default::default(),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     base::{
-        ids::{DatabaseId, SchemaId},
+        ids::{DatabaseId, RoleId, SchemaId},
         text::Style,
         types::{Collation, DataType, DeclaredType},
     },
@@ -17,12 +17,20 @@ pub struct Names<'a> {
     pub database: DatabaseId,
     pub search_path: &'a [String],
     pub style: &'a Style,
+    /// It needs USAGE on the schema of a name that is read.
+    pub role: RoleId,
 }
 
 impl<'a> Names<'a> {
     /// For a session.
     pub fn of(catalog: &'a Catalog, scope: Scope<'a>) -> Names<'a> {
-        Names { catalog, database: scope.database, search_path: scope.search_path, style: scope.style }
+        Names {
+            catalog,
+            database: scope.database,
+            search_path: scope.search_path,
+            style: scope.style,
+            role: scope.actor.role,
+        }
     }
 
     /// A name in a schema.

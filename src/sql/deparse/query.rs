@@ -169,6 +169,17 @@ impl Printer<'_> {
         };
         let first = match unnested(tree) {
             ast::Expr::QualifiedWildcard(table, _) => return star(table.span().start, format!("{table}.*")),
+            ast::Expr::CompoundFieldAccess { access_chain, .. }
+                if matches!(access_chain.last(), Some(ast::AccessExpr::Dot(ast::Expr::Wildcard(_))))
+                    && let fields @ [_, ..] = self.trace.fields_at(tree.span().start) =>
+            {
+                let row = self.expression(tree, None).text;
+                let outputs = fields.iter().map(|field| {
+                    let text = row.trim_end_matches('*').to_owned() + &quote(self.field_name(field));
+                    Output { text, name: field.name.clone(), implied: None, is_constant: false }
+                });
+                return outputs.collect();
+            }
             ast::Expr::Identifier(first) => Some(first),
             ast::Expr::CompoundIdentifier(parts) => parts.first(),
             _ => None,

@@ -5,7 +5,7 @@ use sqlparser::{
     ast,
     tokenizer::{Location, Span},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The meaning of the expressions and column names of one text.
 #[derive(Default)]
@@ -14,6 +14,10 @@ pub(in crate::sql) struct Trace {
     expressions: BTreeMap<usize, Expr>,
     /// By where they are named. A `*` has several.
     columns: BTreeMap<Location, Vec<TracedColumn>>,
+    /// The same for the fields of rows.
+    fields: BTreeMap<Location, Vec<TracedColumn>>,
+    /// The functions in FROM that return a named row type: the name of the item, and the type's OID.
+    functions: BTreeSet<(String, u32)>,
 }
 
 /// A column that a name has meant.
@@ -39,6 +43,26 @@ impl Trace {
         if !known.contains(&column) {
             known.push(column);
         }
+    }
+
+    pub fn field(&mut self, span: Span, name: &str, origin: Option<(u32, u16)>) {
+        let field = TracedColumn { table: None, name: name.to_owned(), origin };
+        let known = self.fields.entry(span.start).or_default();
+        if span.start.line > 0 && !known.contains(&field) {
+            known.push(field);
+        }
+    }
+
+    pub fn function(&mut self, item: &str, row_type: u32) {
+        self.functions.insert((item.to_owned(), row_type));
+    }
+
+    pub fn is_function(&self, item: &str, row_type: u32) -> bool {
+        self.functions.contains(&(item.to_owned(), row_type))
+    }
+
+    pub(super) fn fields_at(&self, start: Location) -> &[TracedColumn] {
+        self.fields.get(&start).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn bound(&self, tree: &ast::Expr) -> Option<&Expr> {

@@ -282,7 +282,8 @@ impl Finder<'_> {
 
     /// The type of a name.
     pub fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        types::resolve(self.catalog, self.session.database, self.session.search_path, tree)
+        let found = types::resolve(self.catalog, self.session.database, self.session.search_path, tree)?;
+        self.catalog.nameable_type(self.session.actor.role, found)
     }
 
     fn find_part(&self, target: &Target) -> Result<u32> {

@@ -176,6 +176,7 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
                 database: session.database_id,
                 search_path: &session.search_path,
                 style: &session.style,
+                role: session.current_role(),
             };
             reg_oid(names, session.login_name(), kind, text).map(Value::Oid)
         }

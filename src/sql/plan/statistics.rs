@@ -20,6 +20,10 @@ pub trait Statistics {
     fn has_application_sql(&self) -> bool {
         true
     }
+    /// Whether all nodes can read a routine that is stored with the meanings of its names.
+    fn has_bound_routines(&self) -> bool {
+        true
+    }
     /// Whether an index has entries for all rows that the statement is to see.
     fn is_filled(&self, _: &Index) -> bool {
         true

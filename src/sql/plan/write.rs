@@ -155,6 +155,8 @@ pub struct RowProgram {
     pub expressions: Vec<Expr>,
     /// With correlated subqueries: a plan that computes the expressions, and the slot from which it reads the rows.
     pub query: Option<(usize, Node)>,
+    /// For the stored SQL of a table: the routines on which the role that evaluates it needs EXECUTE, inlined ones included.
+    pub routines: Vec<u32>,
 }
 
 /// The stored SQL of a table, bound. All programs read stored positions.

@@ -2,11 +2,11 @@
 
 use super::{
     program::{Program, TRIGGER_VARIABLES},
-    variables::{VariableName, Variables},
+    variables::{Resolution, VariableName, Variables},
 };
 use crate::{
-    base::types::TypeKind,
-    catalog::routine::{BodyForm, Routine, RoutineParameter},
+    base::types::{DataType, TypeKind},
+    catalog::{BodyForm, Routine, RoutineParameter, StoredSql},
     error::Result,
     sql::parse::{
         Parsed, Script,
@@ -14,13 +14,28 @@ use crate::{
     },
 };
 
-/// The statements of a SQL routine. Their parameters are its inputs. `inlined` is as in [`Variables`].
-pub fn statements(routine: &Routine, inlined: Vec<u32>) -> Result<Vec<Parsed>> {
+/// The statements of a SQL routine. Their parameters are its inputs.
+pub fn statements(routine: &Routine) -> Result<Vec<Parsed>> {
+    let resolution = match &routine.meanings {
+        Some(meanings) => Resolution::Recorded(StoredSql::new(&routine.body, meanings.clone())),
+        None if routine.body_form != BodyForm::Quoted && input_types(routine).is_some() => Resolution::Trusted,
+        None => Resolution::Checked,
+    };
+    statements_with(routine, resolution)
+}
+
+/// The types of the parameters of its statements; `None` if only a call decides them.
+pub fn input_types(routine: &Routine) -> Option<Vec<Option<DataType>>> {
+    routine.inputs().map(|it| it.declared.data_type).map(|it| (!it.kind.is_pseudo()).then_some(Some(it))).collect()
+}
+
+/// [`statements`] with another resolution than their own.
+pub fn statements_with(routine: &Routine, resolution: Resolution) -> Result<Vec<Parsed>> {
     let name = |parameter: &RoutineParameter| VariableName {
         label: Some(routine.name.clone()),
         name: parameter.name.clone().unwrap_or_default(),
     };
-    let variables = Variables { list: routine.inputs().map(name).collect(), inlined, ..Variables::default() };
+    let variables = Variables { list: routine.inputs().map(name).collect(), resolution, ..Variables::default() };
     let mut script = match routine.body_form {
         BodyForm::Return => Script::with_variables(&format!("SELECT {}", routine.body), variables)?,
         BodyForm::Quoted | BodyForm::Atomic => Script::with_variables(&routine.body, variables)?,

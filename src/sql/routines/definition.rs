@@ -1,19 +1,19 @@
 //! CREATE and ALTER of functions and procedures.
 
-use super::{body, overloads};
+use super::{body, overloads, variables::Resolution};
 use crate::{
     base::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType, RowField, TypeKind},
     },
     catalog::{
-        Object,
+        Object, StoredSql,
         routine::{BodyForm, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility},
     },
     error::{Error, Result},
     sql::{
         access::Need,
-        bind::{self, Bound, routine::bind_default},
+        bind::{self, Bound, routine_sql},
         edit::{CatalogEdit, Editor, QualifiedName},
         expr::cast::is_assignable,
         parse,
@@ -97,11 +97,10 @@ impl CatalogEdit for CreateRoutine {
         self.options.apply(edit, &mut routine)?;
         check_parameters(&routine)?;
         check_types(&routine)?;
-        for parameter in
-            routine.parameters.iter().filter(|parameter| !parameter.declared.data_type.kind.is_polymorphic())
-        {
-            let bind = |text: &String| bind_default(text, parameter.declared.data_type, &edit.bind());
-            parameter.default.as_ref().map(bind).transpose()?;
+        for parameter in &mut routine.parameters {
+            if let Some(default) = &mut parameter.default {
+                *default = routine_sql::store_default(default.text(), parameter.declared.data_type, &edit.bind())?;
+            }
         }
         let same = edit
             .catalog
@@ -128,7 +127,8 @@ impl CatalogEdit for CreateRoutine {
         if is_standard || (edit.session().settings)("check_function_bodies").as_deref() != Some("off") {
             let uses = check_body(edit, &routine).map_err(Error::without_position)?;
             if is_standard {
-                edit.catalog.put_routine(Routine { uses, ..routine });
+                let bound = with_meanings(edit, Routine { uses, ..routine }).map_err(Error::without_position)?;
+                edit.catalog.put_routine(bound);
             }
         }
         Ok(())
@@ -257,7 +257,12 @@ fn declared_parameters(edit: &Editor<'_>, written: &[WrittenParameter]) -> Resul
     }
     let declared = |WrittenParameter { name, mode, written, default }: &WrittenParameter| {
         let declared = declared_type(edit, written)?;
-        Ok(RoutineParameter { name: name.clone(), mode: *mode, declared, default: default.clone() })
+        Ok(RoutineParameter {
+            name: name.clone(),
+            mode: *mode,
+            declared,
+            default: default.as_deref().map(StoredSql::from),
+        })
     };
     written.iter().map(declared).collect()
 }
@@ -267,7 +272,7 @@ fn declared_type(edit: &Editor<'_>, written: &WrittenType) -> Result<DeclaredTyp
     let declared = match written {
         WrittenType::Named(text) => {
             let parsed = types::parse_type(&edit.catalog, edit.session().database, edit.session().search_path, text);
-            parsed.map_err(Error::without_position)?
+            edit.catalog.nameable_type(edit.role(), parsed.map_err(Error::without_position)?)?
         }
         WrittenType::Column(table, name) => {
             let table = edit.table(table)?;
@@ -367,11 +372,8 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
     if routine.language == RoutineLanguage::PlPgSql {
         return body::program(routine).map(|_| Vec::new());
     }
-    let statements = body::statements(routine, vec![routine.oid])?;
-    let types: Vec<Option<DataType>> = routine.inputs().map(|parameter| Some(parameter.declared.data_type)).collect();
-    if types.iter().flatten().any(|data_type| data_type.kind.is_pseudo()) {
-        return Ok(Vec::new());
-    }
+    let statements = body::statements_with(routine, Resolution::Checked)?;
+    let Some(types) = body::input_types(routine) else { return Ok(Vec::new()) };
     let (mut uses, mut last) = (Vec::new(), None);
     for parsed in &statements {
         let statement = crate::sql::prepare(parsed, &edit.bind(), &types)?;
@@ -385,6 +387,18 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
         last = Some(statement.fields);
     }
     check_result(edit, routine, &last.unwrap_or_default()).map(|()| uses)
+}
+
+/// Records what the names of a SQL-standard body mean, if all nodes can read that.
+fn with_meanings(edit: &Editor<'_>, routine: Routine) -> Result<Routine> {
+    let is_enabled = edit.session().statistics.has_bound_routines();
+    let Some(types) = body::input_types(&routine).filter(|_| is_enabled) else { return Ok(routine) };
+    let Some(meanings) = routine_sql::record_body(&body::statements(&routine)?, &types, &edit.bind())? else {
+        return Ok(routine);
+    };
+    let mut uses: Vec<u32> = meanings.uses.iter().map(|used| used.oid).filter(|oid| *oid != routine.oid).collect();
+    uses.dedup();
+    Ok(Routine { uses, meanings: Some(meanings), ..routine })
 }
 
 /// Whether the last statement of a SQL body gives what the function returns.

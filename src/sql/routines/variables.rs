@@ -1,5 +1,7 @@
 //! The names that a statement in a function's body has for its parameters.
 
+use crate::catalog::StoredSql;
+
 /// A variable or argument. Its place in [`Variables::list`] is the number of its parameter.
 #[derive(Clone, Debug)]
 pub struct VariableName {
@@ -23,14 +25,31 @@ pub struct Variables {
     /// Later ones hide earlier ones.
     pub list: Vec<VariableName>,
     pub conflict: Conflict,
-    /// Oids of the functions whose bodies are being inlined around it.
-    pub inlined: Vec<u32>,
+    /// How its other names find their objects.
+    pub resolution: Resolution,
+}
+
+/// How the names of a statement are resolved.
+#[derive(Clone, Debug, Default)]
+pub enum Resolution {
+    /// Through the search path. The role needs USAGE on each schema.
+    #[default]
+    Checked,
+    /// The same without USAGE: the server has generated the text, or has checked it before storing it.
+    Trusted,
+    /// As when the body was stored.
+    Recorded(StoredSql),
 }
 
 /// Begins the name of a variable that stands for a transition table. No client can write it.
 const TABLE_MARK: &str = "\0table ";
 
 impl Variables {
+    /// For a statement that the server has generated.
+    pub fn of_generated() -> Variables {
+        Variables { resolution: Resolution::Trusted, ..Variables::default() }
+    }
+
     /// The same with transition tables, whose parameters follow the first `count`.
     pub fn with_tables(mut self, count: usize, names: &[String]) -> Variables {
         if !names.is_empty() {

@@ -149,6 +149,7 @@ pub fn updatable_columns(viewer: &Viewer<'_>, view: &View) -> Vec<bool> {
         style: &session.style,
         fixes_clock: false,
         statistics: &Unknown,
+        state: &Default::default(),
     };
     view_target::updatable_columns(view, &context).unwrap_or_default()
 }

@@ -214,6 +214,8 @@ impl Graph<'_, '_> {
                 .chain([routine.result])
                 .for_each(|it| self.add_type(own, it));
             self.add_all(own, routine.uses.iter().copied().map(Dependency::normal));
+            let defaults = routine.parameters.iter().flat_map(|it| &it.default);
+            self.add_all(own, defaults.flat_map(|it| it.dependencies()).filter(|it| it.on.oid != routine.oid));
             if routine.language == RoutineLanguage::PlPgSql {
                 self.add(own, (LANGUAGE, language_oid(routine.language), 0), 'n');
             }

@@ -50,7 +50,7 @@ pub(super) fn find_relation(scope: Names<'_>, schema: Option<&str>, name: &str) 
 pub fn relation(scope: Names<'_>, written: &str) -> Result<u32> {
     let (schema, name) = qualified(scope, written)?;
     if let Some(oid) = find_relation(scope, schema.as_deref(), &name) {
-        return Ok(oid);
+        return scope.catalog.require_schema_of(scope.role, oid).map(|()| oid);
     }
     let shown = match schema {
         Some(schema) => namespace(scope, &schema).map(|_| format!("{schema}.{name}"))?,
@@ -125,12 +125,18 @@ pub fn reg_oid(scope: Names<'_>, login: &str, kind: TypeKind, written: &str) -> 
         _ if written == "-" && kind != TypeKind::Regoper => Ok(0),
         TypeKind::Regclass => relation(scope, written),
         TypeKind::Regnamespace => namespace(scope, &names::unquoted(written)),
-        TypeKind::Regtype => Ok(parse_type(scope.catalog, scope.database, scope.search_path, written)?.oid()),
+        TypeKind::Regtype => {
+            let found = parse_type(scope.catalog, scope.database, scope.search_path, written)?;
+            Ok(scope.catalog.nameable_type(scope.role, found)?.oid())
+        }
         TypeKind::Regrole => Ok(find_role(scope.catalog, &names::unquoted(written), login)?.id.0),
         TypeKind::Regcollation => {
             Collation::named(&qualified(scope, written)?.1).map(Collation::oid).ok_or_else(|| missing("collation"))
         }
         TypeKind::Regconfig => Err(missing("text search configuration")),
-        _ => function(scope, kind, written),
+        _ => {
+            let oid = function(scope, kind, written)?;
+            scope.catalog.require_schema_of(scope.role, oid).map(|()| oid)
+        }
     }
 }

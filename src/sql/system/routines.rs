@@ -8,10 +8,8 @@ use super::{
 };
 use crate::{
     base::types::DeclaredType,
-    catalog::{
-        BodyForm, Object, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility, StoredSql,
-    },
-    sql::{bind::stored, names::quote, settings},
+    catalog::{BodyForm, Object, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility},
+    sql::{bind::stored, deparse, names::quote, settings},
 };
 
 /// What PostgreSQL assumes of a function that declares neither.
@@ -37,10 +35,10 @@ pub(super) fn type_name(viewer: &Viewer<'_>, declared: DeclaredType) -> String {
 
 /// The default of a parameter; as it was written if it no longer means anything.
 pub(crate) fn default(viewer: &Viewer<'_>, parameter: &RoutineParameter) -> Option<String> {
-    let (text, to) = (parameter.default.as_deref()?, Some(parameter.declared.data_type));
+    let (sql, to) = (parameter.default.as_ref()?, Some(parameter.declared.data_type));
     let to = to.filter(|data_type| !data_type.kind.is_pseudo());
-    let printed = definitions::expression(viewer, &StoredSql::from(text), stored::Row::None, to, false);
-    Some(printed.unwrap_or_else(|_| text.to_owned()))
+    let printed = definitions::expression(viewer, sql, stored::Row::None, to, false);
+    Some(printed.unwrap_or_else(|_| sql.text().to_owned()))
 }
 
 fn parameter(viewer: &Viewer<'_>, routine: &Routine, parameter: &RoutineParameter) -> String {
@@ -77,8 +75,9 @@ pub fn result(viewer: &Viewer<'_>, routine: &Routine) -> Option<String> {
 }
 
 /// A body in the form of the SQL standard; `None` for a quoted one.
-pub fn sql_body(routine: &Routine) -> Option<String> {
-    let body = routine.body.trim().trim_end_matches(';');
+pub fn sql_body(viewer: &Viewer<'_>, routine: &Routine) -> Option<String> {
+    let printed = deparse::body(routine, viewer.names());
+    let body = printed.as_ref().unwrap_or(&routine.body).trim().trim_end_matches(';');
     match routine.body_form {
         BodyForm::Quoted => None,
         BodyForm::Return => Some(format!("RETURN {body}")),
@@ -119,7 +118,7 @@ pub fn definition(viewer: &Viewer<'_>, routine: &Routine) -> String {
     while routine.body.contains(&tag) {
         tag.push('x');
     }
-    text + &sql_body(routine).unwrap_or_else(|| format!("AS {tag}${}{tag}$", routine.body)) + "\n"
+    text + &sql_body(viewer, routine).unwrap_or_else(|| format!("AS {tag}${}{tag}$", routine.body)) + "\n"
 }
 
 pub(super) fn language_oid(language: RoutineLanguage) -> u32 {
@@ -171,7 +170,7 @@ pub(super) fn proc_row(viewer: &Viewer<'_>, routine: &Routine) -> Row {
         proargnames: all.iter().any(|it| it.name.is_some()).then(|| Vec::from_iter(names)),
         proargdefaults: (defaults > 0).then(|| StoredAt::Arguments(routine.oid).to_string()),
         prosrc: if routine.body_form == BodyForm::Quoted { routine.body.as_str() } else { "" },
-        prosqlbody: sql_body(routine),
+        prosqlbody: sql_body(viewer, routine),
         proconfig: non_empty(routine.settings.iter().map(|(name, value)| format!("{name}={value}"))),
         proacl: viewer.acl(object),
     }

@@ -34,7 +34,13 @@ impl<'a> Viewer<'a> {
     /// What the deparser needs.
     pub fn names(&self) -> Names<'a> {
         let style = &self.context.session.style;
-        Names { catalog: self.catalog, database: self.database, search_path: self.search_path(), style }
+        Names {
+            catalog: self.catalog,
+            database: self.database,
+            search_path: self.search_path(),
+            style,
+            role: self.role(),
+        }
     }
 
     /// Schemas of the database, but for the system's own.

@@ -131,7 +131,7 @@ impl AlterComposite {
             AttributeChange::Rename { from, to } => {
                 let position = existing(&fields, from)?;
                 free(&fields, to)?;
-                require_unnamed(edit, &found, position)?;
+                require_recorded(edit, &found, position)?;
                 fields[position].name.clone_from(to);
             }
         }
@@ -163,7 +163,18 @@ fn require_unstored(edit: &Editor<'_>, found: &UserType) -> Result<()> {
     }
 }
 
-/// Views and stored expressions select fields by name.
+/// An expression of an older release has no record of a type's fields, and selects them by name.
+fn require_recorded(edit: &Editor<'_>, found: &UserType, position: usize) -> Result<()> {
+    let (catalog, field) = (&edit.catalog, Address::column(found.oid, ColumnId(position as u16)));
+    let mut meanings =
+        catalog.users_of(found.oid).flat_map(|user| catalog.expressions_of(user)).map(|it| it.meanings());
+    match meanings.any(|it| it.uses.contains(&field) && it.columns_of(found.oid).is_none()) {
+        true => require_unnamed(edit, found, position),
+        false => Ok(()),
+    }
+}
+
+/// Fails if stored SQL reads an attribute.
 fn require_unnamed(edit: &Editor<'_>, found: &UserType, position: usize) -> Result<()> {
     if edit.catalog.dependents(Address::column(found.oid, ColumnId(position as u16))).is_empty() {
         return Ok(());

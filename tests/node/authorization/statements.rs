@@ -262,6 +262,7 @@ fn kinds_of(text: &str) -> Vec<&'static str> {
         style: &Default::default(),
         fixes_clock: false,
         statistics: &Unknown,
+        state: &Default::default(),
     };
     let planned = sql::prepare(&sql::parse::script(text).unwrap()[0], &context, &[]);
     match &planned.unwrap_or_else(|error| panic!("{text}: {error}")).body {

@@ -250,7 +250,7 @@ fn function_result(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 }
 
 fn function_body(call: &Call<'_>, values: &[Value]) -> Result<Value> {
-    printed(routine(&viewer(call), values).and_then(routines::sql_body).map(Ok))
+    printed(routine(&viewer(call), values).and_then(|it| routines::sql_body(&viewer(call), it)).map(Ok))
 }
 
 fn is_function_visible(call: &Call<'_>, values: &[Value]) -> Result<Value> {

@@ -1,0 +1,97 @@
+//! The context of one statement, which every binder of it shares.
+//!
+//! A statement reaches stored SQL: views, defaults, constraints and the bodies of inlined functions. Each text gets a binder of its
+//! own, because it has names of its own. Privileges and depths belong to the statement, so they are kept here, where a new binder
+//! cannot start them again. Leaving a privilege unchecked takes a call of [`BindState::unevaluated`].
+
+use crate::{
+    base::{fiber, ids::DatabaseId, text::Style},
+    catalog::Catalog,
+    error::Result,
+    sql::{
+        access::{Actor, Need, Scope},
+        plan::statistics::Statistics,
+    },
+};
+use std::cell::{Cell, RefCell};
+
+/// How deeply defaults, constraints and inlined bodies may refer to each other.
+const DEFINITION_DEPTH_MAX: usize = 100;
+
+/// What binding may look at.
+pub struct BindContext<'a> {
+    pub catalog: &'a Catalog,
+    pub database: DatabaseId,
+    /// Schemas in the order they are searched, `$user` resolved, without the implicit `pg_catalog`.
+    pub search_path: &'a [String],
+    pub actor: Actor<'a>,
+    /// Values of the session's settings.
+    pub settings: &'a dyn Fn(&str) -> Option<String>,
+    /// How the literals of the statement are read.
+    pub style: &'a Style,
+    /// Whether `'now'` and `'today'` mean the time in `style`, as in a prepared statement, or are read when the plan runs.
+    pub fixes_clock: bool,
+    pub statistics: &'a dyn Statistics,
+    pub state: &'a BindState,
+}
+
+impl<'a> BindContext<'a> {
+    /// The part that checks of privileges look at.
+    pub fn scope(&self) -> Scope<'a> {
+        Scope { actor: self.actor, database: self.database, search_path: self.search_path, style: self.style }
+    }
+}
+
+/// What binding a statement has required and used up so far.
+#[derive(Default)]
+pub struct BindState {
+    needs: RefCell<Vec<Need>>,
+    definition_depth: Cell<usize>,
+    /// Levels of expressions around the one that is being bound.
+    pub(super) expression_depth: Cell<usize>,
+    /// See [`Binder::count_implied`](super::Binder::count_implied).
+    pub(super) implied_nodes: Cell<usize>,
+    /// The functions whose bodies are being inlined, the outermost first.
+    pub(super) inlined: RefCell<Vec<u32>>,
+}
+
+impl BindState {
+    /// Records a privilege.
+    pub(super) fn need(&self, need: Need) {
+        let mut needs = self.needs.borrow_mut();
+        if !needs.contains(&need) {
+            needs.push(need);
+        }
+    }
+
+    /// The privileges that no statement or program has taken with it. The creator of the context checks them.
+    pub fn into_needs(self) -> Vec<Need> {
+        self.needs.into_inner()
+    }
+
+    /// Binds something that carries its own privileges, and gives those with it.
+    pub(super) fn with_needs<T>(&self, bind: impl FnOnce() -> Result<T>) -> Result<(T, Vec<Need>)> {
+        let outer = self.needs.take();
+        let bound = bind();
+        let needs = self.needs.replace(outer);
+        Ok((bound?, needs))
+    }
+
+    /// Binds SQL that is only checked, compared or printed, and so needs no privileges.
+    pub fn unevaluated<T>(&self, bind: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.with_needs(bind).map(|(bound, _)| bound)
+    }
+
+    /// Binds a text with a new binder; 54001 if definitions refer to each other without end. The caller counts the nodes that it keeps.
+    pub(super) fn nested<T>(&self, bind: impl FnOnce() -> Result<T>) -> Result<T> {
+        let (depth, nodes) = (self.definition_depth.get(), self.implied_nodes.get());
+        if depth >= DEFINITION_DEPTH_MAX {
+            return Err(fiber::stack_overflow());
+        }
+        self.definition_depth.set(depth + 1);
+        let bound = bind();
+        self.definition_depth.set(depth);
+        self.implied_nodes.set(nodes);
+        bound
+    }
+}

@@ -1,0 +1,38 @@
+//! The body of a routine in the form of the SQL standard.
+
+use super::{Names, Printer, with_context};
+use crate::{
+    catalog::{BodyForm, Routine, StoredSql},
+    sql::{
+        bind::routine_sql::{record_body, trace_statement},
+        parse::{Parsed, Tree},
+        routines::body::{input_types, statements},
+    },
+};
+use sqlparser::ast;
+
+/// The body with the present names of its objects; `None` if it means the same as it was written. Only its queries are printed anew.
+pub fn body(routine: &Routine, names: Names<'_>) -> Option<String> {
+    let stored = StoredSql::new(&routine.body, routine.meanings.clone()?);
+    let (statements, types) = (statements(routine).ok()?, input_types(routine)?);
+    with_context(names, |context| {
+        if record_body(&statements, &types, context).is_ok_and(|now| now == routine.meanings) {
+            return None;
+        }
+        let printed = |parsed: &Parsed| {
+            let Tree::Sql(statement) = parsed.tree() else { return None };
+            let ast::Statement::Query(query) = &**statement else { return Some(parsed.text.clone()) };
+            let trace = trace_statement(&stored, parsed, &types, context).ok()?;
+            let printer = Printer::new(&stored, (&trace, &parsed.source), None, names, false);
+            match (routine.body_form, query.body.as_select().map(|select| select.projection.as_slice())) {
+                (BodyForm::Return, Some([ast::SelectItem::UnnamedExpr(tree)])) => {
+                    Some(printer.expression(tree, None).text)
+                }
+                (BodyForm::Return, _) => None,
+                _ => Some(printer.query(query, &[]).trim_start().to_owned()),
+            }
+        };
+        let all: Option<Vec<String>> = statements.iter().map(|parsed| parsed.with_stack(|| printed(parsed))).collect();
+        Some(all?.join(";\n "))
+    })
+}
