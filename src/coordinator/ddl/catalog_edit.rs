@@ -1,7 +1,7 @@
 //! Runs pure edits of the catalog: finds and locks the tables that they change, and installs the result.
 
 use crate::{
-    base::{ids::TableId, types::DataType, value::Value},
+    base::{features::Feature, ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
     coordinator::dml::check_no_pending_events,
     coordinator::execution::{
@@ -9,7 +9,10 @@ use crate::{
         plan::{catalog_keeps_changing, with_bind_context},
     },
     error::{Error, Result},
-    sql::edit::{CatalogEdit, Editor, Effects},
+    sql::{
+        edit::{CatalogEdit, Editor, Effects},
+        settings::needs_upgraded_nodes,
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -61,6 +64,9 @@ async fn edit_and_fill<T>(
             }
         }
         let value = outcome?;
+        if after.roles().settings().any(|setting| needs_upgraded_nodes(&setting.name)) {
+            execution.connection.core.shard.router().require_feature(Feature::IntegrityChecks)?;
+        }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {
             Box::pin(super::schema::end_sessions(execution, database)).await?;

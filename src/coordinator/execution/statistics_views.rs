@@ -95,7 +95,8 @@ pub(super) fn timestamp(micros: i64) -> Value {
 /// Whether the reader may see what a role does.
 fn may_watch(viewer: &Viewer<'_>, role: u32) -> bool {
     let roles = viewer.catalog.roles();
-    roles.is_superuser(viewer.role()) || roles.has_privileges_of(viewer.role(), RoleId(role))
+    roles.is_superuser(viewer.role())
+        || [RoleId(role), RoleId::READ_ALL_STATS].iter().any(|it| roles.has_privileges_of(viewer.role(), *it))
 }
 
 fn session_row(viewer: &Viewer<'_>, session: &SessionReport, locks: &[LockInfo]) -> Row {
