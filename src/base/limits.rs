@@ -89,8 +89,6 @@ pub const SAVEPOINTS_MAX: usize = 10_000;
 pub const SESSION_STATEMENTS_MAX: usize = 10_000;
 /// Portals and cursors of a session.
 pub const SESSION_PORTALS_MAX: usize = 10_000;
-/// Bytes of a session's small prepared statements and portals that are not charged to the memory budget; further ones are.
-pub const SESSION_UNCOUNTED_BYTES_MAX: usize = 1 << 20;
 /// Bytes in a protocol message from a client, and so in a statement or value.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Bytes in a startup packet.

@@ -2,6 +2,9 @@
 //!
 //! Nothing is stored. The sender waits until every core that it can reach has queued them, so those of one session, and those of
 //! transactions that commit one after the other, arrive in order.
+//!
+//! The queues of a core's listeners share one bound. A listener that is behind but reads slows the sender down. Beyond the bound,
+//! the listener with the longest queue loses it and is disconnected.
 
 use super::{Kv, locks::reachable_seats};
 use crate::{
@@ -9,43 +12,80 @@ use crate::{
         ids::{DatabaseId, Seat},
         join::join_all,
     },
-    env::signal::Signal,
+    env::{Env, signal::Signal},
     rpc::calls::{self, Notification},
+    sql::execute::memory::{Budget, Held},
 };
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
-    rc::Rc,
+    rc::{Rc, Weak},
+    time::Duration,
 };
 
-/// The most that waits for one listener.
-const INBOX_BYTES_MAX: usize = 16 << 20;
+/// The part of a core's allowance for results that its listeners' queues may take.
+const QUEUES_PART: usize = 2;
+/// The part of that allowance in one queue from which the sender waits for its listener.
+const BACKLOG_PART: usize = 8;
+/// How long one delivery waits for listeners.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_millis(500);
+/// What a notification takes in each queue, which grows by doubling.
+const ENTRY_BYTES: usize = 16;
+
+/// A notification that the queues of a core share, with its charges to them and to the core's results.
+struct SharedNotification {
+    notification: Notification,
+    _memory: [Held; 2],
+}
 
 /// The notifications that wait for one session.
-#[derive(Default)]
 pub struct Inbox {
-    queue: RefCell<VecDeque<Rc<Notification>>>,
+    queue: RefCell<VecDeque<Rc<SharedNotification>>>,
+    /// The memory of `queue` itself.
+    entries: RefCell<Held>,
     bytes: Cell<usize>,
     has_overflowed: Cell<bool>,
+    /// The session has taken nothing since a sender last began to wait for it, so no sender waits again.
+    is_stalled: Cell<bool>,
     arrived: Signal,
+    taken: Signal,
 }
 
 impl Inbox {
-    fn push(&self, notification: &Rc<Notification>) {
-        if self.has_overflowed.get() || self.bytes.get() + notification.bytes() > INBOX_BYTES_MAX {
-            self.has_overflowed.set(true);
-        } else {
-            self.bytes.update(|bytes| bytes + notification.bytes());
-            self.queue.borrow_mut().push_back(notification.clone());
+    fn push(&self, shared: &Rc<SharedNotification>) {
+        if !self.has_overflowed() {
+            self.bytes.update(|bytes| bytes + shared.notification.bytes());
+            self.queue.borrow_mut().push_back(shared.clone());
+            self.entries.borrow_mut().change(self.waiting() * ENTRY_BYTES);
+            self.arrived.set();
         }
-        self.arrived.set();
     }
 
-    /// The oldest one.
-    pub fn pop(&self) -> Option<Rc<Notification>> {
-        let notification = self.queue.borrow_mut().pop_front()?;
-        self.bytes.update(|bytes| bytes - notification.bytes());
-        Some(notification)
+    /// How many notifications it has.
+    pub fn waiting(&self) -> usize {
+        self.queue.borrow().len()
+    }
+
+    /// Removes the oldest notification, if there is one, and passes it to `send`.
+    pub fn pop(&self, send: impl FnOnce(&Notification)) {
+        let Some(shared) = self.queue.borrow_mut().pop_front() else { return };
+        self.bytes.update(|bytes| bytes - shared.notification.bytes());
+        self.entries.borrow_mut().change(self.waiting() * ENTRY_BYTES);
+        if self.waiting() == 0 {
+            self.queue.take();
+        }
+        self.is_stalled.set(false);
+        self.taken.set();
+        send(&shared.notification);
+    }
+
+    fn overflow(&self) {
+        self.has_overflowed.set(true);
+        self.queue.take();
+        self.bytes.set(0);
+        self.entries.borrow_mut().change(0);
+        self.arrived.set();
+        self.taken.set();
     }
 
     /// Whether notifications were dropped because the session did not take them.
@@ -55,7 +95,7 @@ impl Inbox {
 
     /// Resolves when it has a notification, or has overflowed.
     pub async fn wait(&self) {
-        while self.queue.borrow().is_empty() && !self.has_overflowed() {
+        while self.waiting() == 0 && !self.has_overflowed() {
             self.arrived.wait().await;
         }
     }
@@ -65,24 +105,83 @@ impl Inbox {
 type Subscription = (DatabaseId, String, i32);
 
 /// The listening sessions of one core.
-#[derive(Default)]
-pub struct Listeners(RefCell<BTreeMap<Subscription, Rc<Inbox>>>);
+pub struct Listeners {
+    subscriptions: RefCell<BTreeMap<Subscription, Rc<Inbox>>>,
+    /// Also those of sessions that listen no more, which may still have a queue.
+    inboxes: RefCell<Vec<Weak<Inbox>>>,
+    /// Counts the memory of all queues.
+    queued: Budget,
+}
+
+impl Default for Listeners {
+    fn default() -> Listeners {
+        Listeners { subscriptions: RefCell::default(), inboxes: RefCell::default(), queued: Budget::unlimited() }
+    }
+}
 
 impl Listeners {
+    /// The inbox of a session that begins to listen.
+    pub fn open_inbox(&self) -> Rc<Inbox> {
+        let inbox = Rc::new(Inbox {
+            queue: RefCell::default(),
+            entries: RefCell::new(self.queued.hold(0)),
+            bytes: Cell::new(0),
+            has_overflowed: Cell::new(false),
+            is_stalled: Cell::new(false),
+            arrived: Signal::new(),
+            taken: Signal::new(),
+        });
+        let mut inboxes = self.inboxes.borrow_mut();
+        inboxes.retain(|inbox| inbox.strong_count() > 0);
+        inboxes.push(Rc::downgrade(&inbox));
+        inbox
+    }
+
     pub fn add(&self, subscription: Subscription, inbox: Rc<Inbox>) {
-        self.0.borrow_mut().insert(subscription, inbox);
+        self.subscriptions.borrow_mut().insert(subscription, inbox);
     }
 
     pub fn remove(&self, subscription: &Subscription) {
-        self.0.borrow_mut().remove(subscription);
+        self.subscriptions.borrow_mut().remove(subscription);
     }
 
     /// Handles [`calls::Notify`].
-    pub fn deliver(&self, notifications: Vec<Notification>) {
-        let listeners = self.0.borrow();
-        for notification in notifications.into_iter().map(Rc::new) {
+    pub async fn deliver(&self, notifications: Vec<Notification>, budget: &Budget, env: &Env) {
+        let backlog_max = budget.limit() / BACKLOG_PART;
+        let mut behind: Vec<Rc<Inbox>> = Vec::new();
+        for notification in notifications {
+            let bytes = size_of::<SharedNotification>() + notification.bytes();
             let bound = |process: i32| (notification.database, notification.channel.clone(), process);
-            listeners.range(bound(i32::MIN)..=bound(i32::MAX)).for_each(|(_, inbox)| inbox.push(&notification));
+            let range = bound(i32::MIN)..=bound(i32::MAX);
+            let memory = [self.queued.hold(bytes), budget.hold_result(bytes)];
+            let shared = Rc::new(SharedNotification { notification, _memory: memory });
+            for (_, inbox) in self.subscriptions.borrow().range(range) {
+                inbox.push(&shared);
+                if inbox.bytes.get() > backlog_max && !inbox.is_stalled.replace(true) {
+                    behind.push(inbox.clone());
+                }
+            }
+            drop(shared);
+            self.shed(budget.limit() / QUEUES_PART);
+        }
+        let caught_up = async {
+            for inbox in &behind {
+                while inbox.bytes.get() > backlog_max {
+                    inbox.taken.wait().await;
+                }
+            }
+        };
+        if !behind.is_empty() {
+            env.timeout(BACKLOG_WAIT_MAX, caught_up).await;
+        }
+    }
+
+    /// Drops the longest queues until all together are within their bound.
+    fn shed(&self, bytes_max: usize) {
+        while self.queued.used() > bytes_max {
+            let longest = self.inboxes.borrow().iter().filter_map(Weak::upgrade).max_by_key(|inbox| inbox.bytes.get());
+            let Some(longest) = longest.filter(|inbox| inbox.waiting() > 0) else { return };
+            longest.overflow();
         }
     }
 }
@@ -93,12 +192,15 @@ impl Kv {
         &self.0.listeners
     }
 
-    /// Sends the notifications of a transaction that has committed. Returns how many cores did not confirm them.
-    pub async fn notify(&self, notifications: Vec<Notification>) -> usize {
+    /// Sends some notifications of a transaction that has committed. `unconfirmed` collects the cores that did not confirm them,
+    /// which get no further ones: each call would wait for them again.
+    pub async fn notify(&self, notifications: &[Notification], unconfirmed: &mut Vec<Seat>) {
+        let mut seats = reachable_seats(self.router());
+        seats.retain(|seat| !unconfirmed.contains(seat));
         let send = |seat: Seat| {
-            Box::pin(self.router().call_seat(seat, calls::Notify { notifications: notifications.clone() }))
+            Box::pin(self.router().call_seat(seat, calls::Notify { notifications: notifications.to_vec() }))
         };
-        let replies = join_all(reachable_seats(self.router()).into_iter().map(send).collect()).await;
-        replies.into_iter().filter(Result::is_err).count()
+        let replies = join_all(seats.iter().copied().map(send).collect()).await;
+        unconfirmed.extend(seats.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()).map(|(seat, _)| seat));
     }
 }

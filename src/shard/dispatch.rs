@@ -322,7 +322,7 @@ impl Shard {
             CoreRequest::ListSstables(call) => {
                 Ok(CoreReply::ListSstables(Proto(Box::pin(inspect::sstables(self.tablets(), call.limit)).await)))
             }
-            other => self.session_call(other),
+            other => Box::pin(self.session_call(other)).await,
         }
     }
 
@@ -332,7 +332,7 @@ impl Shard {
     }
 
     /// The core calls that concern its sessions.
-    fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
+    async fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
         Ok(match request {
             CoreRequest::GetActivity(call) => {
                 let handler = self.0.dispatch.on_activity.borrow().clone();
@@ -351,7 +351,7 @@ impl Shard {
             }
             CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
             CoreRequest::Notify(call) => {
-                self.kv().listeners().deliver(call.notifications);
+                self.kv().listeners().deliver(call.notifications, self.scratch().budget(), self.env()).await;
                 CoreReply::Notify(())
             }
             _ => return Err(Error::internal("a core call has no handler")),

@@ -74,6 +74,7 @@ mod row_locks;
 mod scaling;
 mod scripts;
 mod seeds;
+mod session_memory;
 mod shell;
 mod show;
 mod sql;

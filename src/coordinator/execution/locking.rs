@@ -76,7 +76,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             Value::Null
         }
         TransactionCall::Notify { channel, payload } => {
-            notify(execution.connection, channel, payload).map(|()| Value::Null)?
+            notify(execution.connection, channel, payload).await.map(|()| Value::Null)?
         }
         TransactionCall::Channels => {
             Value::Record(execution.connection.listening.channels().map(Value::text).collect())
@@ -142,14 +142,14 @@ pub async fn unrecorded_values(
 }
 
 /// Sends a notification when the transaction commits.
-pub(super) fn notify(connection: &mut Connection, channel: String, payload: String) -> Result<()> {
+pub(super) async fn notify(connection: &mut Connection, channel: String, payload: String) -> Result<()> {
     let refusal = match (channel.len(), payload.len()) {
         (0, _) => "channel name cannot be empty",
         (bytes, _) if bytes > IDENTIFIER_BYTES_MAX => "channel name too long",
         (_, PAYLOAD_BYTES..) => "payload string too long",
         _ => {
             let (database, sender) = (connection.database, connection.process_id);
-            return connection.on_commit(Action::Notify(Notification { database, channel, payload, sender }));
+            return connection.on_commit(Action::Notify(Notification { database, channel, payload, sender })).await;
         }
     };
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, refusal))

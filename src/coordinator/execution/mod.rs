@@ -26,6 +26,7 @@ pub(crate) mod page;
 pub(crate) mod page_plan;
 pub(crate) mod pipelined;
 pub mod plan;
+pub(crate) mod plan_size;
 pub mod point;
 pub mod read_ahead;
 pub mod sample;

@@ -30,12 +30,14 @@ use crate::{
         Privileges, Table,
         trigger::{Trigger, TriggerEvent},
     },
-    coordinator::state::open_cursors::CursorUse,
+    coordinator::state::{connection::Connection, open_cursors::CursorUse},
     error::{Error, Result},
     sql::{
         access::Need,
+        execute::memory::Held,
         parse::{Parsed, Script, Tree},
         plan::{Body, Statement},
+        routines::variables::Variables,
     },
 };
 use std::{
@@ -45,8 +47,12 @@ use std::{
     sync::Arc,
 };
 
-/// Statements within statements.
-const DEPTH_MAX: u32 = 200;
+/// Statements and functions within each other.
+const DEPTH_MAX: u32 = 1000;
+/// Calls up to this depth are not charged, so that a busy core still runs ordinary functions and triggers.
+const UNCHARGED_DEPTH_MAX: u32 = 32;
+/// What a call takes with the statement that makes it: futures, operators, and the stack of a parked fiber.
+const CALL_BYTES: usize = 96 << 10;
 
 /// What a caller wants that reads a statement to its end.
 pub const ALL_ROWS: u64 = u64::MAX;
@@ -108,6 +114,8 @@ pub struct Cursor {
     pub statement: Arc<Statement>,
     /// Set if other statements may run between its rows.
     pub usage: Option<Rc<CursorUse>>,
+    /// The charge of a cursor that a routine has opened by name.
+    pub memory: Option<Held>,
     /// How many rows the statement changed, or how many it has returned so far.
     pub rows: u64,
     /// Its rows, unless it has a query that is still running.
@@ -119,9 +127,13 @@ pub struct Cursor {
 impl Cursor {
     /// The next rows; `None` after the last.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Batch>> {
-        let Some(query) = &mut self.query else { return Ok(self.ready.pop()) };
+        let Some(query) = &mut self.query else { return self.ready.pop().await };
         let mut inner = Execution { connection: execution.connection, state: &mut self.state };
         let batch = with_stack(Box::pin(inner.next_batch(query))).await?;
+        if self.usage.is_some() && batch.is_some() {
+            // Its rows may wait for any time, like those of a client's cursor.
+            query.check_room(inner.connection.core.shard.scratch().budget())?;
+        }
         self.rows += batch.as_ref().map_or(0, |batch| batch.rows as u64);
         // Its reader may stop at any row.
         let context = inner.state.context.clone();
@@ -135,9 +147,9 @@ impl Cursor {
 
     /// Reads all rows that are left, so that it needs its transaction no more.
     pub async fn read_ahead(&mut self, execution: &mut Execution<'_>) -> Result<()> {
-        let mut batches = Kept::counted(execution.connection.core.shard.scratch().budget());
+        let mut batches = Kept::spilling(execution.connection);
         while let Some(batch) = self.next(execution).await? {
-            batches.push(batch)?;
+            batches.push(batch).await?;
         }
         self.ready = batches;
         Ok(())
@@ -152,20 +164,25 @@ impl Cursor {
 
 /// Parses the text of one statement.
 pub async fn parse(execution: &Execution<'_>, text: &str) -> Result<Parsed> {
-    let mut script = execution.connection.preemptible().run(|| Script::new(text)).await?;
+    only_statement(execution.connection.preemptible().run(|| Script::new(text)).await?)
+}
+
+fn only_statement(mut script: Script) -> Result<Parsed> {
     if script.statements() > 1 {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement"));
     }
     Ok(script.next()?.unwrap_or_else(Parsed::empty))
 }
 
-/// Plans one statement with parameters of these types.
+/// Plans one statement with parameters of these types. The server must have generated it: its names need no USAGE on their schemas.
 pub async fn plan(execution: &Execution<'_>, text: &str, parameters: &[DataType]) -> Result<CachedPlan> {
-    let parsed = parse(execution, text).await?;
+    let script =
+        execution.connection.preemptible().run(|| Script::with_variables(text, Variables::of_generated())).await?;
+    let parsed = only_statement(script)?;
     Box::pin(CachedPlan::with_types(execution.connection, parsed, parameters)).await
 }
 
-/// Plans and runs one statement.
+/// Plans and runs one statement that the server has generated.
 pub async fn run_sql(
     execution: &mut Execution<'_>,
     text: &str,
@@ -245,7 +262,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
         Ok((statement, started))
     };
     let (statement, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
-    Ok(Cursor { statement, usage: None, rows, ready, query, state })
+    Ok(Cursor { statement, usage: None, memory: None, rows, ready, query, state })
 }
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
@@ -260,6 +277,7 @@ pub fn locks_rows(statement: &Statement) -> bool {
 /// The state of a statement inside the running one.
 async fn enter(execution: &mut Execution<'_>) -> Result<StatementState> {
     execution.connection.cancel.check()?;
+    send_notices(execution.connection).await?;
     let state = deeper(execution)?;
     visibility::next_statement(execution);
     before_nested_reads(execution).await?;
@@ -274,8 +292,9 @@ async fn enter(execution: &mut Execution<'_>) -> Result<StatementState> {
 pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
     let outer = &*execution.state;
     if outer.depth >= DEPTH_MAX {
-        return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
-            .with_hint(format!("Functions and triggers may call each other {DEPTH_MAX} levels deep.")));
+        return Err(
+            too_deep().with_hint(format!("Functions and triggers may call each other {DEPTH_MAX} levels deep."))
+        );
     }
     Ok(StatementState {
         depth: outer.depth + 1,
@@ -285,6 +304,34 @@ pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
         outer_micros: outer.outer_micros.or(outer.context.as_ref().map(|context| context.statement_micros)),
         ..StatementState::default()
     })
+}
+
+/// The memory of a call of a routine at this depth. A recursion ends with 54001 before it leaves other statements none.
+pub fn memory_of_call(connection: &Connection, depth: u32) -> Result<Option<Held>> {
+    if depth <= UNCHARGED_DEPTH_MAX {
+        return Ok(None);
+    }
+    let budget = connection.core.shard.scratch().budget();
+    if budget.used() + CALL_BYTES > budget.limit() / 8 * 7 {
+        return Err(too_deep().with_hint("Check the recursion, or give the node more memory (--memory)."));
+    }
+    Ok(Some(budget.hold(CALL_BYTES)))
+}
+
+fn too_deep() -> Error {
+    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+}
+
+/// Waits while the session has more notices than it may buffer.
+pub async fn send_notices(connection: &Connection) -> Result<()> {
+    if !connection.notices.are_due() {
+        return Ok(());
+    }
+    let sending = async {
+        connection.notices.sent().await;
+        Ok(())
+    };
+    Box::pin(connection.cancel.race(sending)).await
 }
 
 async fn start(
@@ -325,7 +372,7 @@ pub async fn run_query(
 ) -> Result<(u64, Kept)> {
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
-        batches = Kept::counted(execution.connection.core.shard.scratch().budget());
+        batches = Kept::spilling(execution.connection);
         let is_of_client = execution.state.depth == 0;
         if is_of_client {
             execution.connection.cursor_rows.restart_recording();
@@ -337,7 +384,7 @@ pub async fn run_query(
                 execution.connection.cursor_rows.note_rows(batch.rows)?;
             }
             rows += batch.rows as u64;
-            batches.push(batch)?;
+            batches.push(batch).await?;
         }
     }
     Ok((rows, batches))
@@ -345,7 +392,7 @@ pub async fn run_query(
 
 /// Runs CALL or DO as the running statement. The only value of its plan is a record of its outputs, which become its row.
 pub async fn run_call(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Kept> {
-    let row = run_query(execution, statement, values, ALL_ROWS).await?.1.pop().map(|batch| row_of(&batch, 0));
+    let row = run_query(execution, statement, values, ALL_ROWS).await?.1.pop().await?.map(|batch| row_of(&batch, 0));
     let Some([Value::Record(outputs)]) = row.as_deref() else { return Ok(Kept::default()) };
     let mut batch =
         Batch { rows: 0, columns: statement.fields.iter().map(|field| Column::new(field.data_type)).collect() };

@@ -31,7 +31,7 @@ impl NestedRetry {
         Some(Box::new(NestedRetry {
             transaction,
             start: Checkpoint::of(caller.connection),
-            notices: caller.connection.notices.len(),
+            notices: caller.connection.notices.mark(),
             cursors: caller.state.runtime.as_ref()?.cursor_mark(),
             conflicts: 0,
         }))

@@ -83,10 +83,25 @@ impl CachedPlan {
 
     /// Binds and plans a statement whose parameters have these types.
     pub async fn with_types(connection: &Connection, parsed: Parsed, types: &[DataType]) -> Result<CachedPlan> {
-        let (types, style) = (Vec::from_iter(types.iter().copied().map(Some)), connection.settings.style().clone());
-        let plan = Plan::new(connection, &parsed, &types, &style, false).await?;
+        CachedPlan::with_style(connection, parsed, types, (connection.settings.style().clone(), false)).await
+    }
+
+    /// The same with the [`CachedPlan::literal_style`] of an earlier plan.
+    pub async fn with_style(
+        connection: &Connection,
+        parsed: Parsed,
+        types: &[DataType],
+        (style, fixes_clock): (Style, bool),
+    ) -> Result<CachedPlan> {
+        let types = Vec::from_iter(types.iter().copied().map(Some));
+        let plan = Plan::new(connection, &parsed, &types, &style, fixes_clock).await?;
         let parameters = plan.statement.parameters.clone();
-        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock: false, plan: RefCell::new(plan) })
+        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) })
+    }
+
+    /// How its literals are read, and whether that fixes the meaning of `'now'`.
+    pub fn literal_style(&self) -> (Style, bool) {
+        (self.style.clone(), self.fixes_clock)
     }
 
     /// From now on a new plan with other result columns is an error (0A000).

@@ -33,9 +33,9 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
                 Box::pin(execution.connection.renew_unused_snapshot()).await?;
             }
         }
-        Utility::Listen(channel) => execution.connection.on_commit(Action::Listen(channel.clone()))?,
-        Utility::Unlisten(channel) => execution.connection.on_commit(Action::Unlisten(channel.clone()))?,
-        Utility::Notify { channel, payload } => notify(execution.connection, channel.clone(), payload.clone())?,
+        Utility::Listen(channel) => execution.connection.on_commit(Action::Listen(channel.clone())).await?,
+        Utility::Unlisten(channel) => execution.connection.on_commit(Action::Unlisten(channel.clone())).await?,
+        Utility::Notify { channel, payload } => notify(execution.connection, channel.clone(), payload.clone()).await?,
         Utility::DiscardSequences => execution.connection.sequences.restore(Default::default()),
         _ => return Ok(false),
     }

@@ -4,7 +4,7 @@ use super::{
     Routines,
     code::{Body, Code, split},
     frame::Frame,
-    rows::{ResultSet, RowReader},
+    rows::{RowReader, next_of_set},
     values::{Typed, result_of},
 };
 use crate::{
@@ -17,12 +17,14 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
+            kept::row_store,
             nested::{self, TriggerCall, with_stack},
             visibility,
         },
         state::connection::Connection,
     },
     error::{Error, Result},
+    fragment::scratch::RowStore,
     sql::{
         self,
         expr::host::RoutineCall,
@@ -35,9 +37,9 @@ use std::sync::Arc;
 /// Answers the call of a kernel.
 pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, call: RoutineCall) -> Result<Value> {
     let code = routines.code.get(execution.connection, call.oid).await?;
-    let RoutineCall { arguments, types, result, .. } = call;
+    let RoutineCall { arguments, types, result, set, .. } = call;
     if code.routine.is_strict && arguments.iter().any(Value::is_null) {
-        return Ok(if code.routine.returns_set { ResultSet::new(execution).finish() } else { Value::Null });
+        return Ok(if code.routine.returns_set { Value::Record(Arc::default()) } else { Value::Null });
     }
     let arguments: Vec<Typed> =
         arguments.into_iter().zip(types).map(|(value, data_type)| Typed { value, data_type }).collect();
@@ -46,11 +48,13 @@ pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, ca
     }
     let parameters =
         if matches!(code.body, Body::Program(_)) { with_outputs(&code.routine, arguments) } else { arguments };
-    let value =
-        Typed { value: run(routines, execution, &code, (parameters, Vec::new()), result).await?, data_type: result };
-    if !code.routine.returns_set {
-        check_domain(routines, execution, &value, code.routine.result.domain).await?;
+    let (value, rows) = run(routines, execution, &code, (parameters, Vec::new()), result).await?;
+    if let Some(set) = set {
+        set.replace(Some(Box::new(rows)));
+        return next_of_set(set).await;
     }
+    let value = Typed { value, data_type: result };
+    check_domain(routines, execution, &value, code.routine.result.domain).await?;
     Ok(value.value)
 }
 
@@ -72,7 +76,7 @@ fn with_outputs(routine: &Routine, arguments: Vec<Typed>) -> Vec<Typed> {
 /// Runs the body of DO.
 pub async fn run_block(routines: &Routines, execution: &mut Execution<'_>, text: Arc<str>) -> Result<Value> {
     let code = Code::of_block(execution.connection, &text).await?;
-    run(routines, execution, &code, (Vec::new(), Vec::new()), DataType::of(TypeKind::Void)).await
+    Ok(run(routines, execution, &code, (Vec::new(), Vec::new()), DataType::of(TypeKind::Void)).await?.0)
 }
 
 /// Runs the function of a trigger.
@@ -117,19 +121,20 @@ pub async fn fire(
     routines.trigger_depth.update(|depth| depth + 1);
     let returned = run(routines, execution, &code, (variables, tables), row_type).await;
     routines.trigger_depth.update(|depth| depth - 1);
-    let Value::Record(values) = returned? else { return Ok(None) };
+    let Value::Record(values) = returned?.0 else { return Ok(None) };
     Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
 }
 
-/// Runs a body one level deeper, with its role and its settings.
+/// Runs a body one level deeper, with its role and its settings. Gives its value, and its rows if it returns a set.
 async fn run(
     routines: &Routines,
     outer: &mut Execution<'_>,
     code: &Code,
     (parameters, tables): (Vec<Typed>, Vec<(String, Typed)>),
     result: DataType,
-) -> Result<Value> {
+) -> Result<(Value, RowStore)> {
     let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
+    let _memory = nested::memory_of_call(outer.connection, state.depth)?;
     state.has_old_clock = outer.state.has_old_clock;
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
@@ -147,7 +152,10 @@ async fn run(
             Body::Sql(statements) => run_statements(&mut execution, code, statements, parameters, result).await,
             Body::Program(program) => {
                 let execution = Execution { connection: execution.connection, state: execution.state };
-                Frame::new(routines, execution, (code, program), parameters, result).with_tables(tables).run().await
+                let mut frame =
+                    Frame::new(routines, execution, (code, program), parameters, result).with_tables(tables);
+                let value = frame.run().await?;
+                Ok((value, frame.rows))
             }
         }
     };
@@ -186,9 +194,9 @@ async fn run_statements(
     statements: &[Parsed],
     parameters: Vec<Typed>,
     result: DataType,
-) -> Result<Value> {
+) -> Result<(Value, RowStore)> {
     let ((types, values), routine) = (split(parameters), &*code.routine);
-    let mut rows = ResultSet::new(execution);
+    let mut rows = row_store(execution.connection);
     for (number, parsed) in statements.iter().enumerate() {
         let running = async {
             let plan = code.plan(execution, (number, &[][..]), &types, || Ok(parsed.clone())).await?;
@@ -201,7 +209,7 @@ async fn run_statements(
             let context = execution.context(Vec::new());
             while let Some(row) = reader.next(execution).await? {
                 match result_of(row, result, &context)? {
-                    value if routine.returns_set => rows.push(value)?,
+                    value if routine.returns_set => rows.push_value(value).await?,
                     value => return Ok(Some(value)),
                 }
             }
@@ -209,13 +217,13 @@ async fn run_statements(
         };
         let place = || format!("SQL function \"{}\" statement {}", routine.name, number + 1);
         if let Some(value) = running.await.map_err(|error| with_place(error, place()))? {
-            return Ok(value);
+            return Ok((value, rows));
         }
     }
     if routine.is_procedure && routine.outputs().next().is_some() {
-        return Ok(Value::Record(vec![Value::Null; output_fields(routine, None).len()].into()));
+        return Ok((Value::Record(vec![Value::Null; output_fields(routine, None).len()].into()), rows));
     }
-    Ok(if routine.returns_set { rows.finish() } else { nothing(result) })
+    Ok((nothing(result), rows))
 }
 
 /// The result of a body that gives none.

@@ -1,4 +1,6 @@
 //! The parsed bodies of a session's routines, with the plans of their statements.
+//!
+//! Both are charged to the session memory of the core, which may evict them. What it has no room for is used once and not kept.
 
 use super::values::Typed;
 use crate::{
@@ -10,12 +12,18 @@ use crate::{
     },
     catalog::routine::{BodyForm, Routine, RoutineLanguage, RoutineVolatility},
     coordinator::{
-        execution::{Execution, plan::CachedPlan, stamp::CatalogStamp},
-        state::connection::Connection,
+        execution::{
+            Execution,
+            plan::CachedPlan,
+            plan_size::{kept_bytes, tree_bytes},
+            stamp::CatalogStamp,
+        },
+        state::{connection::Connection, session_memory::Cached},
     },
     error::{Error, Result},
     sql::{
         self,
+        execute::memory::Held,
         parse::{Parsed, Script},
         routines::{
             body,
@@ -28,6 +36,12 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 /// Routines whose code a session keeps, and plans that it keeps of each.
 const ROUTINES_MAX: usize = 128;
 const PLANS_MAX: usize = 256;
+/// What a PL/pgSQL program takes without its plans: for itself, and for each byte of its text.
+const PROGRAM_BYTES: usize = 4 << 10;
+const BYTES_PER_TEXT_BYTE: usize = 32;
+
+/// A plan with its memory.
+type ChargedPlan = (Rc<CachedPlan>, Held);
 
 /// A parsed body.
 pub enum Body {
@@ -49,14 +63,16 @@ struct PlanKey {
 pub struct Code {
     pub routine: Arc<Routine>,
     pub body: Body,
-    plans: RefCell<Vec<(PlanKey, Rc<CachedPlan>)>>,
+    plans: RefCell<Vec<(PlanKey, Rc<Cached<ChargedPlan>>)>>,
     /// Types by their names, as of a catalog and a search path.
     types: RefCell<BTreeMap<String, (CatalogStamp, Rc<[String]>, DeclaredType)>>,
+    /// That of its body, if it is kept.
+    _memory: Option<Held>,
 }
 
 /// The code of the routines that a session has called, by oid.
 #[derive(Default)]
-pub struct CodeCache(RefCell<BTreeMap<u32, Rc<Code>>>);
+pub struct CodeCache(RefCell<BTreeMap<u32, Rc<Cached<Code>>>>);
 
 impl CodeCache {
     /// The code of a routine as the session sees it now.
@@ -64,16 +80,22 @@ impl CodeCache {
         let Some(routine) = connection.catalog().routine(oid).cloned() else {
             return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist")));
         };
-        let is_current = |code: &&Rc<Code>| Arc::ptr_eq(&code.routine, &routine) || code.routine == routine;
-        if let Some(code) = self.0.borrow().get(&oid).filter(is_current) {
-            return Ok(code.clone());
+        let is_current = |code: &Rc<Code>| Arc::ptr_eq(&code.routine, &routine) || code.routine == routine;
+        if let Some(code) = self.0.borrow().get(&oid).and_then(|code| code.get()).filter(is_current) {
+            return Ok(code);
         }
-        let code = Rc::new(Box::pin(Code::new(connection, routine)).await?);
+        let (code, memory) = (Box::pin(Code::new(connection, routine)).await?, &connection.core.session_memory);
+        let bytes = match &code.body {
+            Body::Sql(statements) => statements.iter().map(|parsed| tree_bytes(&parsed.text)).sum::<usize>(),
+            Body::Program(_) => PROGRAM_BYTES + BYTES_PER_TEXT_BYTE * code.routine.body.len(),
+        };
+        let Ok(held) = memory.reserve(bytes) else { return Ok(Rc::new(code)) };
+        let code = Rc::new(Code { _memory: Some(held), ..code });
         let mut known = self.0.borrow_mut();
         if known.len() >= ROUTINES_MAX {
             known.pop_first();
         }
-        known.insert(oid, code.clone());
+        known.insert(oid, memory.cache(code.clone()));
         Ok(code)
     }
 }
@@ -81,11 +103,11 @@ impl CodeCache {
 impl Code {
     async fn new(connection: &Connection, routine: Arc<Routine>) -> Result<Code> {
         let parse = || match routine.language {
-            RoutineLanguage::Sql => body::statements(&routine, Vec::new()).map(Body::Sql),
+            RoutineLanguage::Sql => body::statements(&routine).map(Body::Sql),
             RoutineLanguage::PlPgSql => body::program(&routine).map(Body::Program),
         };
         let body = connection.preemptible().run(parse).await?;
-        Ok(Code { routine, body, plans: RefCell::default(), types: RefCell::default() })
+        Ok(Code { routine, body, plans: RefCell::default(), types: RefCell::default(), _memory: None })
     }
 
     /// The body of DO, as a procedure without parameters.
@@ -125,8 +147,8 @@ impl Code {
         parse: impl FnOnce() -> Result<Parsed>,
     ) -> Result<Rc<CachedPlan>> {
         let fits = |key: &PlanKey| key.number == number && key.types == types && key.tables == tables;
-        if let Some((_, plan)) = self.plans.borrow().iter().find(|(key, _)| fits(key)) {
-            return Ok(plan.clone());
+        if let Some(plan) = self.plans.borrow().iter().find(|(key, _)| fits(key)).and_then(|(_, plan)| plan.get()) {
+            return Ok(plan.0.clone());
         }
         let planning = async {
             let parsed = execution.connection.preemptible().run(parse).await?;
@@ -134,11 +156,15 @@ impl Code {
         };
         let plan = Rc::new(Box::pin(planning).await?);
         check_parameters(&plan, types.len())?;
-        let mut plans = self.plans.borrow_mut();
+        let (memory, bytes) = (&execution.connection.core.session_memory, kept_bytes(&plan));
+        // An oversized plan would stay in the statement memory, and the session has no way to close it.
+        let Some(Ok(held)) = (!memory.is_oversized(bytes)).then(|| memory.reserve(bytes)) else { return Ok(plan) };
+        let (cached, mut plans) = (memory.cache(Rc::new((plan.clone(), held))), self.plans.borrow_mut());
+        plans.retain(|(_, plan)| !plan.is_evicted());
         if plans.len() >= PLANS_MAX {
             plans.remove(0);
         }
-        plans.push((PlanKey { number, types: types.to_vec(), tables: tables.to_vec() }, plan.clone()));
+        plans.push((PlanKey { number, types: types.to_vec(), tables: tables.to_vec() }, cached));
         Ok(plan)
     }
 
@@ -149,8 +175,10 @@ impl Code {
         if let Some((.., known)) = self.types.borrow().get(name).filter(|(at, with, _)| *at == stamp && with == path) {
             return Ok(*known);
         }
-        let found = connection
-            .with_scope(&catalog, |scope| sql::types::parse_type(&catalog, scope.database, scope.search_path, name))?;
+        let found = connection.with_scope(&catalog, |scope| {
+            sql::types::parse_type(&catalog, scope.database, scope.search_path, name)
+                .and_then(|it| catalog.nameable_type(scope.actor.role, it))
+        })?;
         self.types.borrow_mut().insert(name.to_owned(), (stamp, path.clone(), found));
         Ok(found)
     }

@@ -2,8 +2,8 @@
 
 use super::{frame::Frame, rows::RowReader, values::Typed};
 use crate::{
-    base::{limits, sqlstate::SqlState},
-    coordinator::execution::{nested::Cursor, tables_in_use::note_cursor},
+    base::{batch::value_bytes, limits, sqlstate::SqlState},
+    coordinator::execution::{nested::Cursor, plan_size::plan_bytes, tables_in_use::note_cursor},
     error::{Error, Result},
     sql::routines::program::{Rows, Sql, Target},
 };
@@ -11,6 +11,11 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
 };
+
+/// What an open cursor takes besides its plan, parameters and rows.
+const CURSOR_BYTES: usize = 8 << 10;
+/// So many cursors of a session are not refused because of what other statements hold.
+const UNCHECKED_CURSORS_MAX: usize = 4;
 
 /// The open cursors of a session's running functions.
 #[derive(Default)]
@@ -106,16 +111,31 @@ pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows:
         return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
             .with_hint("CLOSE those that are not needed any more."));
     }
-    let reader = match rows {
+    let mut reader = match rows {
         Some(rows) => open_query(frame, rows).await?,
         None => open_bound(frame, cursor, arguments).await?,
     };
+    let parameters = reader.cursor.state.context.iter().flat_map(|context| &context.parameters);
+    let bytes = name.len() + plan_bytes(&reader.cursor.statement) + parameters.map(value_bytes).sum::<usize>();
+    let budget = frame.execution.connection.core.shard.scratch().budget();
+    reader.charge(budget.hold(CURSOR_BYTES + bytes)).await?;
+    check_memory(frame)?;
     let opened = cursors.next_step();
     cursors.open.borrow_mut().insert(name, OpenCursor { opened, used: opened, reader: Some(reader) });
     Ok(())
 }
 
+/// 53200 if the session has many cursors and the core's statements hold more than they may.
+fn check_memory(frame: &Frame<'_>) -> Result<()> {
+    if frame.routines.cursors.open.borrow().len() < UNCHECKED_CURSORS_MAX {
+        return Ok(());
+    }
+    let hint = "CLOSE the cursors that are not needed any more, or give the node more memory (--memory).";
+    frame.execution.connection.core.shard.scratch().budget().check().map_err(|error| error.with_hint(hint))
+}
+
 pub async fn fetch(frame: &mut Frame<'_>, cursor: usize, into: &[Target]) -> Result<()> {
+    check_memory(frame)?;
     let (name, OpenCursor { opened, mut reader, .. }) = take(frame, cursor)?;
     let fetched = match &mut reader {
         Some(reader) => reader.next(&mut frame.execution).await.map(|row| (row, Typed::null(reader.row_type))),

@@ -7,7 +7,10 @@ use super::{
 };
 use crate::{
     base::{sqlstate::SqlState, types::TypeKind, value::Value},
-    coordinator::state::connection::{Connection, Notice},
+    coordinator::{
+        execution::nested::send_notices,
+        state::connection::{Connection, Notice},
+    },
     error::{Effect, Error, Result},
     sql::routines::{
         conditions,
@@ -15,8 +18,7 @@ use crate::{
     },
 };
 
-/// Messages of one statement, which all wait until it ends, and the bytes of each.
-const NOTICES_MAX: usize = 10_000;
+/// Bytes of each text of a message.
 const NOTICE_BYTES_MAX: usize = 8 << 10;
 
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
@@ -112,6 +114,7 @@ pub async fn raise(frame: &mut Frame<'_>, raise: &Raise) -> Result<()> {
     }
     let error = error_of(raise.severity, options)?;
     let Some(severity) = raise.severity else { return Err(error) };
+    send_notices(frame.execution.connection).await?;
     tell(frame.execution.connection, severity, error);
     Ok(())
 }
@@ -144,18 +147,15 @@ fn error_of(severity: Option<&str>, options: Vec<(Diagnostic, String)>) -> Resul
     Ok(error)
 }
 
-fn tell(connection: &mut Connection, severity: &'static str, error: Error) {
+fn tell(connection: &Connection, severity: &'static str, error: Error) {
     let least = connection.settings.get("client_min_messages").unwrap_or_default();
     let is_wanted = match severity {
         "DEBUG" => least.starts_with("debug"),
         "LOG" => least.starts_with("debug") || least == "log",
         _ => connection.settings.wants(severity),
     };
-    if is_wanted && connection.notices.len() < NOTICES_MAX {
+    if is_wanted {
         connection.notices.push(Notice { severity, error });
-        if connection.notices.len() == NOTICES_MAX {
-            connection.warning(Error::new(SqlState::WARNING, "further messages of this statement are dropped"));
-        }
     }
 }
 

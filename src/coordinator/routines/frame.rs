@@ -2,9 +2,10 @@
 
 use super::{
     Routines,
+    arrays::Splice,
     call::{check_domain, nothing, with_place},
     code::{Code, check_parameters, split},
-    rows::{ResultSet, RowReader},
+    rows::RowReader,
     steps::{Flow, run_block},
     values::{Typed, is_row, is_shapeless},
 };
@@ -14,8 +15,9 @@ use crate::{
         types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    coordinator::execution::{Execution, nested::ALL_ROWS, plan::CachedPlan, visibility},
+    coordinator::execution::{Execution, kept::row_store, nested::ALL_ROWS, plan::CachedPlan, visibility},
     error::{Error, Result},
+    fragment::scratch::RowStore,
     sql::{
         execute::memory::Held,
         expr::{self, Context, Expr},
@@ -51,7 +53,8 @@ pub struct Frame<'a> {
     held: Held,
     /// The type of its value, or of each of its rows.
     pub result: DataType,
-    pub rows: ResultSet,
+    /// Those of RETURN NEXT and RETURN QUERY.
+    pub rows: RowStore,
     /// Of its last SQL statement.
     pub row_count: u64,
     /// The line and the name of the statement that runs; `None` while an error leaves that already says where it happened.
@@ -77,7 +80,8 @@ impl<'a> Frame<'a> {
         let mut slots: Vec<Slot> = parameters.into_iter().map(Slot::new).collect();
         slots.resize_with(program.variables.len(), || Slot::new(Typed::null(DataType::of(TypeKind::Record))));
         slots[program.found] = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
-        let (held, rows) = (execution.connection.core.shard.scratch().budget().hold(0), ResultSet::new(&execution));
+        let (held, rows) =
+            (execution.connection.core.shard.scratch().budget().hold(0), row_store(execution.connection));
         Frame {
             routines,
             execution,
@@ -107,12 +111,12 @@ impl<'a> Frame<'a> {
         Ok(self.tables.iter().filter(|(name, _)| names.contains(name)).cloned().unzip())
     }
 
-    /// Runs the body, and gives the function's result.
-    pub async fn run(mut self) -> Result<Value> {
+    /// Runs the body, and gives the function's value. A set is left in `rows`.
+    pub async fn run(&mut self) -> Result<Value> {
         let (program, routine) = (self.program, &*self.code.routine);
-        match run_block(&mut self, &program.block).await.map_err(|error| self.located(error))? {
+        match run_block(self, &program.block).await.map_err(|error| self.located(error))? {
             Flow::Return(Some(value)) => Ok(value),
-            _ if routine.returns_set => Ok(self.rows.finish()),
+            _ if routine.returns_set => Ok(Value::Null),
             _ if routine.outputs().next().is_some() => Ok(self.outputs()),
             _ if self.result.kind == TypeKind::Void => Ok(nothing(self.result)),
             _ => {
@@ -224,6 +228,26 @@ impl<'a> Frame<'a> {
         self.store(target.slot, Typed { value, data_type }).await
     }
 
+    /// Whether the array in a variable may be changed in place: it has been weighed, and no domain has to check it first.
+    pub fn has_plain_array(&self, target: &Target) -> bool {
+        let Slot { typed, domain, is_open, bytes } = &self.slots[target.slot];
+        target.fields.is_empty() && typed.data_type.array && domain.is_none() && !is_open && *bytes > 0
+    }
+
+    /// Stores consecutive elements in such an array, from these subscripts on or else at its end. Returns false, and changes
+    /// nothing, for a case that is left to the array functions.
+    pub fn set_elements(&mut self, slot: usize, subscripts: Option<&[i64]>, elements: &[Value]) -> Result<bool> {
+        let slot = &mut self.slots[slot];
+        let Value::Array(array) = &mut slot.typed.value else { return Ok(false) };
+        let Some(splice) = Splice::new(array, subscripts, elements) else { return Ok(false) };
+        let Some(bytes) = splice.bytes_after(array, slot.bytes) else { return Ok(false) };
+        recharge(&mut self.held, slot.bytes, bytes)?;
+        // This copies the array if another variable or a running statement still has it.
+        splice.apply(Arc::make_mut(array));
+        slot.bytes = bytes;
+        Ok(true)
+    }
+
     async fn store(&mut self, slot: usize, typed: Typed) -> Result<()> {
         let variable = &self.program.variables[slot];
         if variable.is_not_null && typed.value.is_null() {
@@ -231,12 +255,8 @@ impl<'a> Frame<'a> {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
         check_domain(self.routines, &mut self.execution, &typed, self.slots[slot].domain).await?;
-        let (old, bytes) = (self.slots[slot].bytes, typed.value.heap_bytes());
-        match bytes.checked_sub(old) {
-            Some(0) => {}
-            Some(more) => self.held.grow(more)?,
-            None => self.held.change(self.held.bytes().saturating_sub(old - bytes)),
-        }
+        let bytes = typed.value.heap_bytes();
+        recharge(&mut self.held, self.slots[slot].bytes, bytes)?;
         (self.slots[slot].typed, self.slots[slot].bytes) = (typed, bytes);
         Ok(())
     }
@@ -275,13 +295,18 @@ impl<'a> Frame<'a> {
         let Some(expression) = only_expression(&statement) else {
             return Ok(Typed { value: Box::pin(self.only_value(&plan, values)).await?, data_type: field.data_type });
         };
+        Ok(Typed { value: self.compute(expression, values).await?, data_type: field.data_type })
+    }
+
+    /// The value of a bound expression that reads nothing but these parameters.
+    pub async fn compute(&mut self, expression: &Expr, values: Vec<Value>) -> Result<Value> {
         let context = self.execution.context(values);
         let value = self
             .execution
             .evaluate_for(std::slice::from_ref(expression), || expr::constant(expression, &context))
             .await?;
         self.execution.apply_effects().await?;
-        Ok(Typed { value, data_type: field.data_type })
+        Ok(value)
     }
 
     async fn only_value(&mut self, plan: &CachedPlan, values: Vec<Value>) -> Result<Value> {
@@ -353,8 +378,18 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// Replaces the charge of one variable. After 53200, which a handler may catch, the old charge stays.
+fn recharge(held: &mut Held, old: usize, new: usize) -> Result<()> {
+    let before = held.bytes();
+    if new > old {
+        return held.grow(new - old).inspect_err(|_| held.change(before));
+    }
+    held.change(before.saturating_sub(old - new));
+    Ok(())
+}
+
 /// The expression of a query that computes one value and reads nothing. It needs no snapshot and no operators.
-fn only_expression(statement: &Statement) -> Option<&Expr> {
+pub fn only_expression(statement: &Statement) -> Option<&Expr> {
     let Body::Query(node) = &statement.body else { return None };
     let row = match node {
         Node::Project { input, expressions } => {

@@ -2,6 +2,7 @@
 //!
 //! Start at `call.rs`. PL/pgSQL is interpreted: `frame.rs` has the variables of a call, and `steps.rs` runs its statements.
 
+mod arrays;
 mod call;
 mod code;
 mod command;
@@ -60,6 +61,7 @@ impl Runtime for Routines {
                 Box::pin(super::execution::with_rows::serve(execution, number, read))
             }
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
+            HostCall::SetRows(set) => Box::pin(rows::next_of_set(set)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),

@@ -12,7 +12,8 @@ use crate::{
         plan::CachedPlan,
     },
     error::{Error, Result},
-    sql::{execute::memory::Held, parse::Tree, plan::Body},
+    fragment::scratch::RowStore,
+    sql::{execute::memory::Held, expr::host::SetHandle, parse::Tree, plan::Body},
 };
 
 /// A running statement, read row by row.
@@ -72,10 +73,27 @@ impl RowReader {
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
         while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
             let Some(batch) = Box::pin(self.cursor.next(execution)).await? else { return Ok(None) };
-            (self.batch, self.taken) = (Some(batch), 0);
+            self.set_batch(batch);
         }
         self.taken += 1;
         Ok(self.batch.as_ref().map(|batch| Typed::row(self.row_type, row_of(batch, self.taken - 1))))
+    }
+
+    fn set_batch(&mut self, batch: Batch) {
+        if let Some(held) = &mut self.cursor.memory {
+            held.change(held.bytes() + batch.bytes() - self.batch.as_ref().map_or(0, Batch::bytes));
+        }
+        (self.batch, self.taken) = (Some(batch), 0);
+    }
+
+    /// Gives a cursor that has not been read its charge, which from now on includes the batch that it stands in.
+    pub async fn charge(&mut self, memory: Held) -> Result<()> {
+        self.cursor.memory = Some(memory);
+        // A read by key has its row already.
+        if let Some(batch) = self.cursor.ready.pop().await? {
+            self.set_batch(batch);
+        }
+        Ok(())
     }
 
     /// The statement, with the rows that were not read yet.
@@ -96,25 +114,17 @@ impl RowReader {
     }
 }
 
-/// The rows that a function has returned so far. They count as memory of the core's statements.
-pub struct ResultSet {
-    rows: Vec<Value>,
-    held: Held,
-}
-
-impl ResultSet {
-    pub fn new(execution: &Execution<'_>) -> ResultSet {
-        ResultSet { rows: Vec::new(), held: execution.connection.core.shard.scratch().budget().hold(0) }
+/// The next rows of a function's result as the fields of one record, which is empty after the last.
+pub async fn next_of_set(set: SetHandle) -> Result<Value> {
+    let mut values = Vec::new();
+    if let Some(Ok(mut rows)) = set.take().map(|rows| rows.downcast::<RowStore>())
+        && let Some(batch) = rows.pop().await?
+    {
+        values.extend(batch.columns.iter().flat_map(|column| column.values()));
+        // A result of one block needs no further host call.
+        if (batch.rows as u64) < rows.len() {
+            set.replace(Some(rows));
+        }
     }
-
-    pub fn push(&mut self, row: Value) -> Result<()> {
-        self.held.grow(2 * size_of::<Value>() + row.heap_bytes())?;
-        self.rows.push(row);
-        Ok(())
-    }
-
-    /// As the kernel of a set-returning call expects them.
-    pub fn finish(self) -> Value {
-        Value::Record(self.rows.into())
-    }
+    Ok(Value::Record(values.into()))
 }

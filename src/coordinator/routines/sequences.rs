@@ -59,7 +59,8 @@ impl SessionSequences {
                 Value::Int8(value)
             }
             SequenceCall::Read { oid, as_relation } => {
-                let sequence = find(connection, oid, &to_read[usize::from(as_relation)..])?;
+                // The binder has recorded SELECT on the relation, for the owner of the view if one reads it.
+                let sequence = find(connection, oid, if as_relation { &[] } else { &to_read[..] })?;
                 let catalog = connection.catalog();
                 let (value, left) = cancel.race(Box::pin(current_state(&core.shard, &catalog, &sequence))).await?;
                 Value::Record([Value::Int8(value.last_value), Value::Int8(left), Value::Bool(value.is_called)].into())

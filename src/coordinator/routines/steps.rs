@@ -1,7 +1,7 @@
 //! Runs the statements of a PL/pgSQL body.
 
 use super::{
-    cursors, errors,
+    arrays, cursors, errors,
     frame::Frame,
     loops::run_loop,
     transactions,
@@ -82,10 +82,13 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
         }
         Action::Return(None) => return Ok(Flow::Return(None)),
         Action::Return(Some(value)) => return Ok(Flow::Return(Some(result(frame, value).await?))),
-        Action::ReturnNext(None) => frame.rows.push(frame.outputs())?,
+        Action::ReturnNext(None) => {
+            let row = frame.outputs();
+            frame.rows.push_value(row).await?;
+        }
         Action::ReturnNext(Some(value)) => {
             let row = result(frame, value).await?;
-            frame.rows.push(row)?;
+            frame.rows.push_value(row).await?;
         }
         Action::ReturnQuery(rows) => Box::pin(return_query(frame, rows)).await?,
         Action::Raise(raise) => Box::pin(errors::raise(frame, raise)).await?,
@@ -124,6 +127,10 @@ fn no_case() -> Error {
 }
 
 async fn assign(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], value: &Sql) -> Result<()> {
+    let is_plain = frame.has_plain_array(target);
+    if is_plain && subscripts.is_empty() && Box::pin(arrays::append(frame, target, value)).await? {
+        return Ok(());
+    }
     let typed = frame.evaluate(value).await?;
     if subscripts.is_empty() {
         return frame.assign(target, typed).await;
@@ -131,6 +138,9 @@ async fn assign(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], valu
     let mut path = Vec::with_capacity(subscripts.len());
     for subscript in subscripts {
         path.push(frame.evaluate(subscript).await?);
+    }
+    if is_plain && arrays::set_element(frame, target.slot, &path, &typed)? {
+        return Ok(());
     }
     frame.change(target, |whole, context| whole.with_element(path, typed, context)).await
 }
@@ -154,7 +164,7 @@ async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
     let (mut reader, context) = (cursors::open_query(frame, rows).await?, frame.context());
     frame.row_count = 0;
     while let Some(row) = reader.next(&mut frame.execution).await? {
-        frame.rows.push(result_of(row, frame.result, &context)?)?;
+        frame.rows.push_value(result_of(row, frame.result, &context)?).await?;
         frame.row_count += 1;
     }
     frame.set_found(frame.row_count > 0);

@@ -5,6 +5,7 @@
 use super::{Session, prepared::Prepared};
 use crate::{
     base::{fiber, ids::IndexId, text::cut_to_bytes, types::DataType, value::Value},
+    coordinator::execution::plan_size::plans_of,
     coordinator::state::{
         activity::{OwnObjects, Running, ScanKey},
         connection::{Connection, UNIX_TO_2000_MICROS},
@@ -24,12 +25,17 @@ use std::{
 
 /// What the statistics views know of a prepared statement.
 pub(super) struct Tracked {
+    pub history: Rc<History>,
+    counters: RefCell<Option<Counters>>,
+}
+
+/// The part of that which outlasts the eviction of its plan.
+pub(super) struct History {
     /// On the core's clock.
     created: Duration,
     /// Another statement has made it: PREPARE or DECLARE.
     is_from_sql: bool,
     runs: Cell<u64>,
-    counters: RefCell<Option<Counters>>,
 }
 
 struct Counters {
@@ -43,7 +49,8 @@ struct Counters {
 impl Tracked {
     pub(super) fn new(session: &Session) -> Tracked {
         let is_from_sql = session.connection.activity.is_active();
-        Tracked { created: session.began, is_from_sql, runs: Cell::new(0), counters: RefCell::new(None) }
+        let history = Rc::new(History { created: session.began, is_from_sql, runs: Cell::new(0) });
+        Tracked { history, counters: RefCell::new(None) }
     }
 }
 
@@ -62,7 +69,7 @@ impl Counters {
             counters
                 .add_scan(connection, ScanKey { table: read.table.id, index: IndexId::PRIMARY, is_sequential: false });
         }
-        for node in main_plan(&statement.body).into_iter().chain(statement.subplans.iter().map(|it| &it.plan)) {
+        for node in plans_of(statement) {
             counters.add_reads(connection, node);
         }
         counters
@@ -90,18 +97,6 @@ impl Counters {
     }
 }
 
-fn main_plan(body: &Body) -> Option<&Node> {
-    match body {
-        Body::Query(node) => Some(node),
-        Body::Insert(insert) => Some(&insert.input),
-        Body::Update(update) => Some(&*update.input.input),
-        Body::Delete(delete) => Some(&*delete.input.input),
-        Body::ChangeFound(change) => Some(&change.input),
-        Body::Write(write) => Some(&write.input),
-        _ => None,
-    }
-}
-
 /// A statement of the client begins to run with this plan.
 pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc<Statement>) {
     let (connection, tracked) = (&session.connection, &prepared.tracked);
@@ -111,7 +106,7 @@ pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc
         Counters::new(connection, &prepared.parsed().text, statement, Arc::downgrade(statement))
     });
     counters.scans.iter().for_each(|scans| scans.update(|count| count + 1));
-    tracked.runs.update(|runs| runs + 1);
+    tracked.history.runs.update(|runs| runs + 1);
     connection.activity.begin_statement(counters.running.clone(), session.began);
     if counters.reads_own_objects {
         connection.activity.own_objects.replace(own_objects(session));
@@ -137,21 +132,34 @@ pub(super) fn note_end(session: &Session, took: Duration, tag: &str) {
 #[cold]
 fn own_objects(session: &Session) -> OwnObjects {
     let env = session.connection.core.shard.env();
-    let created = |prepared: &Prepared| {
-        let age = env.now().saturating_sub(prepared.tracked.created).as_micros() as i64;
+    let created = |history: &History| {
+        let age = env.now().saturating_sub(history.created).as_micros() as i64;
         Value::Timestamptz(env.wall_micros() - age - UNIX_TO_2000_MICROS)
     };
     let text = |prepared: &Prepared| Value::text(prepared.parsed().redacted());
     let statements = session.prepared.iter().filter(|(name, _)| !name.is_empty()).map(|(name, prepared)| {
-        let types = Value::array(prepared.parameters().iter().map(DataType::oid).map(Value::Oid).collect());
-        let (is_from_sql, runs) = (prepared.tracked.is_from_sql, prepared.tracked.runs.get());
+        let types = Value::array(prepared.parameters.iter().map(DataType::oid).map(Value::Oid).collect());
+        let (is_from_sql, runs) = (prepared.history.is_from_sql, prepared.history.runs.get());
         let plans = [Value::Int8(runs as i64), Value::Int8(0)];
-        let row = [Value::text(name), text(prepared), created(prepared), types, Value::Bool(is_from_sql)];
+        let row = [
+            Value::text(name),
+            Value::text(prepared.shown()),
+            created(&prepared.history),
+            types,
+            Value::Bool(is_from_sql),
+        ];
         row.into_iter().chain(plans).collect()
     });
     let cursors = session.portals.named().map(|(name, portal)| {
         let [holdable, binary, scrollable] = [portal.hold.is_some(), false, portal.scroll.is_some()].map(Value::Bool);
-        vec![Value::text(name), text(&portal.prepared), holdable, binary, scrollable, created(&portal.prepared)]
+        vec![
+            Value::text(name),
+            text(&portal.prepared),
+            holdable,
+            binary,
+            scrollable,
+            created(&portal.prepared.tracked.history),
+        ]
     });
     OwnObjects { prepared_statements: statements.collect(), cursors: cursors.collect() }
 }

@@ -9,7 +9,7 @@
 
 use super::Session;
 use crate::{
-    base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
+    base::{batch::value_bytes, sqlstate::SqlState, value::Value},
     coordinator::state::connection::Connection,
     error::{Error, Result},
     sql::{
@@ -17,7 +17,7 @@ use crate::{
         parse,
     },
 };
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::time::Duration;
 
 /// Shorter texts are not weighed.
 const WEIGHED_TEXT_BYTES: usize = 2 << 10;
@@ -25,8 +25,8 @@ const WEIGHED_TEXT_BYTES: usize = 2 << 10;
 const COUNTED_BYTES_MIN: usize = 1 << 20;
 /// Shorter texts are never too long.
 const LONG_TEXT_BYTES: usize = 64 << 10;
-/// What is kept and takes less is not counted either, up to a sum for each session.
-const SMALL_BYTES: usize = 64 << 10;
+/// What a portal takes besides its name, parameters and rows.
+const PORTAL_BYTES: usize = 1 << 10;
 /// How long a text waits for statements that run.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Between two looks.
@@ -81,44 +81,8 @@ async fn await_memory(connection: &Connection, budget: &Budget, used_max: usize)
     Ok(())
 }
 
-/// The memory of a statement that is kept, with its name, tree and plan.
-pub(super) fn memory_of(session: &Session, name: &str, text: &str) -> Result<Retained> {
-    keep(session, name.len() + parse::kept_bytes(text))
-}
-
 /// The memory of a portal that is kept, with its name and parameters.
-pub(super) fn memory_of_values(session: &Session, name: &str, values: &[Value]) -> Result<Retained> {
-    keep(session, name.len() + values.iter().map(value_bytes).sum::<usize>())
-}
-
-/// Counts memory that lasts. A session has an allowance for small things, so that a busy core still takes short statements.
-fn keep(session: &Session, bytes: usize) -> Result<Retained> {
-    let (budget, allowance) = (session.connection.core.shard.scratch().budget(), session.uncounted_bytes.clone());
-    if bytes < SMALL_BYTES && allowance.get() + bytes <= limits::SESSION_UNCOUNTED_BYTES_MAX {
-        allowance.set(allowance.get() + bytes);
-        return Ok(Retained { held: budget.hold(0), uncounted: bytes, allowance });
-    }
-    let held = budget.hold(bytes);
-    budget.check()?;
-    Ok(Retained { held, uncounted: 0, allowance })
-}
-
-/// The memory of a prepared statement or a portal, given back when dropped.
-pub(super) struct Retained {
-    held: Held,
-    /// What it takes of `allowance`, the session's bytes outside the budget.
-    uncounted: usize,
-    allowance: Rc<Cell<usize>>,
-}
-
-impl Retained {
-    pub fn is_large(&self) -> bool {
-        self.held.bytes() >= SMALL_BYTES
-    }
-}
-
-impl Drop for Retained {
-    fn drop(&mut self) {
-        self.allowance.set(self.allowance.get() - self.uncounted);
-    }
+pub(super) fn memory_of_values(session: &Session, name: &str, values: &[Value]) -> Result<Held> {
+    let bytes = PORTAL_BYTES + name.len() + values.iter().map(value_bytes).sum::<usize>();
+    session.connection.core.session_memory.reserve(bytes)
 }

@@ -6,7 +6,7 @@
 
 use super::{
     Session,
-    admit::{memory_of, memory_of_values},
+    admit::memory_of_values,
     portals::{Hold, Portal, cannot_be_run},
     prepared::Prepared,
     protocol::Started,
@@ -18,8 +18,8 @@ use crate::{
     base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::dml::copy_lock::hold_tables,
     coordinator::execution::{
-        catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, point::point_read,
-        subplans::statement_context, tables_in_use::note_cursor,
+        catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, plan_size::kept_bytes,
+        point::point_read, subplans::statement_context, tables_in_use::note_cursor,
     },
     error::{Error, Result},
     sql::{
@@ -72,9 +72,10 @@ pub(super) async fn declare_cursor(
         return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
             .with_hint("CLOSE those that are not needed any more."));
     }
-    let memory = memory_of(session, name, text)?;
     let oids: Vec<u32> = declare.parameters().iter().map(DataType::oid).collect();
-    let prepared = Rc::new(Prepared::new(session, session.parse_one(text).await?, &oids).await?.keeping(memory));
+    let prepared = Prepared::new(session, session.parse_one(text).await?, &oids).await?;
+    let memory = session.connection.core.session_memory.reserve(kept_bytes(prepared.plan()))?;
+    let prepared = Rc::new(prepared.keeping(memory));
     if (*is_held || *scroll) && locks_rows(&prepared.plan().last()) {
         let kind = if *is_held { "CURSOR WITH HOLD" } else { "SCROLL CURSOR" };
         let error =
@@ -87,10 +88,11 @@ pub(super) async fn declare_cursor(
     let memory = memory_of_values(session, name, &values)?;
     let (mut portal, core) = (Portal::new(prepared.clone(), values, Some(memory)), session.connection.core.clone());
     let budget = core.shard.scratch().budget();
-    portal.scroll = scroll.then(|| Scroll::new(budget));
+    portal.scroll = scroll.then(|| Box::new(Scroll::new(&session.connection)));
     let sees_own_writes =
         session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
-    portal.hold = is_held.then(|| Hold { ahead: Kept::counted(budget), sees_own_writes, is_lasting: false });
+    portal.hold =
+        is_held.then(|| Hold { ahead: Kept::spilling(&session.connection), sees_own_writes, is_lasting: false });
     let fields = portal.prepared.shared_fields();
     let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
     portal.current = Some(current.clone());
@@ -173,11 +175,8 @@ pub(super) async fn start_fetch(
 ) -> Result<Started> {
     let fields = cursor_fields(session, name)?;
     fetch.check_fields(&fields)?;
-    session.run = match scrolled(session, name, travel).await? {
-        Some(batch) => {
-            let tag = format!("FETCH {}", batch.rows);
-            Run::Rows { batches: Kept::for_client(batch, session.connection.core.shard.scratch().budget())?, tag }
-        }
+    session.run = match scrolled(session, name, travel, true).await? {
+        Some((count, batches)) => Run::Rows { batches, tag: format!("FETCH {count}") },
         None => Run::Fetch(Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 }),
     };
     Ok(Started::Rows(fields))
@@ -186,37 +185,38 @@ pub(super) async fn start_fetch(
 /// MOVE: passes over rows; gives how many.
 pub(super) async fn move_cursor(session: &mut Session, name: &str, travel: Travel) -> Result<u64> {
     cursor_fields(session, name)?;
-    if let Some(batch) = scrolled(session, name, travel).await? {
-        return Ok(batch.rows as u64);
+    if let Some((count, _)) = scrolled(session, name, travel, false).await? {
+        return Ok(count as u64);
     }
     let mut fetching = Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 };
     while next_of_cursor(session, &mut fetching, usize::MAX).await?.is_some() {}
     Ok(fetching.given)
 }
 
-/// The rows that a SCROLL cursor gives on its way; `None` for any other cursor.
-async fn scrolled(session: &mut Session, name: &str, travel: Travel) -> Result<Option<Batch>> {
+/// How many rows a SCROLL cursor passes on its way, and with `fetches` the rows; `None` for any other cursor.
+async fn scrolled(session: &mut Session, name: &str, travel: Travel, fetches: bool) -> Result<Option<(usize, Kept)>> {
     let portal = session.portals.get_mut(name).ok_or_else(|| no_cursor(name))?;
     let Some(mut scroll) = portal.scroll.take() else { return Ok(None) };
-    let types: Vec<DataType> = portal.prepared.shared_fields().iter().map(|field| field.data_type).collect();
-    let mut fetching = Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 };
-    let mut read = Ok(());
-    while read.is_ok() && scroll.rows_missing(travel) > 0 {
-        read = match next_of_cursor(session, &mut fetching, scroll.rows_missing(travel)).await {
-            Ok(Some(batch)) => scroll.keep(batch),
-            Ok(None) => {
-                scroll.end();
-                Ok(())
-            }
-            Err(error) => Err(error),
-        };
-    }
-    let given = read.map(|()| scroll.go(travel, &types));
+    let current = portal.current.clone();
+    let going = async {
+        let mut fetching = Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 };
+        while let missing @ 1.. = scroll.position.rows_missing(travel) {
+            let batch = next_rows(session, &mut fetching, missing).await?;
+            scroll.keep(batch).await?;
+        }
+        let (passed, is_backward) = (scroll.position.go(travel), matches!(travel, Travel::Backward(_)));
+        let row = scroll.current().await?;
+        current.iter().for_each(|current| current.stand_on(row.as_ref()));
+        let count = passed.len();
+        let rows = if fetches { scroll.copy(passed, is_backward, &session.connection).await? } else { Kept::default() };
+        Ok::<_, Error>((count, rows))
+    };
+    let passed = Box::pin(going).await;
     if let Some(portal) = session.portals.get_mut(name) {
-        portal.current.iter().for_each(|current| current.stand_on(scroll.current().as_ref()));
+        portal.failed |= passed.is_err();
         portal.scroll = Some(scroll);
     }
-    given.map(Some)
+    passed.map(Some)
 }
 
 pub(super) fn close_cursor(session: &mut Session, name: &str) -> Result<()> {
@@ -243,7 +243,7 @@ pub(super) async fn next_of_cursor(
 async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usize) -> Result<Option<Batch>> {
     let portal = session.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
     if let Some(hold) = &mut portal.hold
-        && let Some(batch) = hold.ahead.pop()
+        && let Some(batch) = hold.ahead.pop().await?
     {
         let (first, rest) = split(batch, rows_max);
         rest.into_iter().for_each(|rest| hold.ahead.put_back(rest));
@@ -269,7 +269,9 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
             (first, Run::Query(query))
         }
         Some(Run::Rows { mut batches, tag }) => {
-            let Some(batch) = batches.pop() else { return Ok(None) };
+            let next = batches.pop().await;
+            portal.failed = next.is_err();
+            let Some(batch) = next? else { return Ok(None) };
             let (first, rest) = split(batch, rows_max);
             rest.into_iter().for_each(|rest| batches.put_back(rest));
             (first, Run::Rows { batches, tag })
@@ -282,14 +284,14 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
     Ok(Some(fetching.count(batch)))
 }
 
-/// Before the commit: reads the rows of a cursor WITH HOLD into memory. A long result stays at its snapshot instead, if it can.
+/// Before the commit: reads the rows of a cursor WITH HOLD into a row store. A long result stays at its snapshot instead, if it can.
 pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> {
     let Some(mut hold) = session.portals.get_mut(name).and_then(|portal| portal.hold.take()) else { return Ok(()) };
     let (mut fetching, mut bytes) = (Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 }, 0);
     while bytes < READ_AHEAD_BYTES || hold.sees_own_writes {
         let Some(batch) = next_rows(session, &mut fetching, usize::MAX).await? else { break };
         bytes += batch.bytes();
-        hold.ahead.push(batch)?;
+        hold.ahead.push(batch).await?;
     }
     if let Some(portal) = session.portals.get_mut(name) {
         portal.hold = Some(hold);

@@ -6,7 +6,6 @@
 pub(crate) mod activity;
 pub mod admit;
 mod after_lock;
-mod aside;
 mod cursor;
 pub(crate) mod ending;
 pub mod lookahead;
@@ -18,6 +17,7 @@ mod retry;
 pub(crate) mod returned;
 mod run;
 mod scroll;
+mod statements;
 mod utility;
 
 use super::vacuum;
@@ -49,15 +49,14 @@ use crate::{
         plan::Field,
     },
 };
-use admit::{memory_of, memory_of_values};
-use aside::{Aside, take_unnamed_back};
+use admit::memory_of_values;
 use cursor::begin_portal;
 use lookahead::{Lookahead, Reach};
 use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
 use run::Run;
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 /// One client's session.
 pub struct Session {
@@ -68,15 +67,11 @@ pub struct Session {
     reported: Vec<(String, String)>,
     /// The version of the settings at that time.
     reported_version: u64,
-    prepared: BTreeMap<String, Rc<Prepared>>,
-    /// The unnamed one, if it is long and was run.
-    aside: Option<Aside>,
+    prepared: BTreeMap<String, Box<statements::Definition>>,
     portals: Portals,
     /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
     /// with nothing in between; it is begun ahead only when something else comes first.
     deferred_portal: Option<String>,
-    /// What its statements and portals take outside the core's budget; see `admit.rs`.
-    uncounted_bytes: Rc<Cell<usize>>,
     /// The timer was started for parsing, and goes on for the statement that follows.
     timed_since_parse: bool,
     /// The statement that `fetch` continues.
@@ -100,10 +95,8 @@ impl Session {
             reported: connection.settings.reported(),
             reported_version: connection.settings.version(),
             prepared: BTreeMap::new(),
-            aside: None,
             portals: Portals::default(),
             deferred_portal: None,
-            uncounted_bytes: Rc::default(),
             timed_since_parse: false,
             run: Run::None,
             running_portal: None,
@@ -186,7 +179,7 @@ impl Session {
 
     /// What there is to tell beside the results.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.connection.notices)
+        self.connection.notices.take()
     }
 
     /// Where its notifications arrive, once it has listened.
@@ -220,7 +213,8 @@ impl Session {
 
     /// To be used while a statement runs.
     pub fn watcher(&self) -> Watcher {
-        Watcher { cancel: self.connection.cancel.clone(), env: self.connection.core.shard.env().clone() }
+        let Connection { cancel, core, notices, .. } = &self.connection;
+        Watcher { cancel: cancel.clone(), env: core.shard.env().clone(), notices: notices.clone() }
     }
 
     /// How long the client may keep silent now: `idle_in_transaction_session_timeout` while a transaction is open, also
@@ -307,7 +301,7 @@ impl Session {
 
     /// The prepared statement of this name, if it is a read within reach.
     pub fn plain_read(&self, name: &str, reach: Reach) -> Option<Rc<Prepared>> {
-        self.prepared.get(name).filter(|prepared| lookahead::is_within(reach, prepared)).cloned()
+        self.prepared.get(name)?.plan.get().filter(|prepared| lookahead::is_within(reach, prepared))
     }
 
     /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
@@ -337,12 +331,7 @@ impl Session {
         self.check_not_failed(&parsed)?;
         parsed.notices().for_each(|notice| self.connection.notice(notice));
         let prepared = Prepared::with_clock(self, parsed, parameter_oids, !name.is_empty()).await?;
-        let prepared = prepared.keeping(memory_of(self, name, text)?);
-        if name.is_empty() {
-            self.aside = None;
-        }
-        self.prepared.insert(name.to_string(), Rc::new(prepared));
-        Ok(())
+        statements::insert(self, name, prepared).map(drop)
     }
 
     /// Parses text that may hold one statement or none.
@@ -357,34 +346,12 @@ impl Session {
 
     /// A prepared statement (26000 if there is none).
     pub async fn statement(&mut self, name: &str) -> Result<Rc<Prepared>> {
-        // Boxed, here and below: every statement would have to have room for planning.
-        if name.is_empty() && self.aside.is_some() {
-            self.begin_running()?;
-            Box::pin(take_unnamed_back(self)).await?;
-        }
-        let found = self.find_statement(name)?;
-        if !found.has_other_target(self) {
+        if let Some(found) = statements::find(self, name)?.plan.get().filter(|found| !found.has_other_target(self)) {
             return Ok(found);
         }
         self.begin_running()?;
-        let oids: Vec<u32> = found.parameters().iter().map(DataType::oid).collect();
-        let renewed = Box::pin(Prepared::new(self, found.parsed().clone(), &oids)).await?;
-        let renewed = Rc::new(renewed.keeping(memory_of(self, name, &found.parsed().text)?));
-        self.prepared.insert(name.to_string(), renewed.clone());
-        Ok(renewed)
-    }
-
-    fn find_statement(&self, name: &str) -> Result<Rc<Prepared>> {
-        match self.prepared.get(name) {
-            Some(prepared) => Ok(prepared.clone()),
-            None => {
-                let message = match name {
-                    "" => "unnamed prepared statement does not exist".to_string(),
-                    name => format!("prepared statement \"{name}\" does not exist"),
-                };
-                Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, message))
-            }
-        }
+        // Boxed, here and below: every statement would have to have room for planning.
+        Box::pin(statements::planned(self, name)).await
     }
 
     /// Runs work on behalf of the next statement, such as reading its parameters, under the statement's timeout.
@@ -493,9 +460,6 @@ impl Session {
     /// Forgets a prepared statement; it is no error if there is none.
     pub fn close_statement(&mut self, name: &str) {
         self.prepared.remove(name);
-        if name.is_empty() {
-            self.aside = None;
-        }
         // Its portal, if that has run to its end, would keep its memory until the next Bind.
         let unnamed = self.portals.get("").filter(|_| name.is_empty());
         if unnamed.is_some_and(|portal| portal.values.is_none() && portal.suspended.is_none()) {
@@ -506,7 +470,6 @@ impl Session {
     /// Forgets all prepared statements.
     fn forget_statements(&mut self) {
         self.prepared.clear();
-        self.aside = None;
     }
 
     /// Forgets a portal; it is no error if there is none.

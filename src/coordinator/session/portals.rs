@@ -2,7 +2,7 @@
 //!
 //! The unnamed one has a place of its own: drivers make and end one for every statement, and hardly ever another.
 
-use super::{admit::Retained, prepared::Prepared, run::Run, scroll::Scroll};
+use super::{prepared::Prepared, run::Run, scroll::Scroll};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     coordinator::{
@@ -10,7 +10,7 @@ use crate::{
         state::{cursor_rows::CursorRow, open_cursors::CursorUse},
     },
     error::Error,
-    sql::expr::Context,
+    sql::{execute::memory::Held, expr::Context},
 };
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -24,7 +24,7 @@ pub(super) struct Portal {
     /// Of that query: its effects are applied whenever it is read from.
     pub context: Option<Arc<Context>>,
     /// Of a SCROLL cursor.
-    pub scroll: Option<Scroll>,
+    pub scroll: Option<Box<Scroll>>,
     /// The row that a declared cursor stands on, for WHERE CURRENT OF.
     pub current: Option<Rc<CursorRow>>,
     /// Of a cursor that a function has opened.
@@ -36,7 +36,7 @@ pub(super) struct Portal {
     /// Portals are numbered in the order in which they are made.
     number: u64,
     /// What its parameters take, if it may be one of many.
-    _memory: Option<Retained>,
+    _memory: Option<Held>,
 }
 
 /// What a cursor WITH HOLD has besides.
@@ -54,7 +54,7 @@ impl Portal {
         self.hold.as_ref().is_some_and(|hold| hold.is_lasting)
     }
 
-    pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Retained>) -> Portal {
+    pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Held>) -> Portal {
         let values = Some(values);
         Portal {
             prepared,

@@ -1,11 +1,12 @@
 //! A prepared statement: its plan, the columns that the client was told, and the memory that it takes.
 
-use super::{Session, admit::Retained};
+use super::{Session, statements::Definition};
 use crate::{
     base::{sqlstate::SqlState, types::DataType},
     coordinator::execution::plan::{CachedPlan, check_types},
     error::{Error, Result},
     sql::{
+        execute::memory::Held,
         parse::{Parsed, Tree},
         plan::{Body, ChangeFound, Field, Statement},
         utility::Utility,
@@ -23,7 +24,7 @@ pub struct Prepared {
     /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
     forwards: bool,
     /// What its tree and plan take, if it is kept.
-    memory: Option<Retained>,
+    _memory: Option<Held>,
     was_run: Cell<bool>,
     pub(super) tracked: super::activity::Tracked,
 }
@@ -49,6 +50,17 @@ impl Prepared {
         Ok(prepared)
     }
 
+    /// A statement that was prepared before, with a new plan. 0A000 if that has other columns than the client was told.
+    pub(super) fn again(session: &Session, plan: CachedPlan, definition: &Definition) -> Result<Prepared> {
+        let mut prepared = Prepared::of(session, plan)?;
+        if !prepared.forwards {
+            prepared.check_fields(&definition.fields)?;
+            prepared.plan.fix_fields(prepared.fields.clone());
+        }
+        prepared.tracked.history = definition.history.clone();
+        Ok(prepared)
+    }
+
     /// A statement of a simple query. The client learns its columns only when it has started, so a new plan may change them.
     pub(super) async fn for_one_run(session: &Session, parsed: Parsed) -> Result<Prepared> {
         Prepared::of(session, CachedPlan::new(&session.connection, parsed, &[], false).await?)
@@ -62,7 +74,7 @@ impl Prepared {
     fn of(session: &Session, plan: CachedPlan) -> Result<Prepared> {
         let statement = plan.last();
         let (fields, returns_rows) = match target_of(session, &statement) {
-            Some(target) => (target.shared_fields(), target.returns_rows),
+            Some(target) => target,
             None => {
                 let is_query = is_query(plan.parsed(), &statement);
                 (statement.fields.as_slice().into(), is_query || !statement.fields.is_empty())
@@ -82,7 +94,7 @@ impl Prepared {
             fields,
             returns_rows,
             forwards,
-            memory: None,
+            _memory: None,
             was_run: Cell::new(false),
             tracked: super::activity::Tracked::new(session),
         })
@@ -101,8 +113,8 @@ impl Prepared {
     }
 
     /// The same, with the memory that it takes.
-    pub(super) fn keeping(self, memory: Retained) -> Prepared {
-        Prepared { memory: Some(memory), ..self }
+    pub(super) fn keeping(self, memory: Held) -> Prepared {
+        Prepared { _memory: Some(memory), ..self }
     }
 
     /// It is run.
@@ -110,9 +122,8 @@ impl Prepared {
         self.was_run.set(true);
     }
 
-    /// Whether it keeps memory that counts, and has served its purpose at least once.
-    pub(super) fn is_long_and_was_run(&self) -> bool {
-        self.was_run.get() && self.memory.as_ref().is_some_and(Retained::is_large)
+    pub(super) fn was_run(&self) -> bool {
+        self.was_run.get()
     }
 
     /// Fails if it returns other columns than the client was told.
@@ -143,9 +154,8 @@ impl Prepared {
     /// Whether its columns are out of date: it is an EXECUTE or FETCH, and the name now means something else.
     pub(super) fn has_other_target(&self, session: &Session) -> bool {
         self.forwards && {
-            let target = target_of(session, &self.plan.last());
-            let (fields, returns_rows) = target.map_or((&[][..], false), |found| (found.fields(), found.returns_rows));
-            returns_rows != self.returns_rows || self.check_fields(fields).is_err()
+            let (fields, returns_rows) = target_of(session, &self.plan.last()).unwrap_or_default();
+            returns_rows != self.returns_rows || self.check_fields(&fields).is_err()
         }
     }
 
@@ -184,12 +194,14 @@ fn is_query(parsed: &Parsed, statement: &Statement) -> bool {
     matches!(statement.body, Body::Query(_) | Body::PointRead(_)) && !matches!(parsed.tree(), Tree::Routine(_))
 }
 
-/// The statement whose rows an EXECUTE or a FETCH returns.
-fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prepared> {
+/// The columns of the statement that an EXECUTE or a FETCH names, and whether it returns rows.
+fn target_of(session: &Session, statement: &Statement) -> Option<(Rc<[Field]>, bool)> {
     match &statement.body {
-        Body::Utility(Utility::Execute { name, within: None, .. }) => session.prepared.get(name).map(Rc::as_ref),
+        Body::Utility(Utility::Execute { name, within: None, .. }) => {
+            session.prepared.get(name).map(|target| (target.fields.clone(), target.returns_rows))
+        }
         Body::Utility(Utility::Fetch { name, moves: false, .. }) => {
-            session.portals.get(name).map(|portal| portal.prepared.as_ref())
+            session.portals.get(name).map(|portal| (portal.prepared.shared_fields(), portal.prepared.returns_rows))
         }
         _ => None,
     }

@@ -4,7 +4,11 @@ use crate::{
     base::batch::Batch,
     coordinator::{
         dml::copy::CopyRows,
-        state::cancel::{Cancel, Reason},
+        state::{
+            cancel::{Cancel, Reason},
+            connection::Notice,
+            notices::Notices,
+        },
     },
     env::Env,
     error::Error,
@@ -51,6 +55,7 @@ pub struct IdleLimit {
 pub struct Watcher {
     pub(super) cancel: Rc<Cancel>,
     pub(super) env: Env,
+    pub(super) notices: Rc<Notices>,
 }
 
 impl Watcher {
@@ -67,6 +72,16 @@ impl Watcher {
     /// Resolves when somebody has ended the session.
     pub async fn terminated(&self) -> Error {
         self.cancel.terminated().await
+    }
+
+    /// The listener begins or ends to call [`Watcher::take_due_notices`] whenever it polls the session.
+    pub fn set_polling(&self, is_polling: bool) {
+        self.notices.set_polled(is_polling);
+    }
+
+    /// The notices that must be sent before the running statement goes on.
+    pub fn take_due_notices(&self) -> Vec<Notice> {
+        if self.notices.are_due() { self.notices.take() } else { Vec::new() }
     }
 
     /// Resolves after some time.

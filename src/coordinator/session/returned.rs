@@ -3,7 +3,7 @@
 use super::{Session, portals::Portal, prepared::Prepared, run::Run};
 use crate::{
     base::{limits, sqlstate::SqlState},
-    coordinator::execution::nested::Cursor,
+    coordinator::execution::{nested::Cursor, plan_size::kept_bytes},
     error::{Error, Result},
 };
 use std::{collections::BTreeMap, rc::Rc};
@@ -18,7 +18,8 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
                 .with_hint("CLOSE those that are not needed any more."));
         }
         let prepared = Prepared::of_running_query(session, cursor.statement.fields.clone().into()).await?;
-        let mut portal = Portal::new(Rc::new(prepared), Vec::new(), None);
+        let memory = session.connection.core.session_memory.reserve(kept_bytes(prepared.plan()))?;
+        let mut portal = Portal::new(Rc::new(prepared.keeping(memory)), Vec::new(), cursor.memory);
         (portal.values, portal.context, portal._usage) = (None, cursor.state.context, cursor.usage);
         portal.suspended = Some(match cursor.query {
             Some(mut query) => {

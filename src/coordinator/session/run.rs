@@ -5,12 +5,12 @@
 
 use super::{
     Session, after_lock,
-    aside::put_unnamed_aside,
     cursor::{Fetching, next_of_cursor},
     lookahead, own_writes,
     prepared::Prepared,
     protocol::{Fetch, Started},
     retry::Retry,
+    statements::evict_unnamed,
     utility::{run_utility, text_rows},
 };
 use crate::{
@@ -115,7 +115,7 @@ impl Session {
             }
             _ => Retry::of_change(&self.execution()),
         };
-        let notices = self.connection.notices.len();
+        let notices = self.connection.notices.mark();
         loop {
             let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(&mut values) };
             let attempt = match retry.is_read() {
@@ -317,7 +317,7 @@ impl Session {
     async fn fetch_next(&mut self, left: usize) -> Result<Fetch> {
         match std::mem::replace(&mut self.run, Run::None) {
             Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
-            Run::Rows { mut batches, tag } => match batches.pop() {
+            Run::Rows { mut batches, tag } => match batches.pop().await? {
                 None => {
                     let tag = if tag == RESUMED_TAG { format!("SELECT {}", self.rows_in_run) } else { tag };
                     self.complete(tag).await
@@ -484,7 +484,7 @@ impl Session {
             Some(_) => return Ok(()),
             None => self.portals.clear(),
         }
-        put_unnamed_aside(self);
+        evict_unnamed(self);
         Ok(())
     }
 

@@ -114,7 +114,7 @@ async fn run_nestable(session: &mut Session, utility: &Utility) -> Result<()> {
 }
 
 fn deallocate(session: &mut Session, name: &str) -> Result<()> {
-    session.find_statement(name)?;
+    super::statements::find(session, name)?;
     session.close_statement(name);
     Ok(())
 }
@@ -305,7 +305,7 @@ async fn execute_prepared(
     parameters: Vec<Value>,
     execute: &Prepared,
 ) -> Result<Started> {
-    let mut prepared: Rc<Prepared> = session.find_statement(name)?;
+    let mut prepared: Rc<Prepared> = Box::pin(super::statements::planned(session, name)).await?;
     // It could come back to itself, and nest without end.
     if matches!(prepared.plan().last().body, Body::Utility(Utility::Execute { .. })) {
         return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));

@@ -61,12 +61,15 @@ impl Connection {
     }
 
     /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
-    pub fn on_commit(&mut self, action: Action) -> Result<()> {
+    pub async fn on_commit(&mut self, action: Action) -> Result<()> {
         if matches!(action, Action::Notify(_)) {
             self.core.shard.router().require_feature(Feature::ApplicationSql)?;
         }
         self.open_transaction().kv.forbid_one_hop_commit();
-        self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
+        let memory = self.settings.memory();
+        let limits = crate::fragment::scratch::SpillLimits { memory_bytes: memory.work, file_bytes: memory.temporary };
+        let Some(open) = &mut self.transaction else { return Ok(()) };
+        open.actions.push(action, &self.listening, limits).await
     }
 
     /// Releases the advisory locks and undoes the changes of temporary objects since the newest savepoint,

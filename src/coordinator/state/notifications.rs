@@ -1,15 +1,23 @@
 //! LISTEN and NOTIFY in a session. Both take effect when their transaction commits; `kv/notifications.rs` carries the notifications.
 
 use crate::{
-    base::{ids::DatabaseId, sqlstate::SqlState},
+    base::{ids::DatabaseId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
+    fragment::scratch::{RowStore, Scratch, SpillLimits},
     kv::{Inbox, Kv},
     rpc::calls::Notification,
+    shard::Shard,
+    sql::execute::memory::Held,
 };
 use std::{collections::BTreeSet, rc::Rc};
+use xxhash_rust::xxh3::xxh3_128;
 
-/// The most that one transaction may send.
-const PENDING_BYTES_MAX: usize = 8 << 20;
+/// The notifications of a transaction travel in messages of about this size.
+const MESSAGE_BYTES: usize = 512 << 10;
+/// What stays in memory of a notification that has spilled.
+const HASH_BYTES: usize = 48;
+/// What it takes to listen on a channel, or to have asked for that.
+const CHANNEL_BYTES: usize = 256;
 /// The most channels that one session listens on.
 const CHANNELS_MAX: usize = 65_536;
 
@@ -22,77 +30,94 @@ pub enum Action {
     Notify(Notification),
 }
 
-impl Action {
-    fn bytes(&self) -> usize {
-        match self {
-            Action::Listen(channel) | Action::Unlisten(Some(channel)) => size_of::<Action>() + channel.len(),
-            Action::Unlisten(None) => size_of::<Action>(),
-            Action::Notify(notification) => notification.bytes(),
-        }
-    }
-}
-
-/// The actions of the open transaction, in order.
+/// The actions of the open transaction. Most transactions have none.
 #[derive(Default)]
-pub struct PendingActions {
-    actions: Vec<Action>,
-    /// A transaction sends each notification once.
-    sent: BTreeSet<Notification>,
-    bytes: usize,
+pub struct PendingActions(Option<Box<ActionLog>>);
+
+struct ActionLog {
+    /// LISTEN and UNLISTEN, each with its position among all actions.
+    subscriptions: Vec<(usize, Action)>,
+    /// Each is a text: the channel, a NUL and the payload.
+    notifications: RowStore,
+    /// Their hashes, in order and as a set: a transaction sends each notification once.
+    hashes: Vec<u128>,
+    distinct: BTreeSet<u128>,
+    held: Held,
 }
 
 impl PendingActions {
     pub fn len(&self) -> usize {
-        self.actions.len()
+        self.0.as_ref().map_or(0, |log| log.subscriptions.len() + log.hashes.len())
     }
 
     pub fn is_empty(&self) -> bool {
-        self.actions.is_empty()
+        self.len() == 0
     }
 
-    /// Adds an action; 54000 if there are too many.
-    pub fn push(&mut self, action: Action, listening: &Listening) -> Result<()> {
-        let is_full = match &action {
-            Action::Notify(notification) if self.sent.contains(notification) => return Ok(()),
-            Action::Listen(_) => listening.channels.len() >= CHANNELS_MAX,
-            Action::Notify(_) | Action::Unlisten(_) => false,
+    /// Adds an action; 54000 for too many channels, and 53200 if the core has no memory for it.
+    pub async fn push(&mut self, action: Action, listening: &Listening, limits: SpillLimits) -> Result<()> {
+        if matches!(action, Action::Listen(_)) && listening.channels.len() >= CHANNELS_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many channels")
+                .with_hint("UNLISTEN those that are not needed any more."));
+        }
+        if matches!(action, Action::Listen(_)) && !listening.channels.is_empty() {
+            listening.scratch.budget().check()?;
+        }
+        let position = self.len();
+        let log = self.0.get_or_insert_with(|| {
+            Box::new(ActionLog {
+                subscriptions: Vec::new(),
+                notifications: RowStore::new(&listening.scratch, limits),
+                hashes: Vec::new(),
+                distinct: BTreeSet::new(),
+                held: listening.scratch.budget().hold(0),
+            })
+        });
+        let Action::Notify(Notification { channel, payload, .. }) = &action else {
+            log.subscriptions.push((position, action));
+            return log.held.grow(CHANNEL_BYTES);
         };
-        if is_full || self.bytes + action.bytes() > PENDING_BYTES_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many notifications or channels")
-                .with_hint("Send fewer notifications in one transaction, or UNLISTEN channels."));
+        let text = format!("{channel}\0{payload}");
+        let hash = xxh3_128(text.as_bytes());
+        if !log.distinct.insert(hash) {
+            return Ok(());
         }
-        if let Action::Notify(notification) = &action {
-            self.sent.insert(notification.clone());
-        }
-        self.bytes += action.bytes();
-        self.actions.push(action);
-        Ok(())
+        log.hashes.push(hash);
+        log.notifications.push_value(Value::text(text)).await?;
+        log.held.grow(HASH_BYTES)
     }
 
     /// Keeps the first actions only.
     pub fn truncate(&mut self, kept: usize) {
-        for action in self.actions.drain(kept.min(self.actions.len())..) {
-            self.bytes -= action.bytes();
-            if let Action::Notify(notification) = action {
-                self.sent.remove(&notification);
-            }
+        let Some(log) = self.0.as_deref_mut() else { return };
+        let subscriptions = log.subscriptions.partition_point(|(position, _)| *position < kept);
+        let notifications = (kept - subscriptions).min(log.hashes.len());
+        log.subscriptions.truncate(subscriptions);
+        for hash in log.hashes.drain(notifications..) {
+            log.distinct.remove(&hash);
         }
+        log.notifications.truncate(notifications as u64);
+        log.held.change(subscriptions * CHANNEL_BYTES + notifications * HASH_BYTES);
     }
 }
 
 /// The channels that a session listens on, until it is dropped.
 pub struct Listening {
     kv: Kv,
+    scratch: Scratch,
     database: DatabaseId,
     process_id: i32,
     channels: BTreeSet<String>,
+    /// The memory of `channels`.
+    held: Held,
     /// From its first LISTEN on.
     inbox: Option<Rc<Inbox>>,
 }
 
 impl Listening {
-    pub fn new(kv: Kv, database: DatabaseId, process_id: i32) -> Listening {
-        Listening { kv, database, process_id, channels: BTreeSet::new(), inbox: None }
+    pub fn new(shard: &Shard, database: DatabaseId, process_id: i32) -> Listening {
+        let (kv, scratch, held) = (shard.kv().clone(), shard.scratch().clone(), shard.scratch().budget().hold(0));
+        Listening { kv, scratch, held, database, process_id, channels: BTreeSet::new(), inbox: None }
     }
 
     /// The notifications that have arrived.
@@ -106,21 +131,45 @@ impl Listening {
 
     /// Carries out the actions of a transaction that has committed. Gives a warning if listeners may have missed notifications.
     pub async fn commit(&mut self, pending: PendingActions) -> Option<Error> {
-        let mut notifications = Vec::new();
-        for action in pending.actions {
-            match action {
-                Action::Listen(channel) => {
-                    let inbox = self.inbox.get_or_insert_default().clone();
-                    self.kv.listeners().add((self.database, channel.clone(), self.process_id), inbox);
-                    self.channels.insert(channel);
-                }
-                Action::Unlisten(only) => self.unlisten(only.as_deref()),
-                Action::Notify(notification) => notifications.push(notification),
+        let mut log = pending.0?;
+        for (_, action) in std::mem::take(&mut log.subscriptions) {
+            if let Action::Listen(channel) = action {
+                let inbox = self.inbox.get_or_insert_with(|| self.kv.listeners().open_inbox()).clone();
+                self.kv.listeners().add((self.database, channel.clone(), self.process_id), inbox);
+                self.channels.insert(channel);
+            } else if let Action::Unlisten(only) = action {
+                self.unlisten(only.as_deref());
             }
         }
-        let has_missed = !notifications.is_empty() && self.kv.notify(notifications).await > 0;
-        let message = "the transaction has committed, but a node has not confirmed its notifications";
-        has_missed.then(|| Error::new(SqlState::WARNING, message))
+        self.held.change(self.channels.len() * CHANNEL_BYTES);
+        let problem = match Box::pin(self.send(&mut log.notifications)).await {
+            Ok(true) => return None,
+            Ok(false) => "a node has not confirmed its notifications".to_owned(),
+            Err(error) => format!("not all of its notifications were sent: {}", error.message()),
+        };
+        Some(Error::new(SqlState::WARNING, format!("the transaction has committed, but {problem}")))
+    }
+
+    /// Returns whether every core has confirmed all of them.
+    async fn send(&self, texts: &mut RowStore) -> Result<bool> {
+        let (database, sender, mut unconfirmed) = (self.database, self.process_id, Vec::new());
+        loop {
+            let (mut message, mut bytes) = (Vec::new(), 0);
+            while bytes < MESSAGE_BYTES
+                && let Some(batch) = texts.pop().await?
+            {
+                bytes += batch.bytes();
+                for text in batch.columns.iter().flat_map(|column| column.values()) {
+                    let parts = text.as_text().and_then(|text| text.split_once('\0'));
+                    let (channel, payload) = parts.ok_or_else(|| Error::internal("a notification has no channel"))?;
+                    message.push(Notification { database, channel: channel.into(), payload: payload.into(), sender });
+                }
+            }
+            if message.is_empty() {
+                return Ok(unconfirmed.is_empty());
+            }
+            self.kv.notify(&message, &mut unconfirmed).await;
+        }
     }
 
     fn unlisten(&mut self, only: Option<&str>) {

@@ -7,6 +7,7 @@ use super::{
     cluster_activity,
     live::Live,
     node_access::NodeAccess,
+    session_memory::SessionMemory,
 };
 use crate::{
     base::{
@@ -95,6 +96,7 @@ pub struct Core {
     /// The open sessions, by their number on this node.
     sessions: RefCell<BTreeMap<u32, Canceller>>,
     next_session: Cell<u32>,
+    pub session_memory: SessionMemory,
     /// When the core began to serve, in microseconds since the Unix epoch.
     pub started_micros: i64,
     /// The counters of the statistics views.
@@ -125,6 +127,7 @@ impl Core {
         let started_micros = shard.env().wall_micros();
         let first_session = started_micros as u32 & SESSION_MASK;
         let core = Rc::new(Core {
+            session_memory: SessionMemory::new(shard.scratch().budget()),
             shard,
             metrics,
             sessions: RefCell::default(),

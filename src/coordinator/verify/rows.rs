@@ -175,7 +175,7 @@ impl<'a> Checker<'a> {
             rows.iter().for_each(|row| input.push_row(inputs.iter().map(|(at, _)| row.values[*at].clone())));
             let mut execution = Execution { connection: &mut self.connection, state: &mut self.state };
             let outcome = execution.evaluate(|| expr::project(expressions, &input, &self.context)).await;
-            self.connection.notices.clear();
+            self.connection.notices.take();
             if outcome.is_err() {
                 self.connection.roll_back().await;
             }

@@ -60,6 +60,12 @@ pub(super) trait Watcher: Clone {
     /// Resolves when the connection is to end, whether or not anything runs.
     async fn terminated(&self) -> Error;
     async fn sleep(&self, time: Duration);
+    /// The listener begins or ends to call [`Watcher::take_due_notices`] whenever it polls the session.
+    fn set_polling(&self, _is_polling: bool) {}
+    /// The notices that must be sent before the running statement goes on.
+    fn take_due_notices(&self) -> Vec<Notice> {
+        Vec::new()
+    }
 }
 
 /// A connection's session.

@@ -362,7 +362,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         mut work: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, Failure> {
         self.input.trim();
+        watcher.set_polling(true);
         if let Some(done) = poll_once(work.as_mut()).await {
+            watcher.set_polling(false);
             return Ok(done);
         }
         let mut gone = false;
@@ -375,6 +377,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             work.as_mut().poll(context)
         })
         .await;
+        watcher.set_polling(false);
         if gone {
             return Err(Failure::Gone);
         }
@@ -386,10 +389,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Sends what the client waits for, takes what it sends into the room that is there, and fails when it is gone.
     fn poll_client<W: Watcher + 'static>(&mut self, watcher: &W, context: &mut Context<'_>) -> io::Result<()> {
-        if self.output.has_answer()
-            && let Poll::Ready(Err(error)) = self.output.poll_flush(&mut self.stream, context)
-        {
-            return Err(error);
+        // Notices stay with the session while the client does not read, which pauses their statement.
+        while !self.output.has_answer() || self.output.poll_flush(&mut self.stream, context)?.is_ready() {
+            let notices = watcher.take_due_notices();
+            if notices.is_empty() {
+                break;
+            }
+            notices.iter().for_each(|notice| self.output.early_notice(notice));
         }
         while self.grace.is_none() {
             let spare = self.input.spare();

@@ -69,6 +69,14 @@ impl Watcher for coordinator::Watcher {
         coordinator::Watcher::give_up(self);
     }
 
+    fn set_polling(&self, is_polling: bool) {
+        coordinator::Watcher::set_polling(self, is_polling);
+    }
+
+    fn take_due_notices(&self) -> Vec<Notice> {
+        coordinator::Watcher::take_due_notices(self)
+    }
+
     async fn stopped(&self) -> Error {
         coordinator::Watcher::stopped(self).await
     }

@@ -125,7 +125,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
             Err(Failure::Statement(error)) => self.fail(error).await?,
             Err(failure) => return Err(failure),
         }
-        self.ready();
-        Ok(())
+        self.ready().await
     }
 }

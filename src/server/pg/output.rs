@@ -35,7 +35,7 @@ pub struct Output {
     bytes: Vec<u8>,
     /// How many of `bytes` are sent.
     sent: usize,
-    /// Whether a whole answer (up to ReadyForQuery) is in `bytes`: its client may already be waiting for it.
+    /// Whether a whole answer (up to ReadyForQuery) or an early notice is in `bytes`: its client may already be waiting for it.
     answered: bool,
 }
 
@@ -253,6 +253,12 @@ impl Output {
     /// NoticeResponse.
     pub fn notice(&mut self, notice: &Notice) {
         self.report(b'N', notice.severity, &notice.error);
+    }
+
+    /// A NoticeResponse that is sent without waiting for the end of its statement.
+    pub fn early_notice(&mut self, notice: &Notice) {
+        self.notice(notice);
+        self.answered = true;
     }
 
     fn report(&mut self, tag: u8, severity: &str, error: &Error) {

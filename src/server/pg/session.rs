@@ -143,7 +143,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             if inbox.has_overflowed() {
                 return Err(Failure::Fatal(missed_notifications()));
             }
-            self.put_notifications(inbox);
+            self.put_notifications(inbox).await?;
             self.connection.flush().await?;
             let arrived = async {
                 inbox.wait().await;
@@ -154,10 +154,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         Ok(())
     }
 
-    fn put_notifications(&mut self, inbox: &Inbox) {
-        while let Some(notification) = inbox.pop() {
-            self.connection.output.notification(notification.sender, &notification.channel, &notification.payload);
+    /// Those that have arrived by now. They stay in the inbox, where they are charged, while the client does not read.
+    async fn put_notifications(&mut self, inbox: &Inbox) -> Result<(), Failure> {
+        for _ in 0..inbox.waiting() {
+            let output = &mut self.connection.output;
+            inbox.pop(|it| output.notification(it.sender, &it.channel, &it.payload));
+            self.connection.make_room().await?;
         }
+        Ok(())
     }
 
     /// Query: any number of statements; they are one transaction unless they say otherwise.
@@ -170,8 +174,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             }
             Err(failure) => return Err(failure),
         }
-        self.ready();
-        Ok(())
+        self.ready().await
     }
 
     async fn run_script(&mut self, frame: &Frame) -> Result<(), Failure> {
@@ -254,8 +257,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         let error = Error::unsupported("the function call message").with_hint("Call the function with SELECT.");
         self.fail(error).await?;
         self.end_batch().await.or_else(ended)?;
-        self.ready();
-        Ok(())
+        self.ready().await
     }
 
     /// Ends the implicit transaction.
@@ -279,7 +281,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     }
 
     /// ReadyForQuery, with what must be told before it.
-    pub(super) fn ready(&mut self) {
+    pub(super) async fn ready(&mut self) -> Result<(), Failure> {
         self.put_notices();
         for (name, value) in self.backend.take_parameter_changes() {
             self.connection.output.parameter_status(&name, &value);
@@ -289,10 +291,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             self.formats.clear(); // portals end with their transaction
         }
         if let Some(inbox) = self.backend.inbox().filter(|_| status == b'I') {
-            self.put_notifications(&inbox);
+            Box::pin(self.put_notifications(&inbox)).await?;
         }
         self.connection.set_keepalive(self.backend.keepalive());
         self.connection.output.ready_for_query(status);
+        Ok(())
     }
 
     /// Says how a statement ended.

@@ -17,6 +17,8 @@ use std::{
 pub enum HostCall {
     Sequence(SequenceCall),
     Routine(RoutineCall),
+    /// The next rows of a set-returning function, as the fields of one record.
+    SetRows(SetHandle),
     Transaction(super::functions::locks::TransactionCall),
     Outcome(super::functions::transactions::OutcomeCall),
     Backend(super::functions::backend::BackendCall),
@@ -51,7 +53,7 @@ pub enum SequenceCall {
     Read { oid: u32, as_relation: bool },
 }
 
-/// A call of a user's function. The rows of one that returns a set come back as the fields of one record.
+/// A call of a user's function. The first rows of one that returns a set come back as the fields of one record.
 #[derive(Debug)]
 pub struct RoutineCall {
     pub oid: u32,
@@ -59,7 +61,13 @@ pub struct RoutineCall {
     /// Of the arguments and the result, as resolved for this call.
     pub types: Vec<DataType>,
     pub result: DataType,
+    /// Present if it returns a set.
+    pub set: Option<SetHandle>,
 }
+
+/// Where the coordinator leaves the unread rows of a set-returning function. The kernel owns it, so the rows and their temporary
+/// file end with the operator that reads them.
+pub type SetHandle = Rc<RefCell<Option<Box<dyn std::any::Any>>>>;
 
 /// Where a parked kernel finds its answer.
 pub struct Reply(Rc<Cell<Option<Result<Value>>>>);

@@ -64,7 +64,7 @@ const MODULES: &[&[Entry]] = &[
 /// Computes one value. A strict function gets no NULL.
 pub(crate) type ScalarKernel = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// The rows of a table function: plain values if it has one column, else records.
-pub(crate) type Rows = Box<dyn Iterator<Item = Result<Value>> + Send>;
+pub(crate) type Rows = Box<dyn Iterator<Item = Result<Value>>>;
 /// Starts a table function. A strict function gets no NULL, and has no rows for one.
 pub(crate) type TableKernel = fn(&Call<'_>, &[Value]) -> Result<Rows>;
 

@@ -7,7 +7,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         function::Function,
-        host::{self, HostCall, RoutineCall},
+        host::{self, HostCall, RoutineCall, SetHandle},
         kinds::INT4,
         registry::{Entry, Rows, find_internal, internal, internal_set, scalar},
     },
@@ -46,14 +46,27 @@ pub fn kernel_of(routine: &Routine) -> Result<Function> {
 }
 
 fn value(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    call_routine(call, values, None)
+}
+
+fn call_routine(call: &Call<'_>, values: &[Value], set: Option<SetHandle>) -> Result<Value> {
     let ([Value::Oid(oid), arguments @ ..], [_, types @ ..]) = (values, call.types) else { return Err(misused()) };
     let (arguments, types) = (arguments.to_vec(), types.to_vec());
-    host::call(HostCall::Routine(RoutineCall { oid: *oid, arguments, types, result: call.result }))
+    host::call(HostCall::Routine(RoutineCall { oid: *oid, arguments, types, result: call.result, set }))
 }
 
 fn rows(call: &Call<'_>, values: &[Value]) -> Result<Rows> {
-    let Value::Record(rows) = value(call, values)? else { return Err(misused()) };
-    Ok(Box::new((0..rows.len()).map(move |row| Ok(rows[row].clone()))))
+    let (set, mut taken) = (SetHandle::default(), 0);
+    let Value::Record(mut rows) = call_routine(call, values, Some(set.clone()))? else { return Err(misused()) };
+    let mut next = move || -> Result<Option<Value>> {
+        if taken == rows.len() && set.borrow().is_some() {
+            let Value::Record(more) = host::call(HostCall::SetRows(set.clone()))? else { return Err(misused()) };
+            (rows, taken) = (more, 0);
+        }
+        taken += 1;
+        Ok(rows.get(taken - 1).cloned())
+    };
+    Ok(Box::new(std::iter::from_fn(move || next().transpose())))
 }
 
 fn block(_: &Call<'_>, values: &[Value]) -> Result<Value> {
