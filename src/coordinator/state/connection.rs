@@ -117,7 +117,10 @@ impl Connection {
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(login.role);
-        startup.parameters.iter().try_for_each(|(name, _)| sql::settings::check_permitted(name, is_superuser))?;
+        startup
+            .parameters
+            .iter()
+            .try_for_each(|(name, _)| sql::settings::check_permitted_in_session(name, is_superuser))?;
         let cancel = Rc::new(Cancel::default());
         let secret = core.shard.env().random_u64() as i32;
         let client =
@@ -206,7 +209,7 @@ impl Connection {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         let catalog = self.catalog();
-        sql::settings::check_permitted(name, catalog.roles().is_superuser(self.actor(&catalog).role))?;
+        sql::settings::check_permitted_in_session(name, catalog.roles().is_superuser(self.actor(&catalog).role))?;
         if let Some(value) = value {
             self.login.check_setting(&self.settings, &catalog, name, value)?;
             if name.ends_with("transaction_isolation") && Isolation::named(value) == Some(Isolation::Serializable) {
@@ -216,6 +219,7 @@ impl Connection {
         self.settings.set(name, value, local, has_queried)?;
         if let Some(open) = &mut self.transaction {
             open.kv.set_level(self.settings.level());
+            self.cancel.limit_transaction(self.core.shard.env(), self.settings.limits().transaction);
         }
         Ok(())
     }
