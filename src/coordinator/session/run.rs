@@ -433,8 +433,10 @@ impl Session {
         self.timed_since_parse = false;
         self.connection.cancel.begin();
         self.connection.cancel.check()?;
-        if let Some(time) = self.connection.settings.limits().statement {
-            self.timer.start(self.connection.core.shard.env(), &self.connection.cancel, time);
+        let (env, limits) = (self.connection.core.shard.env(), self.connection.settings.limits());
+        self.connection.cancel.limit_transaction(env, limits.transaction);
+        if let Some(time) = limits.statement {
+            self.timer.start(env, &self.connection.cancel, time);
         }
         Ok(())
     }
@@ -496,6 +498,9 @@ impl Session {
         self.connection.core.metrics.statement_errors.increment();
         self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
         self.abandon_statement().await;
+        if self.connection.transaction.as_ref().is_none_or(|open| open.savepoints() == 0) {
+            self.connection.cancel.end_transaction(false);
+        }
     }
 
     /// The same for an error that the client may never see.
