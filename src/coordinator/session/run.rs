@@ -486,6 +486,7 @@ impl Session {
             Some(_) => return Ok(()),
             None => self.portals.clear(),
         }
+        self.connection.cancel.end_transaction(true);
         evict_unnamed(self);
         Ok(())
     }
