@@ -57,6 +57,7 @@ case "${1:-30}" in
     writes $((now * 10000)) $((minutes * 3)) || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests || status=1
+    cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
     ;;
 esac
 exit $status
