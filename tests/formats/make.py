@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity] [definitions]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -136,6 +136,18 @@ def fill_integrity(node: Node) -> list[str]:
     return ["SELECT count(*) FROM ids", "SELECT nextval('numbers') > 500", "SELECT * FROM loose ORDER BY id"]
 
 
+def fill_definitions(node: Node) -> list[str]:
+    """Stored SQL over row types and enums. The feature bound_routines stores the meanings of routines."""
+    node.sql("""CREATE TYPE spot AS (x int); CREATE TYPE light AS ENUM ('red', 'green');
+        CREATE TABLE site (id int PRIMARY KEY, at spot, shows light); INSERT INTO site VALUES (1, ROW(2), 'red');
+        CREATE VIEW spread AS SELECT (at).*, id FROM site WHERE shows = ANY ('{red}');
+        CREATE TABLE rate (low int CHECK ((ROW(low)::spot).x > 0), high int); INSERT INTO rate VALUES (3, 4);
+        CREATE FUNCTION rates() RETURNS SETOF rate LANGUAGE sql AS 'SELECT * FROM rate';
+        CREATE VIEW highs AS SELECT high FROM rates();
+        CREATE FUNCTION showing(l light DEFAULT 'green'::light) RETURNS bigint RETURN (SELECT count(*) FROM site WHERE shows <> l);""")
+    return ["SELECT * FROM spread", "SELECT * FROM highs", "SELECT showing()"]
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
@@ -169,7 +181,8 @@ def make(binary, kind):
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
-            special = {"application": fill_application, "ingested": fill_ingested, "integrity": fill_integrity}.get(kind)
+            special = {"application": fill_application, "ingested": fill_ingested, "integrity": fill_integrity,
+                       "definitions": fill_definitions}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
@@ -187,7 +200,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "application", "ingested", "integrity"]
+    kinds = ["single", "cluster", "application", "ingested", "integrity", "definitions"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

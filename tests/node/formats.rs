@@ -158,6 +158,22 @@ fn every_fixture_opens_whole() {
 }
 
 #[test]
+fn the_views_of_a_release_keep_their_meaning_when_types_change() {
+    let (folder, expected) = unpack("2-older-definitions.tar.xz");
+    let nodes = start(folder.path(), &expected.nodes);
+    let mut client = nodes[0].connect();
+    for (statement, state) in
+        [("ALTER TABLE rate DROP high", "2BP01"), ("ALTER TYPE spot RENAME ATTRIBUTE x TO z", "0A000")]
+    {
+        assert_eq!(client.batch_execute(statement).unwrap_err().code().unwrap().code(), state, "{statement}");
+    }
+    let changes = "ALTER TYPE spot ADD ATTRIBUTE y text; ALTER TYPE light RENAME VALUE 'red' TO 'stop';
+        ALTER TABLE rate RENAME high TO top; ALTER TABLE rate RENAME low TO high";
+    client.batch_execute(changes).unwrap();
+    assert_eq!(rows(&nodes[0], "SELECT *, showing() FROM spread, highs"), ["2|1|4|1"]);
+}
+
+#[test]
 fn a_refused_start_leaves_a_folder_in_its_format() {
     let (folder, _) = unpack("1-own-records.tar.xz");
     let data = folder.path().join("data");

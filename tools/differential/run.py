@@ -15,6 +15,7 @@ from pathlib import Path
 
 import psycopg
 from answers import QUERIES_PER_SEED, check_queries, connect
+from privileges import check_privileges
 from writes.generator import Generator
 from writes.report import check_writes
 from writes.script import parse
@@ -37,6 +38,7 @@ def main() -> int:
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument('--queries', type=int, default=1000, help='how many queries (default 1000)')
     mode.add_argument('--writes', type=int, metavar='SCRIPTS', help='run so many scripts of writes instead')
+    mode.add_argument('--privileges', action='store_true', help='run the matrix of privileges instead')
     mode.add_argument('--replay', type=Path, nargs='+', metavar='FILE', help='run the scripts of writes in these files instead')
     parser.add_argument('--seed', type=int, default=1,
                         help=f'the first seed (default 1); each gives {QUERIES_PER_SEED} queries or one script')
@@ -49,7 +51,9 @@ def main() -> int:
     except (OSError, ValueError) as error:
         parser.error(str(error))
     distdb, postgres = create_database(arguments.distdb), create_database(arguments.postgres)
-    if arguments.writes is None and not files:
+    if arguments.privileges:
+        passed, failed = check_privileges(distdb[0], postgres[0])
+    elif arguments.writes is None and not files:
         passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries)
     else:
         seeds = range(arguments.seed, arguments.seed + (arguments.writes or 0))
