@@ -13,6 +13,8 @@ mod calls;
 mod impls;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/layers.rs"]
+mod layers;
 #[path = "tidy/length.rs"]
 mod length;
 #[path = "tidy/marks.rs"]
@@ -64,8 +66,42 @@ pub const ROWS: &[(&str, u8)] = &[
 /// Folders of the data layer, which serves SQL and the key-value calls alike and so never imports `sql`.
 pub const WITHOUT_SQL: &[&str] = &["tablet", "control", "kv"];
 
-/// Types that tend to collect every job, with the most files that may have `impl` blocks of them.
-pub const IMPL_FILES_MAX: &[(&str, usize)] = &[("Shard", 3), ("Session", 3), ("Execution", 3)];
+/// The layers inside a folder, lowest first. A module imports from its own layer and from lower ones. `mod` stands for what the
+/// folder's `mod.rs` defines.
+pub const LAYERS: &[(&str, &[&[&str]])] = &[
+    (
+        "sql",
+        &[
+            &["keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
+            &["parse"],
+            &["expr", "plan"],
+            &["execute", "optimize", "point", "spans", "routing"],
+            &["statement", "define", "utility", "copy"],
+            &["bind", "keys"],
+            &["deparse", "explain"],
+            &["system", "edit", "access", "routines", "types"],
+            &["prepare", "prelude", "own_rows", "mod"],
+        ],
+    ),
+    (
+        "coordinator",
+        &[
+            &["state"],
+            &["execution"],
+            &["dml", "jobs"],
+            &["ddl", "vacuum", "partitions", "backup"],
+            &["routines"],
+            &["session", "verify"],
+            &["key_value", "monitor", "access", "mod"],
+        ],
+    ),
+];
+
+/// Modules of `sql` that deal in plans, and so never import `parse`.
+pub const WITHOUT_SYNTAX: &[&str] = &["expr", "plan", "execute", "optimize", "point", "spans", "routing"];
+
+/// The most files that may have inherent `impl` blocks of one type.
+pub const IMPL_FILES_MAX: usize = 3;
 
 /// Folders that are fed and answer: no time, disk, network, randomness or spawned task, so never `env`.
 pub const PURE: &[&str] = &["base", "error", "replication", "cluster", "catalog", "sql"];
@@ -115,11 +151,11 @@ fn the_tree_is_tidy() {
     let mut findings: Vec<Finding> = place::check_tree(root);
     for source in &sources {
         findings.extend(imports::check(source));
+        findings.extend(layers::check(source));
         findings.extend(calls::check(source));
         findings.extend(marks::check(source));
         findings.extend(patterns::check(source));
     }
-    findings.extend(impls::check(&sources));
     findings.extend(words::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));
@@ -129,5 +165,6 @@ fn the_tree_is_tidy() {
 
 /// All that may be over a limit with a reason.
 fn measure(sources: &[Source]) -> Vec<ratchet::Measure> {
-    sources.iter().flat_map(|source| length::measure(source).into_iter().chain(calls::panics(source))).collect()
+    let of_files = sources.iter().flat_map(|source| length::measure(source).into_iter().chain(calls::panics(source)));
+    of_files.chain(impls::measure(sources)).chain(layers::measure(sources)).collect()
 }

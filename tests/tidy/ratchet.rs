@@ -17,6 +17,17 @@ pub struct Measure {
     pub limit: usize,
 }
 
+impl Measure {
+    fn advice(&self) -> String {
+        let Measure { kind, name, value, .. } = self;
+        match *kind {
+            "layer" => "so many files import against the layers of tests/tidy.rs; move what both need down".into(),
+            "impl" => "so many files have impl blocks of it; give the new job to another type or to functions".into(),
+            _ => format!("split it (or, where that reads worse, list it in {FILE}: `{kind} {name} {value} why`)"),
+        }
+    }
+}
+
 #[derive(Clone)]
 struct Exception {
     kind: String,
@@ -68,10 +79,8 @@ fn compare(exceptions: &[Exception], measures: &[Measure]) -> Vec<Finding> {
         let listed = exceptions.iter().find(|e| e.kind == measure.kind && e.name == measure.name);
         let limit = listed.map_or(measure.limit, |exception| exception.limit);
         if measure.value > limit {
-            let message = format!(
-                "{} has {}, at most {limit} allowed: split it (or, where that reads worse, list it in {FILE}: `{} {} {} why`)",
-                measure.name, measure.value, measure.kind, measure.name, measure.value
-            );
+            let message =
+                format!("{} has {}, at most {limit} allowed: {}", measure.name, measure.value, measure.advice());
             findings.push(Finding { path: measure.path.clone(), line: measure.line, rule: "ratchet", message });
         }
     }
