@@ -4,7 +4,7 @@ use crate::{
     base::{
         ids::{ColumnId, TableId},
         lock_mode::LockMode,
-        types::DataType,
+        types::{DataType, DeclaredType},
     },
     catalog,
 };
@@ -46,7 +46,7 @@ pub enum Utility {
     /// PREPARE name (types) AS statement text.
     Prepare {
         name: String,
-        types: Vec<DataType>,
+        types: Vec<DeclaredType>,
         statement: String,
     },
     /// EXECUTE name (literal arguments as SQL expressions).

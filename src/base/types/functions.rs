@@ -88,6 +88,8 @@ pub(crate) enum Order {
     Jsonb,
     /// By a locale, and then by bytes.
     Collated { collation: Collation, is_padded: bool },
+    /// Each field of an anonymous row by its own type. `shape` is the modifier of the row's type.
+    Fields { shape: i32 },
 }
 
 impl Order {
@@ -102,17 +104,20 @@ impl Order {
         }
     }
 
-    /// The order of a type under the C collation. Equality is the same under every collation.
+    /// The order of a type under the C collation, except in the fields of a row. Equality is the same under every collation.
     #[inline]
     pub fn uncollated(data_type: DataType) -> Order {
-        data_type.kind.functions().order
+        match data_type.kind {
+            TypeKind::Record => super::row_order::order_of(data_type),
+            kind => kind.functions().order,
+        }
     }
 
     /// Compares two texts.
     #[inline]
     pub fn compare(self, a: &[u8], b: &[u8]) -> Ordering {
         match self {
-            Order::Natural => a.cmp(b),
+            Order::Natural | Order::Fields { .. } => a.cmp(b),
             Order::Padded => trim_blanks(a).cmp(trim_blanks(b)),
             Order::Caseless => a.iter().map(u8::to_ascii_lowercase).cmp(b.iter().map(u8::to_ascii_lowercase)),
             _ if a == b => Ordering::Equal,
@@ -124,7 +129,7 @@ impl Order {
     #[inline]
     pub fn key(self, text: &[u8]) -> Cow<'_, [u8]> {
         match self {
-            Order::Natural => Cow::Borrowed(text),
+            Order::Natural | Order::Fields { .. } => Cow::Borrowed(text),
             Order::Padded => Cow::Borrowed(trim_blanks(text)),
             Order::Caseless => Cow::Owned(text.to_ascii_lowercase()),
             Order::Jsonb => Cow::Owned(jsonb::sort_key(text)),

@@ -5,17 +5,21 @@
 //! from the catalog, through [`Types`]. A domain is its base type, plus checks that the binder adds.
 
 mod collation;
+mod described;
 mod facts;
 mod functions;
 pub mod interval;
 mod names;
+mod row_order;
 mod shapes;
 mod user;
 
 pub use collation::Collation;
+pub(crate) use described::{describe, described_fields, field_values};
 pub use facts::KINDS;
 pub(crate) use functions::Order;
 pub use names::{format_modifier, kind_from_name};
+pub(crate) use row_order::{compare_fields, comparison_key};
 pub(crate) use user::write_placeholder;
 pub use user::{DeclaredType, EnumLabel, RowField, TypeCatalog, Types, user_array_oid, user_element_oid};
 

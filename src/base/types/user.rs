@@ -3,7 +3,7 @@
 //! Code without a catalog, such as a tablet that reports a duplicate key, writes placeholders in place of names and values.
 //! [`Types::resolve_error`] replaces them before a client sees the message.
 
-use super::{DataType, TypeKind};
+use super::{DataType, Order, TypeKind, described_fields, field_values};
 use crate::{
     base::{
         fiber,
@@ -99,12 +99,14 @@ impl RowField {
         DeclaredType { data_type: self.data_type, domain: self.domain }
     }
 
-    /// Whether a row of these fields prints the same without knowing them.
+    /// Whether a row of these fields prints and compares the same without knowing them.
     pub(crate) fn are_implied(fields: &[RowField]) -> bool {
         fields.iter().enumerate().all(|(position, field)| {
             let kind = field.data_type.kind;
             let is_natural = (TypeKind::Bool..=TypeKind::Uuid).contains(&kind) || kind == TypeKind::Oid;
-            is_natural && *field == RowField::numbered(position, field.data_type)
+            is_natural
+                && Order::of(field.data_type) == Order::Natural
+                && *field == RowField::numbered(position, field.data_type)
         })
     }
 }
@@ -206,6 +208,9 @@ impl Types {
 
     /// The fields of a row value that are not dropped, each with its value.
     pub fn row(&self, data_type: DataType, values: &[Value]) -> Vec<(RowField, Value)> {
+        if let Some(fields) = described_fields(values) {
+            return fields.into_iter().zip(field_values(values).iter().cloned()).collect();
+        }
         let fits = |fields: &Arc<[RowField]>| data_type.kind != TypeKind::Record || fields.len() == values.len();
         let Some(fields) = self.fields(data_type).filter(fits) else {
             let natural = |(at, value): (usize, &Value)| (RowField::numbered(at, value.natural_type()), value.clone());

@@ -8,7 +8,7 @@
 
 use super::{Array, Interval, Value};
 use crate::base::numeric::Numeric;
-use crate::base::types::{DataType, Order};
+use crate::base::types::{DataType, Order, compare_fields, field_values};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
@@ -34,7 +34,7 @@ impl Value {
             (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
             (Value::Oid(a), Value::Oid(b)) => a.cmp(b),
             (Value::Array(a), Value::Array(b)) => compare_arrays(a, b, Value::compare),
-            (Value::Record(a), Value::Record(b)) => compare_rows(a, b),
+            (Value::Record(a), Value::Record(b)) => compare_rows(field_values(a), field_values(b)),
             _ => match (self.rank(), other.rank()) {
                 (Rank::NUMBER, Rank::NUMBER) => compare_numbers(self, other),
                 (a, b) => a.0.cmp(&b.0),
@@ -56,6 +56,7 @@ impl Value {
         match (self, other) {
             (Value::Text(a), Value::Text(b)) => order.compare(a.as_bytes(), b.as_bytes()),
             (Value::Array(a), Value::Array(b)) => compare_arrays(a, b, |a, b| a.compare_by(b, order)),
+            (Value::Record(a), Value::Record(b)) if let Order::Fields { shape } = order => compare_fields(a, b, shape),
             _ => self.compare(other),
         }
     }
@@ -197,6 +198,7 @@ fn compare_rows(a: &[Value], b: &[Value]) -> Ordering {
 
 /// The fields of a row up to the last one that is not NULL.
 pub(crate) fn without_trailing_nulls(fields: &[Value]) -> &[Value] {
+    let fields = field_values(fields);
     &fields[..fields.iter().rposition(|field| !field.is_null()).map_or(0, |last| last + 1)]
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod backend;
 pub(crate) mod batched;
 pub mod catch_up;
 pub(crate) mod current_of;
+pub(crate) mod domains;
 pub mod explain;
 mod followers;
 pub mod gather;

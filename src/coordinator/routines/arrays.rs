@@ -79,6 +79,10 @@ impl<'a> Splice<'a> {
 /// `a[i] := element`. Returns false if the caller has to do it.
 pub fn set_element(frame: &mut Frame<'_>, slot: usize, path: &[Typed], element: &Typed) -> Result<bool> {
     let element_type = frame.get(slot).data_type.element();
+    // The general assignment checks the domains in a converted row.
+    if !element.fits(element_type) && frame.execution.connection.catalog().has_domain(element_type.into()) {
+        return Ok(false);
+    }
     let element = converted(frame, element.clone(), element_type)?;
     let mut subscripts = Vec::with_capacity(path.len());
     for subscript in path {

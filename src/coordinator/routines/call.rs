@@ -3,13 +3,13 @@
 use super::{
     Routines,
     code::{Body, Code, split},
+    conversion::{check_domain, into_result},
     frame::Frame,
     rows::{RowReader, next_of_set},
     values::{Typed, result_of},
 };
 use crate::{
     base::{
-        sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
@@ -26,7 +26,6 @@ use crate::{
     error::{Error, Result},
     fragment::scratch::RowStore,
     sql::{
-        self,
         expr::host::RoutineCall,
         parse::Parsed,
         routines::overloads::{output_fields, resolved},
@@ -149,7 +148,9 @@ async fn run(
     let running = async {
         change_settings(execution.connection, &routine.settings, &mut replaced)?;
         match &code.body {
-            Body::Sql(statements) => run_statements(&mut execution, code, statements, parameters, result).await,
+            Body::Sql(statements) => {
+                run_statements(routines, &mut execution, code, statements, parameters, result).await
+            }
             Body::Program(program) => {
                 let execution = Execution { connection: execution.connection, state: execution.state };
                 let mut frame =
@@ -189,6 +190,7 @@ fn change_settings<'s>(
 
 /// The body of a SQL routine. Its last statement gives the result.
 async fn run_statements(
+    routines: &Routines,
     execution: &mut Execution<'_>,
     code: &Code,
     statements: &[Parsed],
@@ -208,7 +210,8 @@ async fn run_statements(
             }
             let context = execution.context(Vec::new());
             while let Some(row) = reader.next(execution).await? {
-                match result_of(row, result, &context)? {
+                let typed = result_of(row, result, &context)?;
+                match into_result(routines, execution, (routine, result), typed, &context).await? {
                     value if routine.returns_set => rows.push_value(value).await?,
                     value => return Ok(Some(value)),
                 }
@@ -235,34 +238,4 @@ pub fn nothing(result: DataType) -> Value {
 pub fn with_place(error: Error, place: String) -> Error {
     let context = error.context().map_or(place.clone(), |inner| format!("{inner}\n{place}"));
     error.with_context(context)
-}
-
-/// Fails unless a value satisfies the constraints of a domain, if one is given.
-pub async fn check_domain(
-    routines: &Routines,
-    execution: &mut Execution<'_>,
-    typed: &Typed,
-    domain: Option<u32>,
-) -> Result<()> {
-    let Some(domain) = domain else { return Ok(()) };
-    let catalog = execution.connection.catalog();
-    let Some(declared) = catalog.type_of_oid(domain) else {
-        return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {domain} does not exist")));
-    };
-    let text =
-        format!("SELECT $1::{}", sql::types::format_type(&catalog, execution.connection.database, &[], declared));
-    let checking = async {
-        let known = routines
-            .domain_check
-            .take()
-            .filter(|plan| plan.parsed().text == text && plan.parameters() == [typed.data_type]);
-        let plan = match known {
-            Some(plan) => plan,
-            None => nested::plan(execution, &text, &[typed.data_type]).await?,
-        };
-        nested::run(execution, &plan, vec![typed.value.clone()]).await?;
-        routines.domain_check.set(Some(plan));
-        Ok(())
-    };
-    Box::pin(checking).await
 }

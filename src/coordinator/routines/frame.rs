@@ -3,8 +3,9 @@
 use super::{
     Routines,
     arrays::Splice,
-    call::{check_domain, nothing, with_place},
+    call::{nothing, with_place},
     code::{Code, check_parameters, split},
+    conversion::{as_record, check_converted, check_domain, checked_oid},
     rows::RowReader,
     steps::{Flow, run_block},
     values::{Typed, is_row, is_shapeless},
@@ -65,7 +66,7 @@ pub struct Frame<'a> {
 
 impl Slot {
     fn new(typed: Typed) -> Slot {
-        Slot { is_open: is_shapeless(typed.data_type), typed, domain: None, bytes: 0 }
+        Slot { is_open: is_shapeless(typed.data_type), typed: typed.resolved(), domain: None, bytes: 0 }
     }
 }
 
@@ -78,6 +79,9 @@ impl<'a> Frame<'a> {
         result: DataType,
     ) -> Frame<'a> {
         let mut slots: Vec<Slot> = parameters.into_iter().map(Slot::new).collect();
+        for (slot, parameter) in slots.iter_mut().zip(&code.routine.parameters) {
+            slot.domain = parameter.declared.domain;
+        }
         slots.resize_with(program.variables.len(), || Slot::new(Typed::null(DataType::of(TypeKind::Record))));
         slots[program.found] = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
         let (held, rows) =
@@ -130,10 +134,14 @@ impl<'a> Frame<'a> {
     }
 
     /// The values of its OUT parameters, as its result.
-    pub fn outputs(&self) -> Value {
+    pub fn outputs(&mut self) -> Value {
         let routine = &self.code.routine;
         let outputs = routine.parameters.iter().zip(&self.slots).filter(|(parameter, _)| parameter.mode.is_output());
-        let mut values: Vec<Value> = outputs.map(|(_, slot)| slot.typed.value.clone()).collect();
+        let mut value = |slot: &Slot| match slot.is_open {
+            true => as_record(self.execution.connection, &slot.typed),
+            false => slot.typed.value.clone(),
+        };
+        let mut values: Vec<Value> = outputs.map(|(_, slot)| value(slot)).collect();
         if values.len() == 1 && !routine.is_procedure { values.remove(0) } else { Value::Record(values.into()) }
     }
 
@@ -200,9 +208,9 @@ impl<'a> Frame<'a> {
 
     /// Stores a value in a variable or a field, in its type.
     pub async fn assign(&mut self, target: &Target, typed: Typed) -> Result<()> {
-        let slot = &self.slots[target.slot];
+        let (slot, typed) = (&self.slots[target.slot], typed.resolved());
         if !target.fields.is_empty() || !slot.is_open && !typed.fits(slot.typed.data_type) {
-            return self.change(target, |_, _| Ok(typed)).await;
+            return self.change(target, typed.data_type, |_, _| Ok(typed)).await;
         }
         let is_record = !matches!(self.program.variables[target.slot].declared, Declared::Implicit);
         let data_type = match slot.is_open {
@@ -216,16 +224,23 @@ impl<'a> Frame<'a> {
         self.store(target.slot, Typed { value: typed.value, data_type }).await
     }
 
-    /// Replaces the value of a variable or a field by what `change` makes of it.
+    /// Replaces the value of a variable or a field by what `change` makes of it and of a value of the type `from`.
     pub async fn change(
         &mut self,
         target: &Target,
+        from: DataType,
         change: impl FnOnce(Typed, &Context) -> Result<Typed>,
     ) -> Result<()> {
         let (context, old) = (self.context(), self.get(target.slot).clone());
         let (name, data_type) = (self.program.variables[target.slot].name.as_str(), old.data_type);
         let value = old.with_field((name, &target.fields), &context, |field| change(field, &context))?;
-        self.store(target.slot, Typed { value, data_type }).await
+        let typed = Typed { value, data_type };
+        if let Some((field, value)) = typed.field_at(&target.fields, &context) {
+            check_domain(self.routines, &mut self.execution, &value, checked_oid(field.declared())).await?;
+        } else if data_type.kind.is_row() && from != data_type.element() {
+            Box::pin(check_converted(self.routines, &mut self.execution, (from, &typed), &context)).await?;
+        }
+        self.store(target.slot, typed).await
     }
 
     /// Whether the array in a variable may be changed in place: it has been weighed, and no domain has to check it first.

@@ -6,6 +6,7 @@ mod arrays;
 mod call;
 mod code;
 mod command;
+mod conversion;
 mod cursors;
 mod errors;
 mod frame;
@@ -22,6 +23,7 @@ use super::{
     dml::run_change,
     execution::{
         Execution,
+        domains::DomainChecks,
         host::{Runtime, Served},
         kept::Kept,
         nested::{Cursor, TriggerCall},
@@ -43,8 +45,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 pub struct Routines {
     code: code::CodeCache,
     cursors: cursors::Cursors,
-    /// The plan with which a value was last checked against a domain.
-    domain_check: Cell<Option<CachedPlan>>,
+    domain_checks: DomainChecks,
     /// Triggers that are running.
     trigger_depth: Cell<i32>,
 }

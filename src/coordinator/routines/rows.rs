@@ -52,7 +52,8 @@ impl RowReader {
         }
         let cursor = Box::pin(nested::open_for(execution, plan, values, wanted)).await?;
         let fields = &cursor.statement.fields;
-        let (row_type, returns_rows) = (row_type(fields), is_query || !fields.is_empty());
+        let (row_type, returns_rows) =
+            (row_type(fields, &execution.connection.catalog()), is_query || !fields.is_empty());
         Ok(RowReader {
             cursor,
             batch: None,

@@ -1,11 +1,13 @@
 //! Runs the statements of a PL/pgSQL body.
 
 use super::{
-    arrays, cursors, errors,
+    arrays,
+    conversion::into_result,
+    cursors, errors,
     frame::Frame,
     loops::run_loop,
     transactions,
-    values::{Typed, is_row, result_of},
+    values::{Typed, is_row, is_shapeless, result_of},
 };
 use crate::{
     base::{sqlstate::SqlState, value::Value},
@@ -142,20 +144,21 @@ async fn assign(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], valu
     if is_plain && arrays::set_element(frame, target.slot, &path, &typed)? {
         return Ok(());
     }
-    frame.change(target, |whole, context| whole.with_element(path, typed, context)).await
+    frame.change(target, typed.data_type, |whole, context| whole.with_element(path, typed, context)).await
 }
 
 /// The value of RETURN or RETURN NEXT, in the function's type.
 async fn result(frame: &mut Frame<'_>, value: &Sql) -> Result<Value> {
     let (typed, to) = (frame.evaluate(value).await?, frame.result);
-    if typed.fits(to) {
+    let (routine, fits) = (&*frame.code.routine, typed.fits(to));
+    if fits && !is_shapeless(to) && routine.result.domain.is_none() {
         return Ok(typed.value);
     }
     let context = frame.context();
-    let message = match is_row(to) {
+    let message = match is_row(to) && !fits {
         true if !is_row(typed.data_type) => "cannot return non-composite value from function returning composite type",
         true if !typed.has_width_of(to, &context) => "returned record type does not match expected record type",
-        _ => return typed.into_type(to, &context),
+        _ => return Box::pin(into_result(frame.routines, &mut frame.execution, (routine, to), typed, &context)).await,
     };
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }
@@ -164,7 +167,9 @@ async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
     let (mut reader, context) = (cursors::open_query(frame, rows).await?, frame.context());
     frame.row_count = 0;
     while let Some(row) = reader.next(&mut frame.execution).await? {
-        frame.rows.push_value(result_of(row, frame.result, &context)?).await?;
+        let (typed, to) = (result_of(row, frame.result, &context)?, (&*frame.code.routine, frame.result));
+        let value = into_result(frame.routines, &mut frame.execution, to, typed, &context).await?;
+        frame.rows.push_value(value).await?;
         frame.row_count += 1;
     }
     frame.set_found(frame.row_count > 0);

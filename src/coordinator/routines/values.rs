@@ -2,11 +2,13 @@
 
 use crate::{
     base::{
+        ids::TableId,
         sqlstate::SqlState,
         text,
-        types::{DataType, RowField, TypeKind},
+        types::{DataType, RowField, TypeKind, described_fields, field_values},
         value::Value,
     },
+    catalog::Catalog,
     error::{Error, Result},
     sql::{
         expr::{
@@ -54,6 +56,22 @@ impl Typed {
     /// A row of a statement.
     pub fn row(row_type: DataType, values: Vec<Value>) -> Typed {
         Typed { value: Value::Record(values.into()), data_type: row_type }
+    }
+
+    /// The same with the type that a row of type `record` describes.
+    pub fn resolved(self) -> Typed {
+        let Value::Record(row) = &self.value else { return self };
+        match described_fields(row) {
+            Some(fields) => Typed::row(DataType::record(fields), field_values(row).to_vec()),
+            None => self,
+        }
+    }
+
+    /// The field at the end of a path; `None` for an empty path.
+    pub fn field_at(&self, path: &[String], context: &Context) -> Option<(RowField, Typed)> {
+        let (name, rest) = path.split_first()?;
+        let found = self.fields(context).into_iter().find(|(field, _)| field.name == *name)?;
+        if rest.is_empty() { Some(found) } else { found.1.field_at(rest, context) }
     }
 
     /// Its output form; `None` for NULL.
@@ -154,18 +172,25 @@ impl Typed {
     }
 }
 
-/// The type of a statement's rows.
-pub fn row_type(fields: &[Field]) -> DataType {
-    DataType::record(fields.iter().map(|field| RowField::new(field.name.clone(), field.data_type)).collect())
+/// The type of a statement's rows. A column of a table keeps its domain.
+pub fn row_type(fields: &[Field], catalog: &Catalog) -> DataType {
+    let domain = |(oid, number): (u32, u16)| {
+        catalog.table(TableId(oid))?.columns.get(usize::from(number).checked_sub(1)?)?.domain
+    };
+    let field = |field: &Field| RowField {
+        domain: field.origin.and_then(domain),
+        ..RowField::new(field.name.clone(), field.data_type)
+    };
+    DataType::record(fields.iter().map(field).collect())
 }
 
-/// A statement's row as a function's result: its only column, or else all of them.
-pub fn result_of(row: Typed, to: DataType, context: &Context) -> Result<Value> {
+/// A statement's row as the value that becomes a function's result: its only column, or else all of them.
+pub fn result_of(row: Typed, to: DataType, context: &Context) -> Result<Typed> {
     let mut fields = row.fields(context);
     let is_whole = |only: &Typed| !is_row(to) || is_row(only.data_type) && only.has_width_of(to, context);
     match fields.pop() {
-        Some((_, only)) if fields.is_empty() && is_whole(&only) => only.into_type(to, context),
-        _ if is_row(to) && row.has_width_of(to, context) => row.into_type(to, context),
+        Some((_, only)) if fields.is_empty() && is_whole(&only) => Ok(only),
+        _ if is_row(to) && row.has_width_of(to, context) => Ok(row),
         _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "structure of query does not match function result type")
             .with_detail("The number of returned columns does not match the expected column count.")),
     }

@@ -2,7 +2,10 @@
 
 use super::{Session, statements::Definition};
 use crate::{
-    base::{sqlstate::SqlState, types::DataType},
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeCatalog},
+    },
     coordinator::execution::plan::{CachedPlan, check_types},
     error::{Error, Result},
     sql::{
@@ -26,6 +29,8 @@ pub struct Prepared {
     /// What its tree and plan take, if it is kept.
     _memory: Option<Held>,
     was_run: Cell<bool>,
+    /// The numbers and type oids of the parameters that were declared with user-defined types, whose domains each run checks.
+    pub(super) user_types: Vec<(usize, u32)>,
     pub(super) tracked: super::activity::Tracked,
 }
 
@@ -44,6 +49,10 @@ impl Prepared {
     ) -> Result<Prepared> {
         let plan = CachedPlan::new(&session.connection, parsed, parameter_oids, fixes_clock).await?;
         let mut prepared = Prepared::of(session, plan)?;
+        let connection = &session.connection;
+        let is_user_type = |oid: u32| connection.catalog().database_of_type(oid) == Some(connection.database);
+        prepared.user_types =
+            parameter_oids.iter().copied().enumerate().filter(|(_, oid)| is_user_type(*oid)).collect();
         if !prepared.forwards {
             prepared.plan.fix_fields(prepared.fields.clone());
         }
@@ -57,6 +66,7 @@ impl Prepared {
             prepared.check_fields(&definition.fields)?;
             prepared.plan.fix_fields(prepared.fields.clone());
         }
+        prepared.user_types.clone_from(&definition.user_types);
         prepared.tracked.history = definition.history.clone();
         Ok(prepared)
     }
@@ -96,6 +106,7 @@ impl Prepared {
             forwards,
             _memory: None,
             was_run: Cell::new(false),
+            user_types: Vec::new(),
             tracked: super::activity::Tracked::new(session),
         })
     }

@@ -24,6 +24,7 @@ use crate::{
         },
         execution::{
             catch_up::{current_plan, visible_plan},
+            domains::check_parameters,
             explain::run_explain,
             gather::Query,
             kept::Kept,
@@ -69,12 +70,12 @@ pub enum Run {
 impl Session {
     /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
-        (self.run, self.state.ops) = (Run::None, Default::default());
-        self.state.has_ended_transaction = None;
-        // Those of deferred triggers.
-        self.state.take_cursors();
+        self.forget_last_statement();
         after_lock::before_statement(self, &prepared).await?;
         self.connection.start_statement();
+        if !prepared.user_types.is_empty() {
+            Box::pin(check_parameters(&mut self.execution(), &prepared.user_types, &values)).await?;
+        }
         if !self.state.ahead.queries.is_empty()
             && let Some(started) = Box::pin(lookahead::answer(self, &prepared, &values)).await?
         {
@@ -137,6 +138,13 @@ impl Session {
                 statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
             }
         }
+    }
+
+    fn forget_last_statement(&mut self) {
+        (self.run, self.state.ops) = (Run::None, Default::default());
+        self.state.has_ended_transaction = None;
+        // Those of deferred triggers.
+        self.state.take_cursors();
     }
 
     /// The error of an attempt, or the conflict that may have caused it.

@@ -24,6 +24,7 @@ const SMALL_BYTES: usize = 64 << 10;
 pub(super) struct Definition {
     pub plan: Rc<Cached<Prepared>>,
     pub parameters: Vec<DataType>,
+    pub user_types: Vec<(usize, u32)>,
     pub fields: Rc<[Field]>,
     pub returns_rows: bool,
     pub history: Rc<History>,
@@ -69,6 +70,7 @@ pub(super) fn insert(session: &mut Session, name: &str, prepared: Prepared) -> R
         _memory: charge(own)?,
         plan: if is_oversized { Cached::pinned(prepared.clone()) } else { memory.cache(prepared.clone()) },
         parameters: prepared.parameters().to_vec(),
+        user_types: prepared.user_types.clone(),
         fields,
         returns_rows: prepared.returns_rows(),
         history: prepared.tracked.history.clone(),

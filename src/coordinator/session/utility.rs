@@ -321,7 +321,8 @@ async fn execute_prepared(
     if let Some(sql::utility::Enclosing { before, after, .. }) = within {
         // The text may end in a comment.
         let parsed = session.parse_one(&format!("{before} {}\n{after}", prepared.parsed().text)).await?;
-        let oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();
+        let mut oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();
+        prepared.user_types.iter().for_each(|&(number, oid)| oids[number] = oid);
         prepared = Rc::new(Box::pin(Prepared::new(session, parsed, &oids)).await?);
     } else {
         execute.check_fields(prepared.fields())?;

@@ -3,6 +3,7 @@
 use super::{
     Binder,
     call::AGGREGATE_BASE,
+    collation::collated_type,
     compare::unnested,
     grouping_sets::{self, SET_NUMBER, Set, SetBinding},
     position::Start,
@@ -18,7 +19,7 @@ use crate::{
         names,
         parse::query_syntax::DISTINCT_SETS,
         plan::{
-            expressions::{column, data_type, of_aggregate, walk},
+            expressions::{column, of_aggregate, walk},
             logical::Logical,
         },
     },
@@ -38,6 +39,10 @@ pub(super) struct Grouping {
     of_column: BTreeMap<usize, usize>,
     /// The groups that are more than a column.
     computed: Vec<usize>,
+    /// For each group, the output column by which it was first named.
+    first_outputs: BTreeMap<usize, usize>,
+    /// Output columns that repeat the expression of a group, each with a group of its own.
+    pub aliases: BTreeMap<usize, usize>,
 }
 
 impl Grouping {
@@ -53,6 +58,18 @@ impl Grouping {
         }
         self.groups.push(group);
         self.groups.len() - 1
+    }
+
+    /// The same for an output column in grouping sets, where a set may have one of two columns with the same expression.
+    pub fn add_output(&mut self, group: Expr, output: usize) -> usize {
+        let first = self.add(group);
+        if *self.first_outputs.entry(first).or_insert(output) == output {
+            return first;
+        }
+        *self.aliases.entry(output).or_insert_with(|| {
+            self.groups.push(self.groups[first].clone());
+            self.groups.len() - 1
+        })
     }
 
     /// Whether every grouping set has an expression.
@@ -96,7 +113,7 @@ impl Grouping {
             return;
         }
         if let Some(group) = self.find(expr) {
-            *expr = column(group, data_type(expr));
+            *expr = column(group, collated_type(expr));
             return;
         }
         for child in expr.children_mut() {
@@ -136,8 +153,13 @@ impl Binder<'_> {
         Ok(Grouping { sets: Some(sets).filter(|sets| sets.len() > 1), ..grouping })
     }
 
-    /// One of them: the number or name of an output column, or an expression over FROM.
-    pub(super) fn group(&mut self, tree: &ast::Expr, outputs: &[Output], namespace: &Namespace) -> Result<Expr> {
+    /// One of them: the number or name of an output column, or an expression over FROM. Also gives that output column.
+    pub(super) fn group(
+        &mut self,
+        tree: &ast::Expr,
+        outputs: &[Output],
+        namespace: &Namespace,
+    ) -> Result<(Expr, Option<usize>)> {
         let span = tree.start();
         let scope = Scope { namespace, clause: Clause::GroupBy };
         let chosen = match unnested(tree) {
@@ -152,7 +174,7 @@ impl Binder<'_> {
             let aggregates = self.aggregates.take();
             let bound = self.expression(tree, scope).and_then(|bound| self.settle(bound, span));
             self.aggregates = aggregates;
-            return bound;
+            return Ok((bound?, None));
         };
         let expression = outputs[output].expression.clone();
         if has_call_of(&expression, AGGREGATE_BASE) || has_call_of(&expression, GROUPING_BASE) {
@@ -161,7 +183,7 @@ impl Binder<'_> {
         if has_call_of(&expression, WINDOW_BASE) {
             return Err(self.error(SqlState::WINDOWING_ERROR, "window functions are not allowed in GROUP BY", span));
         }
-        Ok(expression)
+        Ok((expression, Some(output)))
     }
 
     /// The output column with a name; an error if several different ones have it.

@@ -2,6 +2,7 @@
 
 use super::{
     Binder,
+    anonymous_rows::comparable,
     call::{AGGREGATE_BASE, CallParts},
     position::Start,
     scope::{Clause, Scope},
@@ -94,7 +95,12 @@ impl Binder<'_> {
                 self.require_equality(to, tree.start())?;
             }
             is_argument.iter_mut().zip(&keys).for_each(|(found, key)| *found |= argument.is_same(&key.expression));
-            arguments.push(argument);
+            let is_only_compared = distinct && name == "count";
+            arguments.push(if is_only_compared {
+                comparable(argument, false, self.context.catalog)?
+            } else {
+                argument
+            });
         }
         if distinct && is_argument.contains(&false) {
             let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
@@ -110,6 +116,7 @@ impl Binder<'_> {
                 |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
             keys = arguments.iter().map(key).collect();
         }
+        self.collate_keys(&mut keys)?;
         let data_type = self.derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);

@@ -4,7 +4,7 @@ use super::{
     Binder, arguments,
     composite::Argument,
     position::Start,
-    scope::{Scope, nearest},
+    scope::{Clause, Scope, nearest},
     share::Shared,
 };
 use crate::{
@@ -89,7 +89,14 @@ impl Binder<'_> {
             return self.within_aggregate(&name, scope, span, |binder| binder.aggregate_of(&name, &parts, scope, span));
         }
         let bound = self.scalar_call((schema.as_deref(), &name), parts, scope, span)?;
-        self.take_set_call(bound, scope, span)
+        let bound = self.take_set_call(bound, scope, span)?;
+        // FROM checks the rows of its set-returning functions.
+        let is_source = scope.clause == Clause::FromFunction && super::set_calls::has_set_call(&bound);
+        if is_source || !super::json_domains::populates_row(&bound) {
+            return Ok(bound);
+        }
+        let declared = DeclaredType::from(bound.data_type());
+        self.enforce_domains(bound, declared)
     }
 
     pub(super) fn call_parts<'t>(&self, call: &'t ast::Function) -> Result<CallParts<'t>> {
@@ -398,7 +405,7 @@ impl Binder<'_> {
         operator::comparison("=", left, right).map_err(|error| self.at(error, span))
     }
 
-    /// An ORDER BY key of an aggregate call.
+    /// An ORDER BY key of an aggregate call or a window, before [`Binder::collate_keys`].
     pub(super) fn sort_key_of(&mut self, key: &ast::OrderByExpr, scope: Scope<'_>) -> Result<SortKey> {
         // `sort_options` takes care of the others.
         let ast::OrderByExpr { expr, options: _, with_fill: _ } = key;
@@ -406,7 +413,6 @@ impl Binder<'_> {
         let expression = self.settle(bound, expr.start())?;
         self.require_ordering(data_type(&expression), expr.start())?;
         let (descending, nulls_first) = self.sort_options(key)?;
-        let expression = self.sort_key(expression.clone(), &expression)?;
         Ok(SortKey { expression, descending, nulls_first })
     }
 

@@ -217,6 +217,12 @@ impl Binder<'_> {
         Ok(expr)
     }
 
+    /// Converts one of the values that meet in a column or a result.
+    pub(super) fn in_common_type(&mut self, expr: Expr, common: DataType, span: Span) -> Result<Expr> {
+        let converted = self.implicit(expr, common, span)?;
+        super::anonymous_rows::described(converted, common, self.context)
+    }
+
     /// Converts all to their common type.
     pub(super) fn unify(&mut self, exprs: Vec<(Expr, Span)>, place: &str) -> Result<(Vec<Expr>, DataType)> {
         let types: Vec<DataType> = exprs.iter().map(|(expr, _)| data_type(expr)).collect();
@@ -229,7 +235,7 @@ impl Binder<'_> {
             return Err(self.no_common_type(place, first, second, span));
         };
         let converted: Result<Vec<Expr>> =
-            exprs.into_iter().map(|(expr, span)| self.implicit(expr, common, span)).collect();
+            exprs.into_iter().map(|(expr, span)| self.in_common_type(expr, common, span)).collect();
         Ok((converted?, common))
     }
 

@@ -5,6 +5,7 @@
 
 use super::{
     Binder,
+    anonymous_rows::comparable,
     rows::{integer_literal, internal_call},
 };
 use crate::{
@@ -16,7 +17,9 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{Comparison, Expr, comparable::is_incomparable, function::type_name},
-        names, types,
+        names,
+        plan::SortKey,
+        types,
     },
 };
 use sqlparser::{
@@ -48,8 +51,16 @@ impl Binder<'_> {
     pub(super) fn sort_key(&mut self, key: Expr, source: &Expr) -> Result<Expr> {
         match derive(source)?.decided()?.filter(|collation| collation.locale().is_some()) {
             Some(collation) => collation_key(key, collation),
-            None => Ok(key),
+            None => comparable(key, true, self.context.catalog),
         }
+    }
+
+    /// Makes keys sort by the collations of their expressions.
+    pub(super) fn collate_keys(&mut self, keys: &mut [SortKey]) -> Result<()> {
+        for key in keys {
+            key.expression = self.sort_key(key.expression.clone(), &key.expression)?;
+        }
+        Ok(())
     }
 
     /// The type of a result, with the collation that its operands give it.
@@ -168,6 +179,21 @@ fn derive(expr: &Expr) -> Result<Derivation> {
 
 fn derive_from<'e>(operands: impl IntoIterator<Item = &'e Expr>) -> Result<Derivation> {
     operands.into_iter().try_fold(Derivation::Default, |so_far, operand| so_far.merge(derive(operand)?))
+}
+
+/// The type of a column that stands for an expression, whose operands then no longer give it their collation.
+pub(super) fn collated_type(expr: &Expr) -> DataType {
+    match derive(expr) {
+        Ok(Derivation::Implicit(collation) | Derivation::Explicit(collation)) => {
+            with_collation(expr.data_type(), collation)
+        }
+        _ => expr.data_type(),
+    }
+}
+
+/// The type without its length or precision, but with its collation.
+pub(super) fn without_length(data_type: DataType) -> DataType {
+    data_type.collation().map_or(data_type.bare(), |collation| with_collation(data_type.bare(), collation))
 }
 
 /// A value needs no declared length, so one that leaves no room for the collation is dropped.

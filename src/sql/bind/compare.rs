@@ -1,11 +1,18 @@
 //! Comparisons, of rows too, and IN.
 
-use super::{Binder, expression::operator_symbol, position::Start, scope::Scope, share::Shared};
+use super::{
+    Binder,
+    anonymous_rows::{comparable, described, is_named_row, live_fields},
+    expression::operator_symbol,
+    position::Start,
+    scope::Scope,
+    share::Shared,
+};
 use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, Order, TypeKind},
     },
     error::Result,
     sql::{
@@ -63,7 +70,11 @@ impl Binder<'_> {
         fiber::charge(RESOLVE_UNITS);
         let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
         let common = common.map_err(|error| self.at(error, span))?;
-        let sides = [self.side(left, common)?, self.side(right, common)?];
+        let mut sides = [self.side(left, common)?, self.side(right, common)?];
+        if common.kind.is_row() {
+            let [left, right] = sides.map(|side| self.row_side(side, common, comparison));
+            sides = [left?, right?];
+        }
         let [left, right] = self.collated_sides(comparison, sides, span)?;
         Ok((left, right))
     }
@@ -75,6 +86,18 @@ impl Binder<'_> {
             return Ok(side.0);
         }
         self.implicit(side.0, common, side.1)
+    }
+
+    /// A side that is a row, with its fields where the other side has them, and with the types that comparing them needs.
+    fn row_side(&self, row: Expr, common: DataType, comparison: Comparison) -> Result<Expr> {
+        let (from, catalog) = (data_type(&row), self.context.catalog);
+        if is_named_row(common) {
+            comparable(row, !matches!(symbol(comparison), "=" | "<>"), catalog)
+        } else if Order::of(from) == Order::Natural {
+            live_fields(row, catalog)
+        } else {
+            described(row, common, self.context)
+        }
     }
 
     fn compare_rows(
@@ -154,6 +177,10 @@ impl Binder<'_> {
     /// looks for a common type only among constants.
     fn list_type(&self, operand: &Expr, items: &[(Expr, Span)]) -> Option<DataType> {
         if matches!(operand, Expr::Row(_)) {
+            return None;
+        }
+        let is_other_row = |item: DataType| is_named_row(item) && item != data_type(operand);
+        if data_type(operand).kind.is_row() && items.iter().any(|(item, _)| is_other_row(data_type(item))) {
             return None;
         }
         let common = self.member_type(data_type(operand), items).ok()?;
@@ -237,7 +264,10 @@ impl Binder<'_> {
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
         let element = if is_unknown(right_type) { right_type } else { right_type.element() };
-        let common = operator::comparison(symbol(comparison), left_type, element);
+        // As an anonymous row it is converted to the type of the elements, whose dropped fields may be others.
+        let is_other_row = is_named_row(element) && element != left_type;
+        let bound = if is_other_row { live_fields(bound, self.context.catalog)? } else { bound };
+        let common = operator::comparison(symbol(comparison), data_type(&bound), element);
         let common = common.map_err(|error| self.at(error, span))?;
         let left = self.side((bound, span), common)?;
         let array_type = DataType { array: true, ..common };

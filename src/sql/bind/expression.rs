@@ -152,6 +152,8 @@ impl Binder<'_> {
     fn is_null(&mut self, operand: &ast::Expr, negated: bool, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(operand, scope)?;
         let bound = self.settle(bound, operand.start())?;
+        // Dropped and missing fields are NULL, which matters only to IS NOT NULL.
+        let bound = if negated { super::anonymous_rows::live_fields(bound, self.context.catalog)? } else { bound };
         Ok(Expr::IsNull { operand: Box::new(bound), negated })
     }
 

@@ -3,6 +3,7 @@
 use super::{
     Binder,
     from::Source,
+    json_domains::{domain_condition, populates_row},
     rows::field_origin,
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
     set_calls::{has_set_call, set_call},
@@ -54,6 +55,8 @@ struct BoundCall {
     name: String,
     /// The name of its only OUT parameter or defined column, if it does not return rows.
     column: Option<String>,
+    /// The fields of its results that it fills without checking their domains.
+    unchecked: Vec<RowField>,
     span: Span,
 }
 
@@ -130,8 +133,10 @@ impl Binder<'_> {
         let table = alias.map_or(name, names::fold);
 
         let (mut outputs, is_alone) = (Vec::new(), bound.len() == 1);
-        for (position, BoundCall { call, name, column: named, span }) in bound.iter().enumerate() {
+        let mut checks = Vec::new();
+        for (position, BoundCall { call, name, column: named, unchecked, span }) in bound.iter().enumerate() {
             let value = column(position, call.data_type);
+            checks.extend(domain_condition(self, &value, unchecked)?);
             match named {
                 None if is_row(call.data_type) => {
                     // Only the record and the trace may take such a field for a column of its type's table.
@@ -165,7 +170,10 @@ impl Binder<'_> {
 
         let calls = SetFunctions::of(bound.into_iter().map(|bound| bound.call).collect());
         let plan = self.function_rows(SetFunctions { has_ordinality: functions.has_ordinality, ..calls })?;
-        Ok(((plan.projected(outputs.into_iter().map(|(_, value, _)| value).collect()), namespace), span))
+        Ok((
+            (plan.filtered(checks).projected(outputs.into_iter().map(|(_, value, _)| value).collect()), namespace),
+            span,
+        ))
     }
 
     /// The alias and the names that it gives the columns. Where it gives them types too, they become the call's definitions.
@@ -212,14 +220,18 @@ impl Binder<'_> {
             true if is_record && self.context.catalog.row_fields(data_type).is_none() => {
                 "a column definition list is required for functions returning \"record\""
             }
-            true => return Ok(BoundCall { call: set_call(bound), name, column, span }),
+            true => {
+                let fields = self.context.catalog.row_fields(data_type).filter(|_| populates_row(&bound));
+                let unchecked = fields.unwrap_or_default().to_vec();
+                return Ok(BoundCall { call: set_call(bound), name, column, unchecked, span });
+            }
             false if has_parameters => "a column definition list is redundant for a function with OUT parameters",
             false if !is_record => "a column definition list is only allowed for functions returning \"record\"",
             false => {
                 let fields = self.defined_fields(called, data_type)?;
                 column = Some(&fields[..]).filter(|_| needs_columns).and_then(only_name);
-                define_columns(&mut bound, fields, needs_columns);
-                return Ok(BoundCall { call: set_call(bound), name, column, span });
+                define_columns(&mut bound, fields.clone(), needs_columns);
+                return Ok(BoundCall { call: set_call(bound), name, column, unchecked: fields, span });
             }
         };
         Err(self.error(SqlState::SYNTAX_ERROR, message, span))
@@ -235,7 +247,8 @@ impl Binder<'_> {
                 let message = format!("column name \"{name}\" specified more than once");
                 return Err(self.error(SqlState::DUPLICATE_COLUMN, message, written.span));
             }
-            fields.push(RowField::new(name, self.declared_type(data_type)?.data_type));
+            let declared = self.declared_type(data_type)?;
+            fields.push(RowField { domain: declared.domain, ..RowField::new(name, declared.data_type) });
         }
         let kinds = |fields: &[RowField]| -> Vec<_> {
             fields.iter().map(|it| (it.data_type.kind, it.data_type.array)).collect()

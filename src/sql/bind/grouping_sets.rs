@@ -111,9 +111,13 @@ impl SetBinding<'_, '_> {
                 set.extend(fiber::recurse(|| self.set(parts))?);
                 continue;
             }
-            let group = self.binder.group(tree, self.outputs, self.namespace)?;
+            let (group, named) = self.binder.group(tree, self.outputs, self.namespace)?;
             self.binder.require_equality(group.data_type(), tree.start())?;
-            set.insert(self.grouping.add(group));
+            let output = || named.or_else(|| self.outputs.iter().position(|output| output.expression.is_same(&group)));
+            set.insert(match self.binder.select.has_grouping_sets.then(output).flatten() {
+                Some(output) => self.grouping.add_output(group, output),
+                None => self.grouping.add(group),
+            });
         }
         Ok(set)
     }

@@ -4,6 +4,7 @@ use super::{
     Binder, Bound, Returning,
     constraint::located,
     from::Source,
+    key_shift::{KeyShift, key_shift},
     locking::{in_key_order, is_one_row},
     scope::{Clause, Scope},
     target::Target,
@@ -45,14 +46,20 @@ enum RowOrder {
     Any,
     /// Each row is locked before the next is computed, and equal statements must wait in the same order.
     ByStoredKey,
-    /// `SET k = k - 1` frees each key before the next row takes it.
+    /// The nearest to the order of insertion, in which PostgreSQL's rows free and take their keys.
     ByPrimaryKey,
+    /// By the column at this place, so that `SET k = k - 1` frees each key before the next row takes it.
+    ByColumn(usize),
 }
 
 /// Sorts the rows of a table, which the plan's columns begin with.
 fn in_primary_key_order(plan: Logical, table: &Table) -> Logical {
-    let types = plan.types();
     let places = table.key_positions().filter_map(|key| table.readable_columns().position(|(at, _)| at == key));
+    sorted_by(plan, places)
+}
+
+fn sorted_by(plan: Logical, places: impl Iterator<Item = usize>) -> Logical {
+    let types = plan.types();
     let keys =
         places.map(|place| SortKey { expression: column(place, types[place]), descending: false, nulls_first: false });
     Logical::Sort { input: Box::new(plan), keys: keys.collect() }
@@ -79,6 +86,12 @@ impl Modification {
         }
     }
 
+    /// How it shifts a unique key, if it may do so in several rows.
+    fn key_shift(&self, table: &Table) -> Option<KeyShift> {
+        key_shift(table, self.assignments.as_ref()?)
+            .filter(|_| !is_one_row(&self.rows.clone().filtered(self.condition.clone())))
+    }
+
     /// Whether rows may leave their primary keys.
     fn moves_rows(&self, table: &Table) -> bool {
         let assigned = self.assignments.as_ref();
@@ -94,6 +107,7 @@ impl Modification {
         let plan = match order {
             RowOrder::ByStoredKey if !is_one_row(&plan) => in_key_order(plan, own - 1..own),
             RowOrder::ByPrimaryKey if !is_one_row(&plan) => in_primary_key_order(plan, table),
+            RowOrder::ByColumn(place) if !is_one_row(&plan) => sorted_by(plan, std::iter::once(place)),
             _ => plan,
         };
         let kept = if returning.is_some() { plan.width() } else { own };
@@ -264,8 +278,11 @@ impl Binder<'_> {
     fn row_order(&self, target: &Target, change: &Modification) -> RowOrder {
         let Some(assignments) = &change.assignments else { return RowOrder::Any };
         // A join may bring an order of its own.
-        let order = if change.moves_rows(&target.table) && matches!(change.rows, Logical::Scan { .. }) {
-            RowOrder::ByPrimaryKey
+        let (shift, is_scan) = (change.key_shift(&target.table), matches!(change.rows, Logical::Scan { .. }));
+        let order = if let Some(KeyShift::Down(place)) = shift {
+            RowOrder::ByColumn(place)
+        } else if is_scan && (shift.is_some() || change.moves_rows(&target.table)) {
+            if target.table.primary_key.is_some() { RowOrder::ByPrimaryKey } else { RowOrder::ByStoredKey }
         } else if self.calls_in(assignments.iter().map(|(_, value)| value)) == RoutineCalls::Volatile {
             RowOrder::ByStoredKey
         } else {
@@ -290,6 +307,7 @@ impl Binder<'_> {
             && !self.may_write(change.expressions())
             && is_local_change(table, event)
             && !is_under_cursor
+            && change.key_shift(table).is_none()
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }
 

@@ -6,6 +6,7 @@ use super::{
     clauses::{RowLimit, Tail},
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
+    set_calls::has_set_call,
     window::numbered,
 };
 use crate::{
@@ -58,6 +59,18 @@ pub(super) struct Arrangement {
 }
 
 impl Arrangement {
+    /// Whether DISTINCT ON chooses its rows before set-returning functions multiply them. PostgreSQL does that if it sorts the
+    /// rows for ORDER BY, and no key needs such a function.
+    pub fn precedes_set_calls(&self, outputs: &[Output]) -> bool {
+        let returns_set = |item: &SortItem| match &item.by {
+            SortBy::Output(output) => has_set_call(&outputs[*output].expression),
+            SortBy::Expression(expression) => has_set_call(expression),
+        };
+        !self.distinct_on.is_empty()
+            && !self.order.is_empty()
+            && !self.order.iter().chain(&self.distinct_on).any(returns_set)
+    }
+
     /// The expressions of a select list, and the keys that are not in it.
     pub fn expressions_with<'e>(&'e mut self, outputs: &'e mut [Output]) -> Vec<&'e mut Expr> {
         let keys = self.order.iter_mut().chain(&mut self.distinct_on).filter_map(|item| match &mut item.by {
@@ -174,7 +187,7 @@ impl Binder<'_> {
         let distinct_on = self.sort_keys(distinct_on, &mut projected, false)?;
         let keys = self.with_distinct_keys(&order, &distinct_on)?;
         let is_early = |place: usize| is_distinct || keys.is_empty() || keys.iter().any(|(key, _)| *key == place);
-        let shown = postponed(&mut projected, fields.len(), is_early);
+        let mut shown = postponed(&mut projected, fields.len(), is_early);
 
         let mut plan = plan.projected(projected);
         if is_distinct {
@@ -187,6 +200,7 @@ impl Binder<'_> {
         if !distinct_on.is_empty() {
             let (all, number) = numbered(plan, WindowFunction::RowNumber, only_keys(distinct_on), Vec::new());
             plan = all.filtered(vec![compared(number, Comparison::Equal, count(1))]);
+            plan = self.unfolded(plan, shown.iter_mut().collect())?;
         }
         if let Some(most) = limit.take_if(|_| with_ties) {
             let (tied, left) = with_ties_of(plan, only_keys(order), most, offset.clone());
@@ -296,12 +310,13 @@ fn compared(left: Expr, operator: Comparison, right: Expr) -> Expr {
 }
 
 /// The first `width` values of a projection, over its output. Subqueries and functions of the coordinator move there unless they
-/// are needed early, so that they run in the order of the sort, and only for the rows that a LIMIT leaves.
+/// are needed early, so that they run in the order of the sort, and only for the rows that a LIMIT leaves. So do the
+/// set-returning calls that are left.
 fn postponed(projected: &mut Vec<Expr>, width: usize, is_early: impl Fn(usize) -> bool) -> Vec<Expr> {
     let mut shown = Vec::with_capacity(width);
     for place in 0..width {
         let data_type = projected[place].data_type();
-        if is_early(place) || !needs_coordinator(&projected[place]) {
+        if is_early(place) || !(needs_coordinator(&projected[place]) || has_set_call(&projected[place])) {
             shown.push(column(place, data_type));
             continue;
         }

@@ -21,7 +21,7 @@ use crate::{
     error::Result,
     sql::{
         expr::{
-            Aggregate, Expr,
+            Aggregate, Comparison, Expr,
             function::{self, AggregateFunction, Function},
             registry::{self, Kind},
             resolve::{Failure, select},
@@ -105,17 +105,15 @@ impl Binder<'_> {
         let collected = self.within_aggregate(name, scope, span, |binder| {
             let mut keys = Vec::new();
             for key in within_group {
-                let (descending, nulls_first) = binder.sort_options(key)?;
-                let expression = binder.expression(&key.expr, scope)?;
-                let expression = binder.settle(expression, key.expr.start())?;
-                binder.require_ordering(expression.data_type(), key.expr.start())?;
-                keys.push(SortKey { expression, descending, nulls_first });
+                keys.push(binder.sort_key_of(key, scope)?);
             }
             let direct = &finalizer.insert(binder.finalizer(name, direct, &mut keys, span)?).arguments;
             let filter =
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
             let direct = binder.is_same_in_rows(direct, &keys).then_some(&direct[..]);
-            Ok(collecting(name, direct, keys, filter.transpose()?))
+            let mut aggregate = collecting(name, direct, keys, filter.transpose()?);
+            binder.collate_keys(&mut aggregate.order_by)?;
+            Ok(aggregate)
         })?;
         let Some(Finalizer { function, mut arguments, data_type }) = finalizer else { return Ok(collected) };
         arguments.push(collected);
@@ -132,11 +130,13 @@ impl Binder<'_> {
             false => Err(Failure::None),
         };
         let resolved = resolved.map_err(|failure| self.at(function::unresolved(name, &types, failure), span))?;
+        let data_type = self.derived_type(resolved.result, keys.iter().map(|key| &key.expression))?;
         let mut arguments = Vec::new();
         if is_hypothetical {
             for (value, key) in direct.into_iter().zip(keys) {
                 let (pair, _) = self.unify(vec![(key.expression.clone(), span), (value, span)], "WITHIN GROUP")?;
-                let Ok([expression, value]) = <[Expr; 2]>::try_from(pair) else { continue };
+                let Ok(pair) = <[Expr; 2]>::try_from(pair) else { continue };
+                let [expression, value] = self.collated_sides(Comparison::Less, pair, span)?;
                 key.expression = expression;
                 let flags = [key.descending, key.nulls_first].map(|flag| literal(Value::Bool(flag), TypeKind::Bool));
                 arguments.extend([value].into_iter().chain(flags));
@@ -149,6 +149,6 @@ impl Binder<'_> {
                 key.expression = self.implicit(key.expression.clone(), *to, span)?;
             }
         }
-        Ok(Finalizer { function: resolved.function, arguments, data_type: resolved.result })
+        Ok(Finalizer { function: resolved.function, arguments, data_type })
     }
 }

@@ -249,6 +249,10 @@ impl<'a> Binder<'a> {
             let to = resolved(to, chosen.element);
             values[place].push(match to.kind {
                 TypeKind::Record if !is_unknown(argument.data_type()) => argument.clone(),
+                TypeKind::Composite(_) if argument.data_type() != to => {
+                    let row = self.convert(argument.clone(), to, false, tree.start())?;
+                    self.enforce_domains(row, to.into())?
+                }
                 _ => self.convert(argument.clone(), to, false, tree.start())?,
             });
         }

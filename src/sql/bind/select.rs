@@ -38,7 +38,7 @@ impl Binder<'_> {
             matches!(select.group_by, ast::GroupByExpr::Expressions(trees, _) if trees.iter().any(is_sets));
         self.open_windows(select.windows, &namespace)?;
         let mut outputs = self.outputs(select.items, &namespace, Clause::Select)?;
-        outputs.extend(carried(&namespace));
+        outputs.extend(carried(&namespace)?);
         if let Some(tree) = select.selection {
             // The columns that it reads need not be grouped by.
             let (read, aggregates) = (std::mem::take(&mut self.read), self.aggregates.take());
@@ -62,13 +62,19 @@ impl Binder<'_> {
 
         // Also by nothing: that is one group, of no rows too.
         if select.is_grouped || !aggregates.is_empty() || having.is_some() || !self.select.groupings.is_empty() {
+            let aliases = grouping.aliases.clone();
             let mut expressions = arrangement.expressions_with(&mut outputs);
             expressions.extend(having.iter_mut().chain(windows.inputs_mut()));
             plan = self.grouped(plan, (grouping, aggregates), &namespace, expressions)?;
+            for (output, group) in aliases {
+                outputs[output].expression = expressions::column(group, outputs[output].expression.data_type());
+            }
             plan = plan.filtered(having.map(conjuncts).unwrap_or_default());
         }
         plan = self.windowed(plan, windows, arrangement.expressions_with(&mut outputs))?;
-        plan = self.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
+        if !arrangement.precedes_set_calls(&outputs) {
+            plan = self.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
+        }
         let arranged = self.arranged(plan, outputs, arrangement)?;
         self.with_row_locks(arranged, tail.locks, select.from, &namespace)
     }

@@ -221,7 +221,8 @@ impl Binder<'_> {
         let mut inputs = Vec::with_capacity(arms.len());
         for (number, Arm { operator, query, tree }) in arms.into_iter().enumerate() {
             fiber::charge(100 * (types.len() + 1));
-            let cast = |binder: &mut Self, position: usize, expr| binder.implicit(expr, types[position], Span::empty());
+            let cast =
+                |binder: &mut Self, position: usize, expr| binder.in_common_type(expr, types[position], Span::empty());
             let plan = self.retype(query.plan, cast).map_err(|error| self.at(error, tree.span()))?;
             inputs.push(mark(number, operator, plan));
         }

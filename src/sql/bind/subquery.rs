@@ -223,6 +223,7 @@ impl Binder<'_> {
                 left = lower(self.explicit(left, data_type, span)?);
                 right = lower(self.explicit(right, data_type, span)?);
             }
+            let [left, right] = self.collated_sides(comparison, [left, right], span)?;
             lefts.push(left);
             rights.push(right);
         }

@@ -56,8 +56,7 @@ impl Binder<'_> {
             UtilityTree::Deallocate(name) => Utility::Deallocate(name.clone()),
             UtilityTree::Discard => Utility::Discard,
             UtilityTree::Prepare { name, types, statement } => {
-                let types: Result<Vec<_>> =
-                    types.iter().map(|tree| self.declared_type(tree).map(|declared| declared.data_type)).collect();
+                let types: Result<Vec<_>> = types.iter().map(|tree| self.declared_type(tree)).collect();
                 Utility::Prepare { name: name.clone(), types: types?, statement: statement.clone() }
             }
             UtilityTree::Execute { name, arguments } => self.execute(name, arguments, None)?,

@@ -175,6 +175,7 @@ impl Binder<'_> {
         for key in order_by {
             definition.order.push(self.sort_key_of(key, scope)?);
         }
+        self.collate_keys(&mut definition.order)?;
         if definition.partition.iter().chain(&definition.order).any(|key| has_call_of(&key.expression, WINDOW_BASE)) {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,
@@ -272,9 +273,10 @@ impl Binder<'_> {
             let message = "could not determine polymorphic type because input has type unknown";
             return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span));
         }
+        let data_type = self.derived_type(resolved.result, &bound)?;
         let converted =
             bound.into_iter().zip(resolved.arguments).map(|(argument, to)| self.implicit(argument, to, span));
-        Ok((Computed::Function(resolved.function, converted.collect::<Result<_>>()?), resolved.result))
+        Ok((Computed::Function(resolved.function, converted.collect::<Result<_>>()?), data_type))
     }
 
     /// The rows of a plan with the results of all window calls, which `expressions` read from then on.

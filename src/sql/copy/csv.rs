@@ -120,10 +120,12 @@ fn finish(
     options: &CopyOptions,
     fields: &mut Fields,
 ) {
-    let is_null_text = &rest[begin..end] == options.null.as_bytes()
-        || (was_quoted && options.force_null.contains(&position) && fields.bytes[start..] == *options.null.as_bytes());
-    let null = is_null_text && (!was_quoted || options.force_null.contains(&position));
-    if null && !options.force_not_null.contains(&position) {
+    // FORCE_NULL concerns only quoted fields, and FORCE_NOT_NULL only the others.
+    let is_null = match was_quoted {
+        true => options.force_null.contains(&position) && fields.bytes[start..] == *options.null.as_bytes(),
+        false => &rest[begin..end] == options.null.as_bytes() && !options.force_not_null.contains(&position),
+    };
+    if is_null {
         fields.bytes.truncate(start);
         fields.push_null();
     } else {

@@ -334,3 +334,10 @@ fn plain_lines_are_rows_like_others() {
     }
     assert!(plain_lines > 10_000);
 }
+
+#[test]
+fn force_null_and_force_not_null_swap_the_meanings_of_empty_fields() {
+    let both = CopyOptions { force_null: vec![0], force_not_null: vec![0], ..options(CopyFormat::Csv) };
+    let empty = || Some(String::new());
+    assert_eq!(rows(b"\"\",\"\"\n,\n", both, 64), Ok(vec![vec![None, empty()], vec![empty(), None]]));
+}

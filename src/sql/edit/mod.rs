@@ -100,6 +100,8 @@ pub struct Effects {
     pub locks: Vec<TableId>,
     /// Queries that must find no row afterwards, each with the error if it does.
     pub checks: Vec<(String, Error)>,
+    /// Indexes to rebuild afterwards, by table and oid. Their tables are among the locks.
+    pub stale_indexes: Vec<(TableId, u32)>,
     /// A table to create or fill.
     pub fill: Option<from_query::Fill>,
     /// Statements to run in place of the edit.

@@ -8,7 +8,7 @@ use crate::{
         batch::{Batch, Column},
         fiber,
         limits::{BATCH_BYTES, BATCH_ROWS},
-        types::DataType,
+        types::{DataType, TypeKind},
     },
     error::Result,
     sql::{
@@ -43,7 +43,7 @@ impl Partitioner {
     pub fn new(distribution: Distribution) -> Partitioner {
         let count = if distribution.keys.is_empty() { 1 } else { distribution.consumers.max(1) };
         Partitioner {
-            key_types: distribution.keys.iter().map(Expr::data_type).collect(),
+            key_types: distribution.keys.iter().map(routed_type).collect(),
             built: vec![0; distribution.built_words],
             collected: vec![(Batch::default(), 0); count],
             selections: vec![Vec::new(); count],
@@ -123,6 +123,13 @@ impl Partitioner {
         });
         taken.collect()
     }
+}
+
+/// Every release routes an anonymous row by the bytes of its fields, as it does a row of a named type. The planner does not route by
+/// rows whose fields compare otherwise.
+fn routed_type(key: &Expr) -> DataType {
+    let data_type = key.data_type();
+    if data_type.kind == TypeKind::Record { DataType { kind: TypeKind::Composite(0), ..data_type } } else { data_type }
 }
 
 /// The hashes of keys, mixed once more: a consumer's rows must still spread over all buckets of its own hash tables.

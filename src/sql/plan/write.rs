@@ -10,7 +10,7 @@ use crate::{
     },
     sql::expr::Expr,
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 /// INSERT, UPDATE, DELETE or MERGE through the pipeline, or any statement with data-modifying WITH queries.
 #[derive(Clone, Debug)]
@@ -157,6 +157,19 @@ pub struct RowProgram {
     pub query: Option<(usize, Node)>,
     /// For the stored SQL of a table: the routines on which the role that evaluates it needs EXECUTE, inlined ones included.
     pub routines: Vec<u32>,
+}
+
+impl RowProgram {
+    /// The program with only the expressions that read a wanted position.
+    pub fn reading(&self, is_wanted: impl Fn(usize) -> bool) -> Cow<'_, RowProgram> {
+        let wanted: Vec<bool> = self.inputs.iter().map(|(position, _)| is_wanted(*position)).collect();
+        if !wanted.contains(&false) {
+            return Cow::Borrowed(self);
+        }
+        let mut program = self.clone();
+        program.expressions.retain(|it| super::expressions::columns_of(it).into_iter().any(|place| wanted[place]));
+        Cow::Owned(program)
+    }
 }
 
 /// The stored SQL of a table, bound. All programs read stored positions.

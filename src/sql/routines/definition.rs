@@ -118,6 +118,7 @@ impl CatalogEdit for CreateRoutine {
             }
             None => edit.catalog.next_oid_in(routine.schema),
         };
+        let oid = routine.oid;
         // Before its body is checked, which may call it.
         edit.catalog.put_routine(routine.clone());
         if old.is_none() {
@@ -131,6 +132,7 @@ impl CatalogEdit for CreateRoutine {
                 edit.catalog.put_routine(bound);
             }
         }
+        super::dependent_indexes::rebuild_dependent_indexes(edit, oid);
         Ok(())
     }
 }
@@ -191,7 +193,9 @@ impl CatalogEdit for AlterRoutine {
         }
         edit.require_owner(Object::Routine(routine.oid))?;
         self.options.apply(edit, &mut routine)?;
+        let oid = routine.oid;
         edit.catalog.put_routine(routine);
+        super::dependent_indexes::rebuild_dependent_indexes(edit, oid);
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 pub mod body;
 pub mod conditions;
 pub mod definition;
+mod dependent_indexes;
 pub mod overloads;
 pub mod program;
 pub mod sequence;

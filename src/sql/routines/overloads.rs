@@ -54,7 +54,10 @@ pub fn resolved(declared: DataType, element: Option<DataType>) -> DataType {
 pub fn output_fields(routine: &Routine, element: Option<DataType>) -> Vec<RowField> {
     let field = |(place, parameter): (usize, &RoutineParameter)| {
         let name = parameter.name.clone().unwrap_or_else(|| format!("column{}", place + 1));
-        RowField::new(name, resolved(parameter.declared.data_type, element))
+        RowField {
+            domain: parameter.declared.domain,
+            ..RowField::new(name, resolved(parameter.declared.data_type, element))
+        }
     };
     routine.outputs().enumerate().map(field).collect()
 }

@@ -2,7 +2,10 @@
 //!
 //! A query is bound when its turn comes. If it names one that is not bound yet, that one is bound first and the attempt repeated.
 
-use super::{Visible, search::Clauses};
+use super::{
+    Visible,
+    search::{CARRIED, Clauses, nested_reference},
+};
 use crate::{
     base::{
         fiber,
@@ -14,6 +17,7 @@ use crate::{
         bind::{
             Binder, Query,
             clauses::{Alias, QueryClauses, Tail},
+            collation::without_length,
             relation::Name,
             scope::{Namespace, ScopeColumn, plain},
         },
@@ -145,8 +149,9 @@ impl Binder<'_> {
         clauses: &[ast::Cte],
         own: usize,
     ) -> Result<(WorkTable, Query)> {
-        let settled =
-            |data_type: DataType| if is_unknown(data_type) { DataType::of(TypeKind::Text) } else { data_type.bare() };
+        let settled = |data_type: DataType| {
+            if is_unknown(data_type) { DataType::of(TypeKind::Text) } else { without_length(data_type) }
+        };
         let columns =
             initial.fields.iter().enumerate().map(|(place, it)| plain(&it.name, place, settled(it.data_type), None));
         let columns = self.aliased_columns(columns.collect(), alias)?;
@@ -177,13 +182,15 @@ impl Binder<'_> {
         }
         let mut types: Vec<DataType> = table.columns.iter().map(|column| column.expression.data_type()).collect();
         types.extend(table.clauses.added().iter().map(|(_, data_type)| *data_type));
+        if types.len() > table.columns.len() && step.fields.last().is_none_or(|field| field.name != CARRIED) {
+            return Err(self.at(nested_reference(), span));
+        }
         if step.fields.len() != types.len() {
-            return Err(match step.fields.len() == table.columns.len() {
-                true => self.unsupported("SEARCH or CYCLE with a recursive reference below the top-level SELECT", span),
-                false => {
-                    self.error(SqlState::SYNTAX_ERROR, "each UNION query must have the same number of columns", span)
-                }
-            });
+            return Err(self.error(
+                SqlState::SYNTAX_ERROR,
+                "each UNION query must have the same number of columns",
+                span,
+            ));
         }
         for (number, (&own, field)) in (1..).zip(types.iter().zip(&step.fields)) {
             self.check_recursive_type((own, field.data_type), (&name, number), span)?;

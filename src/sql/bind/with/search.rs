@@ -8,7 +8,7 @@ use crate::{
         types::{DataType, RowField, TypeKind},
         value::Value,
     },
-    error::Result,
+    error::{Error, Result},
     sql::{
         bind::{
             Binder,
@@ -32,7 +32,7 @@ use crate::{
 use sqlparser::{ast, tokenizer::Span};
 
 /// The name of the work table's hidden columns that the recursive term must put out.
-const CARRIED: &str = "\0carried";
+pub(super) const CARRIED: &str = "\0carried";
 const INT8: DataType = DataType::of(TypeKind::Int8);
 
 /// The clauses of one query.
@@ -69,14 +69,23 @@ pub(super) fn with_their_clauses(trees: &[ast::Cte]) -> Vec<(&ast::Cte, &[ast::C
 }
 
 /// What a SELECT over a work table puts out after its select list.
-pub(in crate::sql::bind) fn carried(namespace: &Namespace) -> impl Iterator<Item = Output> {
+pub(in crate::sql::bind) fn carried(namespace: &Namespace) -> Result<impl Iterator<Item = Output>> {
+    if namespace.columns.iter().any(|column| column.name == CARRIED) {
+        return Err(nested_reference());
+    }
     let hidden = namespace.tables.iter().flat_map(|table| &table.hidden).filter(|column| column.name == CARRIED);
-    hidden.map(|it| Output {
+    Ok(hidden.map(|it| Output {
         expression: it.expression.clone(),
         name: it.name.clone(),
         origin: None,
         span: Span::empty(),
-    })
+    }))
+}
+
+/// The error for a work table whose added columns cannot reach the output of the recursive term.
+pub(super) fn nested_reference() -> Error {
+    Error::unsupported("SEARCH or CYCLE with a recursive reference below the top-level SELECT")
+        .with_hint("Name the recursive query in the FROM clause of the recursive term itself.")
 }
 
 fn row(fields: impl IntoIterator<Item = (String, Expr)>) -> Expr {

@@ -10,7 +10,7 @@ use crate::base::{
     fiber,
     key::encode_value,
     numeric::Decimal,
-    types::{DataType, Order},
+    types::{DataType, Order, TypeKind, comparison_key},
     value::Value,
 };
 
@@ -60,6 +60,10 @@ impl<F: FnMut(&[u8]) -> u64> Packer<F> {
             }
             ColumnData::Decimal(numbers) => {
                 words.extend((0..numbers.len()).map(|row| self.decimal(numbers.get(row).normalized())));
+            }
+            ColumnData::Values(values) if data_type.kind == TypeKind::Record => {
+                let order = Order::uncollated(data_type);
+                words.extend(values.iter().map(|value| self.value(&comparison_key(value.clone(), order), data_type)));
             }
             ColumnData::Values(values) => words.extend(values.iter().map(|value| self.value(value, data_type))),
         }

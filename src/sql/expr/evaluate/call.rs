@@ -64,7 +64,7 @@ impl<'a> Evaluator<'a, '_> {
             return Ok(Operand::Constant(Value::Null));
         }
         if let (Function::QuantifiedRows { comparison, all }, [left, right]) = (function, operands) {
-            return Ok(rows::quantified(comparison, all, left, right, self.batch.rows));
+            return Ok(rows::quantified(comparison, all, left, right, self.batch.rows, Order::uncollated(types[0])));
         }
         let rows = self.batch.rows;
         // A call with effects must not happen for no row.
@@ -119,7 +119,7 @@ impl<'a> Evaluator<'a, '_> {
                 in_list::member_of(operand, &array.values, rows, all, Order::uncollated(types[0]))
             }
             (Function::AmongRows { negated }, [operand, Operand::Constant(Value::Array(array))]) => {
-                in_list::row_among(operand, array, rows, negated)
+                in_list::row_among(operand, array, rows, negated, Order::uncollated(types[0]))
             }
             (Function::Concatenate, [left, right]) if data_type.kind == TypeKind::Text => {
                 return concatenate(left, right, rows, self.meter);

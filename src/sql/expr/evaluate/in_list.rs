@@ -14,7 +14,7 @@ use crate::{
         fiber,
         hash::{HashMap, HashSet},
         numeric::Decimal,
-        types::Order,
+        types::{Order, comparison_key},
         value::{Array, Value},
     },
     error::Result,
@@ -36,9 +36,7 @@ impl Evaluator<'_, '_> {
             return Ok(if members.is_empty() { Truth::same(negated, rows) } else { Truth::unknown(rows) });
         }
         let constant = members.iter().all(Operand::is_constant);
-        // The hash of an array counts the blanks in it.
-        let hashable = constant && (order == Order::Natural || !data_type.array);
-        if !hashable || members.len() <= LINEAR_MAX {
+        if !constant || members.len() <= LINEAR_MAX {
             return Ok(one_by_one(&operand, &members, rows, negated, order));
         }
         let members: Vec<Value> = members.iter().map(|member| member.value(0)).collect();
@@ -89,11 +87,12 @@ pub(super) fn member_of(operand: &Operand, members: &[Value], rows: usize, negat
 }
 
 /// The same for rows of values, where a NULL may stand for any value.
-pub(super) fn row_among(operand: &Operand, array: &Array, rows: usize, negated: bool) -> Truth {
+pub(super) fn row_among(operand: &Operand, array: &Array, rows: usize, negated: bool, order: Order) -> Truth {
+    let key = |value: Value| comparison_key(value, order);
     let has_null = |value: &Value| matches!(value, Value::Record(values) if values.iter().any(Value::is_null));
     let (unclear, clear): (Vec<&Value>, Vec<&Value>) = array.values.iter().partition(|member| has_null(member));
-    let found = matched(rows, |row| operand.value(row), clear.iter().map(|&member| member.clone()));
-    let may_be = |value: &Value, member: &Value| match (value, member) {
+    let found = matched(rows, |row| key(operand.value(row)), clear.iter().map(|&member| key(member.clone())));
+    let may_be = |value: &Value, member: &Value| match (value, &key(member.clone())) {
         (Value::Record(value), Value::Record(member)) => {
             fiber::charge(VALUE_UNITS * member.len());
             rows_equal(value, member).is_none()
@@ -101,7 +100,7 @@ pub(super) fn row_among(operand: &Operand, array: &Array, rows: usize, negated: 
         _ => false,
     };
     let is_unknown = |(row, &found): (usize, &bool)| {
-        let value = operand.value(row);
+        let value = key(operand.value(row));
         let clear = if has_null(&value) { clear.as_slice() } else { &[] };
         !found && unclear.iter().chain(clear).any(|member| may_be(&value, member))
     };
@@ -136,7 +135,8 @@ fn by_hash(operand: &Operand, members: &[Value], rows: usize, order: Order) -> V
         let members = members.filter_map(Value::as_text).map(|text| key(text.as_bytes()));
         return matched(rows, |row| key(text.bytes(row)), members);
     }
-    matched(rows, |row| operand.value(row), members.cloned())
+    let key = |value: Value| comparison_key(value, order);
+    matched(rows, |row| key(operand.value(row)), members.cloned().map(key))
 }
 
 /// Whether the key of each row is among the members. Of rows and members, those that are fewer are put in a hash table: a

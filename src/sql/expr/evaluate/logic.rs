@@ -304,7 +304,7 @@ fn is_null_value(value: &Value, negated: bool) -> bool {
     match value {
         Value::Null => true,
         Value::Record(fields) if negated => fields.iter().any(Value::is_null),
-        Value::Record(fields) => fields.iter().all(Value::is_null),
+        Value::Record(fields) => crate::base::types::field_values(fields).iter().all(Value::is_null),
         _ => false,
     }
 }

@@ -2,7 +2,12 @@
 
 use super::{Evaluator, logic::Truth, meter::reading_units, operand::Operand};
 use crate::{
-    base::{batch::ColumnData, fiber, value::Value},
+    base::{
+        batch::ColumnData,
+        fiber,
+        types::{Order, comparison_key},
+        value::Value,
+    },
     error::Result,
     sql::expr::{Comparison, Expr, functions::arrays::rows_equal},
 };
@@ -47,13 +52,15 @@ pub(super) fn quantified<'a>(
     left: &Operand<'_>,
     right: &Operand<'_>,
     rows: usize,
+    order: Order,
 ) -> Operand<'a> {
     let of_row = |row: usize| {
         let (left, Value::Array(members)) = (left.value(row), right.value(row)) else { return None };
+        let left = comparison_key(left, order);
         let mut result = Some(all);
         for member in &members.values {
             fiber::charge(reading_units(member));
-            match compare_fields(comparison, &left, member) {
+            match compare_fields(comparison, &left, &comparison_key(member.clone(), order)) {
                 Some(holds) if holds != all => return Some(holds),
                 Some(_) => {}
                 None => result = None,

@@ -55,7 +55,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::NumNulls => Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32),
         F::NumNonNulls => Value::Int4(arguments.iter().filter(|value| !value.is_null()).count() as i32),
         F::Quantified { comparison, all } => quantified(comparison, all, arguments, order)?,
-        F::AmongRows { negated } => among_rows(negated, arguments)?,
+        F::AmongRows { negated } => among_rows(negated, arguments, order)?,
         F::Subscript => subscript(arguments)?,
         F::Slice => slice(arguments)?,
         F::ArrayContains => Value::Bool(contains(array(arguments, 0)?, array(arguments, 1)?, order)),
@@ -126,10 +126,12 @@ fn quantified(comparison: Comparison, all: bool, arguments: &[Value], order: Ord
     Ok(if unknown { Value::Null } else { Value::Bool(all) })
 }
 
-fn among_rows(negated: bool, arguments: &[Value]) -> Result<Value> {
+fn among_rows(negated: bool, arguments: &[Value], order: Order) -> Result<Value> {
+    let key = |value: &Value| crate::base::types::comparison_key(value.clone(), order);
+    let row = key(&arguments[0]);
     let mut unknown = false;
     for member in charged(array(arguments, 1)?.values.iter(), 10) {
-        let (Value::Record(left), Value::Record(right)) = (&arguments[0], member) else {
+        let (Value::Record(left), Value::Record(right)) = (&row, &key(member)) else {
             return Err(Error::internal("a row is looked for among other values"));
         };
         match rows_equal(left, right) {

@@ -6,7 +6,7 @@ use crate::{
         limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
         text::char_text,
-        types::{Collation, DataType, Order, TypeKind},
+        types::{Collation, DataType, Order, TypeKind, describe},
         value::{Array, Value},
     },
     error::{Error, Result},
@@ -28,6 +28,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("enum_range", &[ENUM, ENUM], ARRAY, range).nullable().stable().reads_catalog(),
     scalar("pg_collation_for", &[ANY], TEXT, collation_for).nullable().stable(),
     internal("row_field", row_field),
+    internal("described_row", described_row).stable().reads_catalog(),
     internal("with_row_field", with_row_field).nullable(),
     // Unlike IS NULL, it is false for a row of NULLs.
     internal("is_null_value", |_, arguments| Ok(Value::Bool(arguments.iter().all(Value::is_null)))).nullable(),
@@ -58,6 +59,12 @@ fn range(call: &Call<'_>, bounds: &[Value]) -> Result<Value> {
         |value: &Value| bound(0).is_none_or(|low| low <= value) && bound(1).is_none_or(|high| value <= high);
     let labels = call.context.session.style.types.labels(call.result)?;
     members(labels.iter().map(|label| Value::bytea(&label.key)).filter(is_within)).map(Value::array)
+}
+
+/// Argument: a row, or an array of rows.
+fn described_row(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ([value], [data_type]) = (arguments, call.types) else { return Ok(Value::Null) };
+    Ok(describe(value, *data_type, &call.context.session.style.types))
 }
 
 /// Arguments: a row and a position in it.

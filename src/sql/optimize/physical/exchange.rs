@@ -5,7 +5,7 @@
 
 use super::{
     Part, Place, Placed, gathered, is_partial,
-    partitioning::{Partitioning, hash_alike},
+    partitioning::{Partitioning, hash_alike, is_routable},
 };
 use crate::{
     base::fiber,
@@ -146,10 +146,14 @@ fn on_workers(keys: &[Expr]) -> Place {
     Place::Fragment(Part { targets: Targets::Workers, keyspace: None, hashed, order: Vec::new() })
 }
 
-/// The rows of a plan on all workers, by the hash of at least one key.
+/// The rows of a plan on all workers, by the hash of at least one key. Of a key that is not routable, only whether it is NULL counts.
 pub fn repartitioned(placed: Placed, keys: Vec<Expr>) -> Placed {
     let rows = placed.rows();
-    exchanged(placed, Route::Hash(keys, None), rows)
+    let routed = |key: Expr| match is_routable(key.data_type()) {
+        true => key,
+        false => Expr::IsNull { operand: Box::new(key), negated: false },
+    };
+    exchanged(placed, Route::Hash(keys.into_iter().map(routed).collect(), None), rows)
 }
 
 /// How a join runs without an exchange.

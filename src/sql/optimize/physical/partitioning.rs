@@ -1,7 +1,7 @@
 //! What is known about which fragment has which rows, so that operators can reuse a partitioning.
 
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::types::{DataType, Order, TypeKind},
     sql::{expr::Expr, plan::JoinKind},
 };
 
@@ -18,10 +18,17 @@ fn position_of(expr: &Expr) -> Option<usize> {
     if let Expr::Column { position, .. } = expr { Some(*position) } else { None }
 }
 
+/// Whether an exchange sends equal values of a type to the same consumer. It hashes the bytes of a row's fields.
+pub fn is_routable(data_type: DataType) -> bool {
+    !matches!(Order::uncollated(data_type), Order::Fields { .. })
+}
+
 /// Whether an exchange sends equal values of two types to the same consumer.
 pub fn hash_alike(one: DataType, other: DataType) -> bool {
     let both = |kinds: &[TypeKind]| !one.array && kinds.contains(&one.kind) && kinds.contains(&other.kind);
     one.array == other.array
+        && is_routable(one)
+        && is_routable(other)
         && (one.kind == other.kind
             || both(&[TypeKind::Int2, TypeKind::Int4, TypeKind::Int8])
             || both(&[TypeKind::Text, TypeKind::Varchar]))

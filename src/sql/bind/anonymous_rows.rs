@@ -1,0 +1,64 @@
+//! Converts rows so that operators can handle them without the catalog.
+//!
+//! A value of a named row type has a place for each dropped field, and may lack the fields that were added after it was stored.
+
+use super::{
+    BindContext,
+    rows::{field_at, internal_call, typed_row},
+};
+use crate::{
+    base::types::{DataType, Order, RowField, TypeKind},
+    catalog::Catalog,
+    error::Result,
+    sql::{expr::Expr, plan::expressions::BOOL},
+};
+use std::sync::Arc;
+
+/// Whether it is the type of single rows of a table, view or composite type.
+pub(super) fn is_named_row(data_type: DataType) -> bool {
+    matches!(data_type.kind, TypeKind::Composite(_)) && !data_type.array
+}
+
+fn named_fields(row: &Expr, catalog: &Catalog) -> Option<Arc<[RowField]>> {
+    catalog.row_fields(Some(row.data_type()).filter(|data_type| is_named_row(*data_type))?)
+}
+
+/// A row of a named type as an anonymous row of its live fields. Any other value stays as it is.
+pub(super) fn live_fields(row: Expr, catalog: &Catalog) -> Result<Expr> {
+    let Some(fields) = named_fields(&row, catalog) else { return Ok(row) };
+    let local = Expr::Local { index: 0, data_type: row.data_type() };
+    let live = || fields.iter().enumerate().filter(|(_, field)| !field.dropped);
+    let data_type = DataType::record(live().map(|(_, field)| field.clone()).collect());
+    let values = live().map(|(position, field)| field_at(local.clone(), position, field.data_type));
+    let built = typed_row(values.collect::<Result<_>>()?, data_type);
+    let is_present = Expr::Not(Box::new(internal_call("is_null_value", vec![local], BOOL)?));
+    let body = Expr::Case { branches: vec![(is_present, built)], otherwise: None, data_type };
+    Ok(Expr::Let { values: vec![row], body: Box::new(body) })
+}
+
+/// The same only if the bytes of some field do not compare as its values do. Other rows remain usable as index keys.
+pub(super) fn comparable(row: Expr, is_ordering: bool, catalog: &Catalog) -> Result<Expr> {
+    let needs_type = |field: &RowField| match Order::of(field.data_type) {
+        Order::Natural => false,
+        // Values of one declared length are padded alike.
+        Order::Padded => field.data_type.length().is_none(),
+        Order::Collated { .. } => is_ordering,
+        Order::Caseless | Order::Jsonb | Order::Fields { .. } => true,
+    };
+    let is_needed = named_fields(&row, catalog).is_some_and(|all| all.iter().any(|it| !it.dropped && needs_type(it)));
+    if is_needed { live_fields(row, catalog) } else { Ok(row) }
+}
+
+/// A value that joins others in the type `common`. If that is a record of unknown fields, a row takes its own with it.
+pub(super) fn described(value: Expr, common: DataType, context: &BindContext<'_>) -> Result<Expr> {
+    if common.element() != DataType::of(TypeKind::Record)
+        || value.data_type().shape().is_none_or(|fields| RowField::are_implied(&fields))
+    {
+        return Ok(value);
+    }
+    match context.statistics.has_bound_routines() {
+        true => internal_call("described_row", vec![value], common),
+        // An older node would take the description for more fields.
+        false => Ok(Expr::Coalesce { operands: vec![value], data_type: common }),
+    }
+}
