@@ -1,6 +1,6 @@
 //! The columns of PRIMARY KEY and UNIQUE constraints, for the binder and for the statements that add them.
 
-use super::{bind::operator_class::check_indexable, define::KeyDefinition};
+use super::{bind::ddl::operator_class::check_indexable, syntax::table_change::KeyDefinition};
 use crate::{
     base::{fiber, sqlstate::SqlState, types::DataType},
     error::{Error, Result},

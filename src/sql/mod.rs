@@ -32,6 +32,7 @@ pub(crate) mod settings;
 pub(crate) mod spans;
 pub mod statement;
 pub mod statistics;
+pub mod syntax;
 pub mod system;
 pub(crate) mod types;
 pub mod utility;

@@ -5,10 +5,11 @@
 
 use super::{
     BindContext,
-    define::{AlterTable, Define},
+    define::Define,
     explain, parse,
     plan::{Body, ExplainFormat, Statement, statistics::Statistics},
     prepare,
+    syntax::table_change::AlterTable,
 };
 use crate::{
     base::ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},

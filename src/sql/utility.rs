@@ -4,11 +4,14 @@ use crate::{
     base::{
         ids::{ColumnId, TableId},
         lock_mode::LockMode,
-        types::{DataType, DeclaredType},
+        types::DeclaredType,
     },
     catalog,
 };
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use super::syntax::utility::{Enclosing, Isolation, TransactionModes, Travel};
 
 /// A utility statement.
 #[derive(Clone, Debug)]
@@ -123,56 +126,11 @@ impl Utility {
     }
 }
 
-/// The statement that an EXECUTE is part of: EXPLAIN or CREATE TABLE AS. The prepared statement's text goes between its parts.
-#[derive(Clone, Debug)]
-pub struct Enclosing {
-    pub before: String,
-    pub after: &'static str,
-    /// The type of EXPLAIN's column.
-    pub plan_type: Option<DataType>,
-}
-
 /// A table to be analyzed, and which of its columns (none: all).
 #[derive(Clone, Debug)]
 pub struct AnalyzeTable {
     pub table: TableId,
     pub columns: Vec<ColumnId>,
-}
-
-/// Isolation levels by their SQL names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Isolation {
-    ReadUncommitted,
-    ReadCommitted,
-    RepeatableRead,
-    Serializable,
-}
-
-impl Isolation {
-    /// As a setting shows it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Isolation::ReadUncommitted => "read uncommitted",
-            Isolation::ReadCommitted => "read committed",
-            Isolation::RepeatableRead => "repeatable read",
-            Isolation::Serializable => "serializable",
-        }
-    }
-
-    /// The level of a name, in any case.
-    pub fn named(name: &str) -> Option<Isolation> {
-        [Isolation::ReadUncommitted, Isolation::ReadCommitted, Isolation::RepeatableRead, Isolation::Serializable]
-            .into_iter()
-            .find(|level| level.name().eq_ignore_ascii_case(name))
-    }
-}
-
-/// What a statement says about a transaction; `None` leaves a mode as it is.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TransactionModes {
-    pub isolation: Option<Isolation>,
-    pub read_only: Option<bool>,
-    pub deferrable: Option<bool>,
 }
 
 /// COPY.
@@ -230,32 +188,4 @@ pub struct CopyOptions {
     pub force_quote: Vec<usize>,
     pub force_not_null: Vec<usize>,
     pub force_null: Vec<usize>,
-}
-
-/// Where FETCH and MOVE go from where the cursor stands. Rows count from 1; before the first is 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Travel {
-    /// So many rows, or all that follow.
-    Forward(Option<u32>),
-    /// So many rows the other way, or all that went before.
-    Backward(Option<u32>),
-    /// One row by its number; negative ones count from the end.
-    Absolute(i32),
-    /// One row by its distance.
-    Relative(i32),
-}
-
-impl Travel {
-    /// FORWARD or BACKWARD so many rows (`None` for ALL): a negative number turns round, 0 is the row it stands on.
-    pub fn rows(count: Option<i32>, back: bool) -> Travel {
-        let Some(count) = count else {
-            return if back { Travel::Backward(None) } else { Travel::Forward(None) };
-        };
-        let rows = Some(count.unsigned_abs());
-        match count {
-            0 => Travel::Relative(0),
-            count if (count < 0) != back => Travel::Backward(rows),
-            _ => Travel::Forward(rows),
-        }
-    }
 }

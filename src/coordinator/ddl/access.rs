@@ -5,11 +5,7 @@ use crate::{
     catalog::{Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::audit::AuditKind},
     error::Result,
-    sql::{
-        access::{self, statement::AccessStatement},
-        define::Define,
-        parse::Parsed,
-    },
+    sql::{access, define::Define, parse::Parsed, syntax::access::AccessStatement},
 };
 
 /// Statements of one transaction that wait for its commit. Further ones are recorded at once, as unconfirmed.

@@ -14,7 +14,7 @@ use crate::{
     catalog::{Object, Table, TableKind, TriggerFiring},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
-    sql::define::{AlterTable, Triggers},
+    sql::syntax::table_change::{AlterTable, Triggers},
 };
 
 /// Whether a table may have rows that a new constraint or index must be checked against.

@@ -23,11 +23,13 @@ use crate::{
             new_values::{added_value, generation_expression, within_domain},
             stored::store_default,
         },
-        define::{ColumnChange, ColumnDefinition, Generation},
         edit::Editor,
         expr::{self, Expr, function::Volatility},
         plan::Scan,
-        routines::sequence::SequenceClauses,
+        syntax::{
+            sequence::SequenceClauses,
+            table_change::{ColumnChange, ColumnDefinition, Generation},
+        },
     },
 };
 use std::{rc::Rc, sync::Arc};

@@ -24,8 +24,8 @@ use crate::{
             foreign_key::resolve_foreign_key,
             stored::{Purpose, Row, store_expression},
         },
-        define::{ForeignKeyDefinition, KeyDefinition},
         keys,
+        syntax::table_change::{ForeignKeyDefinition, KeyDefinition},
     },
 };
 use std::sync::Arc;

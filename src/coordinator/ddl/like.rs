@@ -13,9 +13,11 @@ use crate::{
     coordinator::execution::Execution,
     error::Result,
     sql::{
-        define::{Generation, LikeOptions},
         keys,
-        routines::sequence::SequenceClauses,
+        syntax::{
+            sequence::SequenceClauses,
+            table_change::{Generation, LikeOptions},
+        },
     },
 };
 use std::collections::BTreeMap;

@@ -5,7 +5,8 @@ use crate::{
     catalog::Catalog,
     sql::{
         access::{Scope, dropped_tables},
-        define::{AlterTable, Define},
+        define::Define,
+        syntax::table_change::AlterTable,
     },
 };
 

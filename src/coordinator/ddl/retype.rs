@@ -21,15 +21,15 @@ use crate::{
     sql::{
         BindContext,
         bind::{
+            ddl::operator_class::check_indexable,
             foreign_key::resolve_foreign_key,
             new_values::{converted_value, index_sql, not_castable, require_immutable},
-            operator_class::check_indexable,
             stored::{Row, bind_stored},
         },
-        define::TypeChange,
         expr::Expr,
         plan::expressions::BOOL,
-        routines::sequence::{self, SequenceClauses},
+        routines::sequence,
+        syntax::{sequence::SequenceClauses, table_change::TypeChange},
     },
 };
 use std::{collections::BTreeMap, sync::Arc};

@@ -13,7 +13,7 @@ use crate::{
     },
     error::{Error, Result},
     rpc::{Stop, activity::ActivityRequest},
-    sql::{edit::schema::SchemaScript, names::quote, system},
+    sql::{names::quote, syntax::objects::SchemaScript, system},
 };
 
 pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::{
     catalog::{Table, sequence::Sequence},
     coordinator::execution::Execution,
     error::Result,
-    sql::routines::sequence::{self, SequenceClauses},
+    sql::{routines::sequence, syntax::sequence::SequenceClauses},
 };
 
 /// Adds the sequence of a serial or identity column of a table that is in the catalog, and gives its oid.

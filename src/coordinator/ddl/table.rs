@@ -12,7 +12,10 @@ use crate::{
     catalog::{SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
-    sql::define::{ColumnDefinition, CreateTable, Generation},
+    sql::{
+        define::CreateTable,
+        syntax::table_change::{ColumnDefinition, Generation},
+    },
 };
 
 pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {

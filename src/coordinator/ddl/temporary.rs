@@ -18,10 +18,7 @@ use crate::{
     },
     error::{Effect, Error, Result},
     kv::{Transaction, WriteBatch},
-    sql::{
-        define::{CreateTable, OnCommit},
-        names::quote,
-    },
+    sql::{define::CreateTable, names::quote, syntax::table_change::OnCommit},
 };
 use std::time::Duration;
 

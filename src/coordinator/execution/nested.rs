@@ -37,7 +37,7 @@ use crate::{
         execute::memory::Held,
         parse::{Parsed, Script, Tree},
         plan::{Body, Statement},
-        routines::variables::Variables,
+        syntax::variables::Variables,
     },
 };
 use std::{

@@ -16,10 +16,8 @@ use crate::{
     error::Result,
     sql::{
         expr::{Expr, function::Function},
-        routines::{
-            overloads::is_same,
-            program::{Sql, Target},
-        },
+        routines::overloads::is_same,
+        syntax::program::{Sql, Target},
     },
 };
 

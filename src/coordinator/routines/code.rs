@@ -25,10 +25,8 @@ use crate::{
         self,
         execute::memory::Held,
         parse::{Parsed, Script},
-        routines::{
-            body,
-            program::{Program, Sql},
-        },
+        routines::body,
+        syntax::program::{Program, Sql},
     },
 };
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};

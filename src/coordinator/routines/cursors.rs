@@ -5,7 +5,7 @@ use crate::{
     base::{batch::value_bytes, limits, sqlstate::SqlState},
     coordinator::execution::{nested::Cursor, plan_size::plan_bytes, tables_in_use::note_cursor},
     error::{Error, Result},
-    sql::routines::program::{Rows, Sql, Target},
+    sql::syntax::program::{Rows, Sql, Target},
 };
 use std::{
     cell::{Cell, RefCell},

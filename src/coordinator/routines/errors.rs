@@ -12,7 +12,7 @@ use crate::{
         state::connection::{Connection, Notice},
     },
     error::{Effect, Error, Result},
-    sql::routines::{
+    sql::syntax::{
         conditions,
         program::{Block, Diagnostic, Raise, Sql, Target},
     },

@@ -24,7 +24,7 @@ use crate::{
         expr::{self, Context, Expr},
         parse::{Script, names_in},
         plan::{Body, Node, Statement},
-        routines::{
+        syntax::{
             program::{Declared, Program, Rows, Sql, Target},
             variables::Variables,
         },

@@ -14,7 +14,7 @@ use crate::{
         value::{Array, Value},
     },
     error::{Error, Result},
-    sql::routines::program::{LoopKind, Sql, Step, Target},
+    sql::syntax::program::{LoopKind, Sql, Step, Target},
 };
 use std::sync::Arc;
 

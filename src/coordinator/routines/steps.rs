@@ -15,10 +15,8 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::Need,
-        routines::{
-            overloads::call_parameters,
-            program::{Action, Block, Rows, Sql, Step, Target},
-        },
+        routines::overloads::call_parameters,
+        syntax::program::{Action, Block, Rows, Sql, Step, Target},
     },
 };
 

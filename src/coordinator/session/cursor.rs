@@ -16,15 +16,18 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
-    coordinator::dml::copy_lock::hold_tables,
-    coordinator::execution::{
-        catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, plan_size::kept_bytes,
-        point::point_read, subplans::statement_context, tables_in_use::note_cursor,
+    coordinator::{
+        dml::copy_lock::hold_tables,
+        execution::{
+            catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, plan_size::kept_bytes,
+            point::point_read, subplans::statement_context, tables_in_use::note_cursor,
+        },
     },
     error::{Error, Result},
     sql::{
         plan::{Body, Field},
-        utility::{Travel, Utility},
+        syntax::utility::Travel,
+        utility::Utility,
     },
 };
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use crate::{
     },
     error::{Error, Result},
     fragment::scratch::RowStore,
-    sql::utility::Travel,
+    sql::syntax::utility::Travel,
 };
 use std::ops::Range;
 

@@ -25,7 +25,8 @@ use crate::{
         self,
         expr::cast::{CastContext, cast_context},
         plan::Body,
-        utility::{Isolation, Listing, TransactionModes, Utility},
+        syntax::utility::{Enclosing, Isolation, TransactionModes},
+        utility::{Listing, Utility},
     },
 };
 use std::rc::Rc;
@@ -300,7 +301,7 @@ pub(super) fn text_rows(session: &mut Session, rows: Vec<Vec<String>>, columns: 
 /// EXECUTE name (arguments).
 async fn execute_prepared(
     session: &mut Session,
-    (name, within): (&str, Option<&sql::utility::Enclosing>),
+    (name, within): (&str, Option<&Enclosing>),
     arguments: &[sql::expr::Expr],
     parameters: Vec<Value>,
     execute: &Prepared,
@@ -318,7 +319,7 @@ async fn execute_prepared(
         text_rows(session, vec![vec![line.to_owned()]], 1, "EXPLAIN");
         return Ok(Started::Rows(execute.shared_fields()));
     }
-    if let Some(sql::utility::Enclosing { before, after, .. }) = within {
+    if let Some(Enclosing { before, after, .. }) = within {
         // The text may end in a comment.
         let parsed = session.parse_one(&format!("{before} {}\n{after}", prepared.parsed().text)).await?;
         let mut oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();

@@ -30,7 +30,7 @@ use crate::{
         access::{Actor, Scope},
         expr::{Expr, SessionFacts},
         plan::Statement,
-        utility::Isolation,
+        syntax::utility::Isolation,
     },
 };
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};

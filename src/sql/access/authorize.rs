@@ -12,8 +12,9 @@ use crate::{
     catalog::{Catalog, Object, Privileges},
     error::Result,
     sql::{
-        define::{AlterTable, CreateTable, Define},
+        define::{CreateTable, Define},
         plan::{Body, Statement},
+        syntax::table_change::AlterTable,
         system::placement,
         utility::Utility,
     },

@@ -1,10 +1,6 @@
 //! GRANT and REVOKE of privileges, and ALTER DEFAULT PRIVILEGES.
 
-use super::{
-    Edit, denied,
-    statement::{PrivilegeChange, RoleName, Targets},
-    too_many,
-};
+use super::{Edit, denied, too_many};
 use crate::{
     base::{
         fiber,
@@ -15,8 +11,12 @@ use crate::{
     catalog::{Acl, DefaultPrivileges, Grant, Object, ObjectKind, Privileges, Relation},
     error::{Error, Result},
     sql::{
-        edit::target::{Finder, Kind, Target},
+        edit::target::Finder,
         expr::registry,
+        syntax::{
+            access::{PrivilegeChange, RoleName, Targets},
+            target::{Kind, Target},
+        },
         system,
     },
 };

@@ -7,9 +7,7 @@ mod authorize;
 mod grants;
 mod owners;
 mod roles;
-pub mod statement;
 
-use self::statement::{AccessStatement, RoleName};
 use crate::{
     base::{
         ids::{DatabaseId, RoleId, TableId},
@@ -18,7 +16,11 @@ use crate::{
     },
     catalog::{Catalog, Object, Role, Verifier},
     error::{Error, Result},
+    sql::syntax::access::{AccessStatement, RoleName},
 };
+
+#[doc(hidden)]
+pub use super::syntax::access as statement;
 
 pub use authorize::{Need, check, check_needs};
 pub(super) use owners::check_transfer;

@@ -1,13 +1,17 @@
 //! OWNER TO, REASSIGN OWNED and DROP OWNED, and what keeps a role from being dropped.
 
-use super::{Edit, Scope, denied, grants::find_object, statement::RoleName};
+use super::{Edit, Scope, denied, grants::find_object};
 use crate::{
     base::{fiber, ids::RoleId, sqlstate::SqlState},
     catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security},
     error::{Error, Result},
-    sql::edit::{
-        QualifiedName, drop_nodes,
-        target::{Kind, Target},
+    sql::{
+        edit::drop_nodes,
+        syntax::{
+            access::RoleName,
+            name::QualifiedName,
+            target::{Kind, Target},
+        },
     },
 };
 

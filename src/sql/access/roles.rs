@@ -1,10 +1,6 @@
 //! CREATE, ALTER and DROP ROLE, and membership.
 
-use super::{
-    Edit, denied, find_role, lost_role, name_of, owners,
-    statement::{MembershipChange, Password, RoleName, RoleOptions},
-    too_many,
-};
+use super::{Edit, denied, find_role, lost_role, name_of, owners, too_many};
 use crate::{
     base::{
         fiber,
@@ -17,6 +13,7 @@ use crate::{
     },
     catalog::{ADMINISTRATOR_NAME, Membership, Role, Verifier},
     error::{Error, Result},
+    sql::syntax::access::{MembershipChange, Password, RoleName, RoleOptions},
 };
 
 /// The work of changing one role, in the units of [`fiber::charge`].

@@ -10,6 +10,7 @@ use super::{
     scope::{Clause, Namespace, Scope},
     select_state::{GROUPING_BASE, WINDOW_BASE, has_call_of},
     set_calls::{has_set_call, misplaced_set_call},
+    size::count_implied,
 };
 use crate::{
     base::{fiber, ids::TableId, sqlstate::SqlState, value::Value},
@@ -17,7 +18,7 @@ use crate::{
     sql::{
         expr::{Aggregate, Expr},
         names,
-        parse::query_syntax::DISTINCT_SETS,
+        parse::markers,
         plan::{
             expressions::{column, of_aggregate, walk},
             logical::Logical,
@@ -144,10 +145,9 @@ impl Binder<'_> {
         if !modifiers.is_empty() {
             return Err(self.other_dialect("this modifier of GROUP BY", Span::empty()));
         }
-        let is_distinct = matches!(trees.first(), Some(ast::Expr::Identifier(first)) if first.value == DISTINCT_SETS);
+        let (is_distinct, items) = markers::distinct_sets(trees);
         let mut grouping = Grouping::default();
-        let mut sets = SetBinding { binder: self, grouping: &mut grouping, outputs, namespace }
-            .product(&trees[usize::from(is_distinct)..])?;
+        let mut sets = SetBinding { binder: self, grouping: &mut grouping, outputs, namespace }.product(items)?;
         let mut seen = BTreeSet::new();
         sets.retain(|set| !is_distinct || seen.insert(set.clone()));
         Ok(Grouping { sets: Some(sets).filter(|sets| sets.len() > 1), ..grouping })
@@ -236,7 +236,7 @@ impl Binder<'_> {
                 lists += usize::from(matches!(part, Expr::Column { position, .. } if *position >= GROUPING_BASE))
             });
         }
-        self.count_implied(lists * sets.len())?;
+        count_implied(self.context, lists * sets.len())?;
         grouping.groupings =
             calls.iter().map(|groups| grouping_sets::grouping_value(groups, sets, &set_number)).collect();
         expressions.into_iter().for_each(|expr| grouping.place(expr));

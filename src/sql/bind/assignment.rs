@@ -3,7 +3,7 @@
 use super::{
     Binder,
     compare::unnested,
-    constraint::located,
+    relation::located,
     scope::{Clause, Namespace, Scope},
     target::Target,
 };
@@ -18,7 +18,10 @@ use crate::{
     sql::{
         expr::{Expr, function::type_name, registry},
         names,
-        parse::{self, dml::EXPRESSION},
+        parse::{
+            self,
+            markers::{self, ListItem},
+        },
         plan::expressions::column,
     },
 };
@@ -128,8 +131,8 @@ impl Binder<'_> {
         let [ast::ObjectNamePart::Identifier(name)] = tree.0.as_slice() else {
             return Err(self.other_dialect("this target", tree.span()));
         };
-        let (name, span) = located(name);
-        if name != EXPRESSION {
+        let (item, (name, span)) = (markers::list_item(name), located(name));
+        if item != ListItem::Expression {
             return Ok(ColumnTarget {
                 position: self.column_of_target(target, &name, verb, span)?,
                 span,

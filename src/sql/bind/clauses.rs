@@ -3,15 +3,15 @@
 //! The parser knows the dialects of many databases. What PostgreSQL has no syntax for is a syntax error; what it has and
 //! distdb lacks is refused by name.
 
-use super::Binder;
 use super::{
     function_source::{Functions, calls, each_array},
     position::Start,
+    refusal::other_dialect,
 };
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::parse::query_syntax::COUNT_IN_LIMIT,
+    sql::parse::{SourceText, markers},
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -78,248 +78,233 @@ pub(super) struct Alias<'t> {
     pub columns: Vec<&'t ast::Ident>,
 }
 
-impl Binder<'_> {
-    /// 42601 for syntax of another database.
-    pub(super) fn other_dialect(&self, what: &str, span: Span) -> Error {
-        self.error(SqlState::SYNTAX_ERROR, format!("{what} is not in PostgreSQL's language"), span)
-            .with_hint("Remove it, or rewrite the statement in PostgreSQL's syntax.")
+pub(super) fn query_clauses<'t>(source: &SourceText, query: &'t ast::Query) -> Result<QueryClauses<'t>> {
+    let ast::Query {
+        with,
+        body,
+        order_by,
+        limit_clause,
+        fetch,
+        locks,
+        for_clause,
+        settings,
+        format_clause,
+        pipe_operators,
+    } = query;
+    if settings.is_some() || format_clause.is_some() || for_clause.is_some() || !pipe_operators.is_empty() {
+        return Err(other_dialect(source, "this query", query.span()));
     }
-
-    pub(super) fn query_clauses<'t>(&self, query: &'t ast::Query) -> Result<QueryClauses<'t>> {
-        let ast::Query {
-            with,
-            body,
-            order_by,
-            limit_clause,
-            fetch,
-            locks,
-            for_clause,
-            settings,
-            format_clause,
-            pipe_operators,
-        } = query;
-        if settings.is_some() || format_clause.is_some() || for_clause.is_some() || !pipe_operators.is_empty() {
-            return Err(self.other_dialect("this query", query.span()));
-        }
-        let order_by = match order_by {
-            None => &[][..],
-            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), interpolate: None }) => &keys[..],
-            Some(other) => return Err(self.other_dialect("this ORDER BY", other.span())),
-        };
-        let (limit, offset) = self.row_limits(limit_clause.as_ref(), fetch.as_ref(), query)?;
-        let with_ties = fetch.as_ref().is_some_and(|fetch| fetch.with_ties);
-        if with_ties && order_by.is_empty() {
-            return Err(self.error(
-                SqlState::SYNTAX_ERROR,
-                "WITH TIES cannot be specified without ORDER BY clause",
-                Span::empty(),
-            ));
-        }
-        Ok(QueryClauses { with: with.as_ref(), body, tail: Tail { order_by, limit, offset, with_ties, locks } })
+    let order_by = match order_by {
+        None => &[][..],
+        Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), interpolate: None }) => &keys[..],
+        Some(other) => return Err(other_dialect(source, "this ORDER BY", other.span())),
+    };
+    let (limit, offset) = row_limits(source, limit_clause.as_ref(), fetch.as_ref(), query)?;
+    let with_ties = fetch.as_ref().is_some_and(|fetch| fetch.with_ties);
+    if with_ties && order_by.is_empty() {
+        return Err(source.error(
+            SqlState::SYNTAX_ERROR,
+            "WITH TIES cannot be specified without ORDER BY clause",
+            Span::empty(),
+        ));
     }
+    Ok(QueryClauses { with: with.as_ref(), body, tail: Tail { order_by, limit, offset, with_ties, locks } })
+}
 
-    fn row_limits<'t>(
-        &self,
-        clause: Option<&'t ast::LimitClause>,
-        fetch: Option<&'t ast::Fetch>,
-        query: &ast::Query,
-    ) -> Result<(Option<RowLimit<'t>>, Option<&'t ast::Expr>)> {
-        let (limit, offset) = match clause {
-            None => (None, None),
-            Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) => {
-                if let Some(first) = limit_by.first() {
-                    return Err(self.other_dialect("LIMIT … BY", first.span()));
-                }
-                (limit.as_ref(), offset.as_ref().map(|ast::Offset { value, rows: _ }| value))
+fn row_limits<'t>(
+    source: &SourceText,
+    clause: Option<&'t ast::LimitClause>,
+    fetch: Option<&'t ast::Fetch>,
+    query: &ast::Query,
+) -> Result<(Option<RowLimit<'t>>, Option<&'t ast::Expr>)> {
+    let (limit, offset) = match clause {
+        None => (None, None),
+        Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) => {
+            if let Some(first) = limit_by.first() {
+                return Err(other_dialect(source, "LIMIT … BY", first.span()));
             }
-            Some(ast::LimitClause::OffsetCommaLimit { offset: _, limit }) => {
-                return Err(self
-                    .error(SqlState::SYNTAX_ERROR, "LIMIT #,# syntax is not supported", limit.span())
-                    .with_hint("Use separate LIMIT and OFFSET clauses."));
-            }
-        };
-        let Some(ast::Fetch { with_ties: _, percent, quantity }) = fetch else {
-            return Ok((limit.map(RowLimit::Count), offset));
-        };
-        if let Some(ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span: _ })) = quantity
-            && name == COUNT_IN_LIMIT
-        {
-            return Ok((limit.map(RowLimit::Count), offset));
+            (limit.as_ref(), offset.as_ref().map(|ast::Offset { value, rows: _ }| value))
         }
-        if let Some(limit) = limit {
-            return Err(self
-                .error(SqlState::SYNTAX_ERROR, "multiple LIMIT clauses not allowed", limit.span())
-                .with_hint("Use either LIMIT or FETCH FIRST."));
+        Some(ast::LimitClause::OffsetCommaLimit { offset: _, limit }) => {
+            return Err(source
+                .error(SqlState::SYNTAX_ERROR, "LIMIT #,# syntax is not supported", limit.span())
+                .with_hint("Use separate LIMIT and OFFSET clauses."));
         }
-        if *percent {
-            return Err(self.other_dialect("FETCH … PERCENT", query.span()));
-        }
-        Ok((Some(quantity.as_ref().map_or(RowLimit::One, RowLimit::Count)), offset))
+    };
+    let Some(ast::Fetch { with_ties: _, percent, quantity }) = fetch else {
+        return Ok((limit.map(RowLimit::Count), offset));
+    };
+    if quantity.as_ref().is_some_and(markers::is_count_in_limit) {
+        return Ok((limit.map(RowLimit::Count), offset));
     }
-
-    pub(super) fn select_clauses<'t>(&self, select: &'t ast::Select) -> Result<SelectClauses<'t>> {
-        let ast::Select {
-            select_token,
-            // Comments, to PostgreSQL.
-            optimizer_hints: _,
-            distinct,
-            select_modifiers,
-            top,
-            top_before_distinct: _,
-            projection,
-            exclude,
-            into,
-            from,
-            lateral_views,
-            prewhere,
-            selection,
-            connect_by,
-            group_by,
-            cluster_by,
-            distribute_by,
-            sort_by,
-            having,
-            named_window,
-            qualify,
-            window_before_qualify: _,
-            value_table_mode,
-            flavor,
-        } = select;
-        let span = select_token.0.span;
-        let foreign = [
-            (select_modifiers.is_some(), "this modifier of SELECT"),
-            (top.is_some(), "SELECT TOP"),
-            (exclude.is_some(), "SELECT … EXCLUDE"),
-            (!lateral_views.is_empty(), "LATERAL VIEW"),
-            (prewhere.is_some(), "PREWHERE"),
-            (!connect_by.is_empty(), "CONNECT BY"),
-            (!cluster_by.is_empty(), "CLUSTER BY"),
-            (!distribute_by.is_empty(), "DISTRIBUTE BY"),
-            (!sort_by.is_empty(), "SORT BY"),
-            (qualify.is_some(), "QUALIFY"),
-            (value_table_mode.is_some(), "SELECT AS"),
-            (*flavor != ast::SelectFlavor::Standard, "FROM before SELECT"),
-        ];
-        if let Some((_, what)) = foreign.into_iter().find(|(is_present, _)| *is_present) {
-            return Err(self.other_dialect(what, span));
-        }
-        if into.is_some() {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here", span));
-        }
-        let distinct_on = match distinct {
-            Some(ast::Distinct::On(keys)) if keys.is_empty() => return Err(self.other_dialect("DISTINCT ON ()", span)),
-            Some(ast::Distinct::On(keys)) => &keys[..],
-            _ => &[],
-        };
-        Ok(SelectClauses {
-            is_distinct: matches!(distinct, Some(ast::Distinct::Distinct)),
-            distinct_on,
-            windows: named_window,
-            items: projection,
-            from,
-            selection: selection.as_ref(),
-            group_by,
-            is_grouped: !matches!(group_by, ast::GroupByExpr::Expressions(trees, _) if trees.is_empty()),
-            having: having.as_ref(),
-        })
+    if let Some(limit) = limit {
+        return Err(source
+            .error(SqlState::SYNTAX_ERROR, "multiple LIMIT clauses not allowed", limit.span())
+            .with_hint("Use either LIMIT or FETCH FIRST."));
     }
-
-    /// Refuses anything that follows `*`, and gives its place.
-    pub(super) fn plain_wildcard(&self, options: &ast::WildcardAdditionalOptions) -> Result<Span> {
-        match options {
-            ast::WildcardAdditionalOptions {
-                wildcard_token,
-                opt_ilike: None,
-                opt_exclude: None,
-                opt_except: None,
-                opt_replace: None,
-                opt_rename: None,
-                opt_alias: None,
-            } => Ok(wildcard_token.0.span),
-            _ => Err(self.other_dialect("this option of *", options.span())),
-        }
+    if *percent {
+        return Err(other_dialect(source, "FETCH … PERCENT", query.span()));
     }
+    Ok((Some(quantity.as_ref().map_or(RowLimit::One, RowLimit::Count)), offset))
+}
 
-    /// An item of FROM and its alias. That of functions is among their clauses, since it may define columns.
-    pub(super) fn factor_clauses<'t>(&self, tree: &'t ast::TableFactor) -> Result<(Factor<'t>, Option<Alias<'t>>)> {
-        let foreign = || self.other_dialect("this item of FROM", tree.span());
-        let functions = |calls: Option<_>, has_ordinality: bool, alias: &'t Option<ast::TableAlias>| {
-            Ok((
-                Factor::Functions(Functions {
-                    calls: calls.ok_or_else(foreign)?,
-                    has_ordinality,
-                    alias: alias.as_ref(),
-                }),
-                None,
-            ))
-        };
-        let (factor, alias) = match tree {
-            ast::TableFactor::Table {
-                name,
-                alias,
-                args,
-                with_hints,
-                version: None,
-                with_ordinality,
-                partitions,
-                json_path: None,
-                sample,
-                index_hints,
-            } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
-                None if !with_ordinality => (Factor::Table(name, sample.as_ref()), alias),
-                Some(ast::TableFunctionArgs { args, settings: None }) if sample.is_none() => {
-                    return functions(calls(name, args), *with_ordinality, alias);
-                }
-                _ => return Err(foreign()),
-            },
-            ast::TableFactor::Derived { lateral, subquery, alias, sample: None } => {
-                (Factor::Subquery { query: subquery, is_lateral: *lateral }, alias)
-            }
-            // LATERAL is a noise word before a function.
-            ast::TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
+pub(super) fn select_clauses<'t>(source: &SourceText, select: &'t ast::Select) -> Result<SelectClauses<'t>> {
+    let ast::Select {
+        select_token,
+        // Comments, to PostgreSQL.
+        optimizer_hints: _,
+        distinct,
+        select_modifiers,
+        top,
+        top_before_distinct: _,
+        projection,
+        exclude,
+        into,
+        from,
+        lateral_views,
+        prewhere,
+        selection,
+        connect_by,
+        group_by,
+        cluster_by,
+        distribute_by,
+        sort_by,
+        having,
+        named_window,
+        qualify,
+        window_before_qualify: _,
+        value_table_mode,
+        flavor,
+    } = select;
+    let span = select_token.0.span;
+    let foreign = [
+        (select_modifiers.is_some(), "this modifier of SELECT"),
+        (top.is_some(), "SELECT TOP"),
+        (exclude.is_some(), "SELECT … EXCLUDE"),
+        (!lateral_views.is_empty(), "LATERAL VIEW"),
+        (prewhere.is_some(), "PREWHERE"),
+        (!connect_by.is_empty(), "CONNECT BY"),
+        (!cluster_by.is_empty(), "CLUSTER BY"),
+        (!distribute_by.is_empty(), "DISTRIBUTE BY"),
+        (!sort_by.is_empty(), "SORT BY"),
+        (qualify.is_some(), "QUALIFY"),
+        (value_table_mode.is_some(), "SELECT AS"),
+        (*flavor != ast::SelectFlavor::Standard, "FROM before SELECT"),
+    ];
+    if let Some((_, what)) = foreign.into_iter().find(|(is_present, _)| *is_present) {
+        return Err(other_dialect(source, what, span));
+    }
+    if into.is_some() {
+        return Err(source.error(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here", span));
+    }
+    let distinct_on = match distinct {
+        Some(ast::Distinct::On(keys)) if keys.is_empty() => return Err(other_dialect(source, "DISTINCT ON ()", span)),
+        Some(ast::Distinct::On(keys)) => &keys[..],
+        _ => &[],
+    };
+    Ok(SelectClauses {
+        is_distinct: matches!(distinct, Some(ast::Distinct::Distinct)),
+        distinct_on,
+        windows: named_window,
+        items: projection,
+        from,
+        selection: selection.as_ref(),
+        group_by,
+        is_grouped: !matches!(group_by, ast::GroupByExpr::Expressions(trees, _) if trees.is_empty()),
+        having: having.as_ref(),
+    })
+}
+
+/// Refuses anything that follows `*`, and gives its place.
+pub(super) fn plain_wildcard(source: &SourceText, options: &ast::WildcardAdditionalOptions) -> Result<Span> {
+    match options {
+        ast::WildcardAdditionalOptions {
+            wildcard_token,
+            opt_ilike: None,
+            opt_exclude: None,
+            opt_except: None,
+            opt_replace: None,
+            opt_rename: None,
+            opt_alias: None,
+        } => Ok(wildcard_token.0.span),
+        _ => Err(other_dialect(source, "this option of *", options.span())),
+    }
+}
+
+/// An item of FROM and its alias. That of functions is among their clauses, since it may define columns.
+pub(super) fn factor_clauses<'t>(
+    source: &SourceText,
+    tree: &'t ast::TableFactor,
+) -> Result<(Factor<'t>, Option<Alias<'t>>)> {
+    let foreign = || other_dialect(source, "this item of FROM", tree.span());
+    let functions = |calls: Option<_>, has_ordinality: bool, alias: &'t Option<ast::TableAlias>| {
+        Ok((
+            Factor::Functions(Functions { calls: calls.ok_or_else(foreign)?, has_ordinality, alias: alias.as_ref() }),
+            None,
+        ))
+    };
+    let (factor, alias) = match tree {
+        ast::TableFactor::Table {
+            name,
+            alias,
+            args,
+            with_hints,
+            version: None,
+            with_ordinality,
+            partitions,
+            json_path: None,
+            sample,
+            index_hints,
+        } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
+            None if !with_ordinality => (Factor::Table(name, sample.as_ref()), alias),
+            Some(ast::TableFunctionArgs { args, settings: None }) if sample.is_none() => {
                 return functions(calls(name, args), *with_ordinality, alias);
             }
-            ast::TableFactor::UNNEST {
-                alias,
-                array_exprs,
-                with_offset: false,
-                with_offset_alias: None,
-                with_ordinality,
-            } => {
-                let span = array_exprs.first().map_or(Span::empty(), Start::start);
-                let arrays: Vec<_> = array_exprs
-                    .iter()
-                    .cloned()
-                    .map(ast::FunctionArgExpr::Expr)
-                    .map(ast::FunctionArg::Unnamed)
-                    .collect();
-                return functions(
-                    Some(each_array(&vec![ast::Ident::with_span(span, "unnest")].into(), &arrays)),
-                    *with_ordinality,
-                    alias,
-                );
-            }
-            ast::TableFactor::NestedJoin { table_with_joins, alias } => (Factor::Join(table_with_joins), alias),
-            ast::TableFactor::XmlTable { namespaces: _, row_expression: _, passing: _, columns: _, alias: _ } => {
-                return Err(self.unsupported("XMLTABLE", tree.span()));
-            }
             _ => return Err(foreign()),
-        };
-        Ok((factor, alias.as_ref().map(|alias| self.alias_clauses(alias)).transpose()?))
-    }
-
-    pub(super) fn alias_clauses<'t>(&self, alias: &'t ast::TableAlias) -> Result<Alias<'t>> {
-        let ast::TableAlias { explicit: _, name, columns, at } = alias;
-        if let Some(at) = at {
-            return Err(self.other_dialect("AT after an alias", at.span));
+        },
+        ast::TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+            (Factor::Subquery { query: subquery, is_lateral: *lateral }, alias)
         }
-        let column = |ast::TableAliasColumnDef { name, data_type }: &'t ast::TableAliasColumnDef| match data_type {
-            None => Ok(name),
-            Some(_) => {
-                let message = "a column definition list is only allowed for functions returning \"record\"";
-                Err(self.error(SqlState::SYNTAX_ERROR, message, name.span).with_hint("Leave out the types."))
-            }
-        };
-        Ok(Alias { name, columns: columns.iter().map(column).collect::<Result<_>>()? })
+        // LATERAL is a noise word before a function.
+        ast::TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
+            return functions(calls(name, args), *with_ordinality, alias);
+        }
+        ast::TableFactor::UNNEST {
+            alias,
+            array_exprs,
+            with_offset: false,
+            with_offset_alias: None,
+            with_ordinality,
+        } => {
+            let span = array_exprs.first().map_or(Span::empty(), Start::start);
+            let arrays: Vec<_> =
+                array_exprs.iter().cloned().map(ast::FunctionArgExpr::Expr).map(ast::FunctionArg::Unnamed).collect();
+            return functions(
+                Some(each_array(&vec![ast::Ident::with_span(span, "unnest")].into(), &arrays)),
+                *with_ordinality,
+                alias,
+            );
+        }
+        ast::TableFactor::NestedJoin { table_with_joins, alias } => (Factor::Join(table_with_joins), alias),
+        ast::TableFactor::XmlTable { namespaces: _, row_expression: _, passing: _, columns: _, alias: _ } => {
+            return Err(source.at(Error::unsupported("XMLTABLE"), tree.span()));
+        }
+        _ => return Err(foreign()),
+    };
+    Ok((factor, alias.as_ref().map(|alias| alias_clauses(source, alias)).transpose()?))
+}
+
+pub(super) fn alias_clauses<'t>(source: &SourceText, alias: &'t ast::TableAlias) -> Result<Alias<'t>> {
+    let ast::TableAlias { explicit: _, name, columns, at } = alias;
+    if let Some(at) = at {
+        return Err(other_dialect(source, "AT after an alias", at.span));
     }
+    let column = |ast::TableAliasColumnDef { name, data_type }: &'t ast::TableAliasColumnDef| match data_type {
+        None => Ok(name),
+        Some(_) => {
+            let message = "a column definition list is only allowed for functions returning \"record\"";
+            Err(source.error(SqlState::SYNTAX_ERROR, message, name.span).with_hint("Leave out the types."))
+        }
+    };
+    Ok(Alias { name, columns: columns.iter().map(column).collect::<Result<_>>()? })
 }

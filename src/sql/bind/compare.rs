@@ -23,13 +23,12 @@ use crate::{
             operator,
             resolve::{common_type, is_unknown},
         },
+        parse::markers::symmetric_bound,
         plan::expressions::{BOOL, data_type, is_free_of_columns},
     },
 };
 use sqlparser::{ast, tokenizer::Span};
 
-/// The function whose call the parser puts around the lower bound of BETWEEN SYMMETRIC. No statement can spell it.
-const SYMMETRIC_MARK: &str = "\0symmetric";
 /// Work of finding the type of a comparison, in the units of [`fiber::charge`].
 const RESOLVE_UNITS: usize = 500;
 
@@ -334,27 +333,6 @@ impl Binder<'_> {
             arguments.extend([(start, tree), (end, tree)]);
         }
         Ok(shared.around(self.call_bound("overlaps", arguments, span)?))
-    }
-}
-
-/// The lower bound of BETWEEN SYMMETRIC; `None` for that of a plain BETWEEN.
-fn symmetric_bound(low: &ast::Expr) -> Option<&ast::Expr> {
-    let ast::Expr::Function(ast::Function {
-        name,
-        args: ast::FunctionArguments::List(ast::FunctionArgumentList { args, duplicate_treatment: _, clauses: _ }),
-        uses_odbc_syntax: _,
-        parameters: _,
-        within_group: _,
-        filter: _,
-        null_treatment: _,
-        over: _,
-    }) = low
-    else {
-        return None;
-    };
-    match (name.0.first()?.as_ident()?.value.as_str(), args.as_slice()) {
-        (SYMMETRIC_MARK, [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(bound))]) => Some(bound),
-        _ => None,
     }
 }
 

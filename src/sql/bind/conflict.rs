@@ -2,7 +2,8 @@
 
 use super::{
     Binder,
-    constraint::located,
+    refusal::{no_such_clause, plain_name},
+    relation::located,
     scope::{Clause, Namespace, Scope},
     stored::Row,
     target::Target,
@@ -16,7 +17,7 @@ use crate::{
         optimize::{folded, implication::implies},
         parse::{
             self,
-            dml::{EXPRESSION, PREDICATE},
+            markers::{self, ListItem},
         },
         plan::{
             ConflictUpdate, OnConflict,
@@ -41,7 +42,7 @@ impl Binder<'_> {
         let ast::OnConflict { conflict_target, action } = match tree {
             None => return Ok(None),
             Some(OnInsert::OnConflict(tree)) => tree,
-            Some(_) => return Err(self.no_such_clause("INSERT", "ON DUPLICATE KEY UPDATE", span)),
+            Some(_) => return Err(no_such_clause(self.source, "INSERT", "ON DUPLICATE KEY UPDATE", span)),
         };
         let table = &target.table;
         let arbiters = match (conflict_target, action) {
@@ -80,20 +81,21 @@ impl Binder<'_> {
         let scope = Scope { namespace: own, clause: Clause::Where };
         for ident in written {
             let ((name, span), subplans) = (located(ident), self.subplans.len());
-            match name.as_str() {
-                PREDICATE => {
+            let item = markers::list_item(ident);
+            match item {
+                ListItem::Predicate => {
                     let bound =
                         parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope));
                     known = Some(folded(bound?));
                 }
-                EXPRESSION => {
+                ListItem::Expression => {
                     let key = parse::with_expression_at(self.source, span, |tree| self.expression(tree, scope))?;
                     wanted.push(folded(self.settle(key, span)?));
                 }
-                _ => wanted.push(self.find_column(&[name], scope, span)?.expression),
+                ListItem::Column => wanted.push(self.find_column(&[name], scope, span)?.expression),
             }
             if self.subplans.len() > subplans {
-                let place = if ident.value == PREDICATE { "predicate" } else { "expression" };
+                let place = if item == ListItem::Predicate { "predicate" } else { "expression" };
                 return Err(self.error(
                     SqlState::FEATURE_NOT_SUPPORTED,
                     format!("cannot use subquery in index {place}"),
@@ -138,7 +140,7 @@ impl Binder<'_> {
     }
 
     fn arbiter_named(&self, table: &Table, name: &ast::ObjectName) -> Result<IndexId> {
-        let name = self.plain_name(name)?;
+        let name = plain_name(self.source, name)?;
         let primary = table.primary_key.as_ref().filter(|key| key.name == name).map(|_| IndexId::PRIMARY);
         let other = || table.indexes.iter().find(|index| index.constraint && index.name == name);
         primary.or_else(|| other().map(|index| index.id)).ok_or_else(|| {

@@ -49,7 +49,7 @@ pub struct BindState {
     definition_depth: Cell<usize>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
-    /// See [`Binder::count_implied`](super::Binder::count_implied).
+    /// See [`count_implied`](super::size::count_implied).
     pub(super) implied_nodes: Cell<usize>,
     /// The functions whose bodies are being inlined, the outermost first.
     pub(super) inlined: RefCell<Vec<u32>>,

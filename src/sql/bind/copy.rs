@@ -12,85 +12,82 @@ use crate::{
     sql::{
         copy::Encoding,
         names,
-        parse::{CopyOptionValue, CopyTree},
         plan::write::RowProgram,
+        syntax::copy::{CopyOptionValue, CopyTree},
         utility::{Copy, CopyFormat, CopyOptions, CopySource, Utility},
     },
 };
 use sqlparser::ast::{self, Spanned};
 
-impl Binder<'_> {
-    pub(super) fn copy(&mut self, copy: &CopyTree) -> Result<Bound> {
-        // As in PostgreSQL, both words mean the client. PHP's PDO sends `TO STDIN`.
-        if !matches!(copy.target, ast::CopyTarget::Stdin | ast::CopyTarget::Stdout) {
-            return Err(Error::unsupported("COPY with a file or program on the server")
-                .with_hint("Use COPY FROM STDIN or TO STDOUT, as psql's \\copy command does."));
+pub(super) fn bind_copy(binder: &mut Binder<'_>, copy: &CopyTree) -> Result<Bound> {
+    // As in PostgreSQL, both words mean the client. PHP's PDO sends `TO STDIN`.
+    if !matches!(copy.target, ast::CopyTarget::Stdin | ast::CopyTarget::Stdout) {
+        return Err(Error::unsupported("COPY with a file or program on the server")
+            .with_hint("Use COPY FROM STDIN or TO STDOUT, as psql's \\copy command does."));
+    }
+    match &copy.source {
+        ast::CopySource::Table { table_name, columns } => {
+            let name = binder.name(table_name)?;
+            let table = binder.table(&name, if copy.from { Privileges::INSERT } else { Privileges::SELECT })?;
+            if copy.from {
+                binder.check_changeable(&table)?;
+            }
+            let columns = copy_columns(binder, &table, columns)?;
+            let filter = copy.filter.as_ref().map(|tree| copy_filter(binder, &table, tree)).transpose()?;
+            let names: Vec<String> = columns.iter().map(|&position| table.columns[position].name.clone()).collect();
+            let options = copy_options(copy, &names, Some(&table))?;
+            let source = CopySource::Table { table, columns };
+            Ok(Bound::Utility(Utility::Copy(Copy { source, from: copy.from, options, filter })))
         }
-        match &copy.source {
-            ast::CopySource::Table { table_name, columns } => {
-                let name = self.name(table_name)?;
-                let table = self.table(&name, if copy.from { Privileges::INSERT } else { Privileges::SELECT })?;
-                if copy.from {
-                    self.check_changeable(&table)?;
-                }
-                let columns = self.copy_columns(&table, columns)?;
-                let filter = copy.filter.as_ref().map(|tree| self.copy_filter(&table, tree)).transpose()?;
-                let names: Vec<String> = columns.iter().map(|&position| table.columns[position].name.clone()).collect();
-                let options = copy_options(copy, &names, Some(&table))?;
-                let source = CopySource::Table { table, columns };
-                Ok(Bound::Utility(Utility::Copy(Copy { source, from: copy.from, options, filter })))
-            }
-            ast::CopySource::Query(query) if !copy.from => {
-                let query = self.query(query)?;
-                let names: Vec<String> = query.fields.iter().map(|field| field.name.clone()).collect();
-                let options = copy_options(copy, &names, None)?;
-                Ok(Bound::CopyQuery(query, options))
-            }
-            ast::CopySource::Query(query) => {
-                Err(self.error(SqlState::SYNTAX_ERROR, "COPY FROM takes a table, not a query", query.span()))
-            }
+        ast::CopySource::Query(query) if !copy.from => {
+            let query = binder.query(query)?;
+            let names: Vec<String> = query.fields.iter().map(|field| field.name.clone()).collect();
+            let options = copy_options(copy, &names, None)?;
+            Ok(Bound::CopyQuery(query, options))
+        }
+        ast::CopySource::Query(query) => {
+            Err(binder.error(SqlState::SYNTAX_ERROR, "COPY FROM takes a table, not a query", query.span()))
         }
     }
+}
 
-    /// The WHERE of COPY FROM, over stored positions.
-    fn copy_filter(&mut self, table: &Table, tree: &ast::Expr) -> Result<RowProgram> {
-        let columns =
-            table.live_columns().map(|(position, column)| plain(&column.name, position, column.data_type, None));
-        let (namespace, subplans) = (Namespace::of_table(&table.name, None, columns.collect()), self.subplans.len());
-        let condition = self.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where })?;
-        let filter = program(vec![condition]);
-        let refused = if self.subplans.len() > subplans {
-            "a subquery"
-        } else if filter.inputs.iter().any(|(position, _)| table.columns[*position].generated.is_some()) {
-            "a generated column"
-        } else {
-            return Ok(filter);
-        };
-        let message = format!("cannot use {refused} in COPY FROM WHERE condition");
-        Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()))
-    }
+/// The WHERE of COPY FROM, over stored positions.
+fn copy_filter(binder: &mut Binder<'_>, table: &Table, tree: &ast::Expr) -> Result<RowProgram> {
+    let columns = table.live_columns().map(|(position, column)| plain(&column.name, position, column.data_type, None));
+    let (namespace, subplans) = (Namespace::of_table(&table.name, None, columns.collect()), binder.subplans.len());
+    let condition = binder.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where })?;
+    let filter = program(vec![condition]);
+    let refused = if binder.subplans.len() > subplans {
+        "a subquery"
+    } else if filter.inputs.iter().any(|(position, _)| table.columns[*position].generated.is_some()) {
+        "a generated column"
+    } else {
+        return Ok(filter);
+    };
+    let message = format!("cannot use {refused} in COPY FROM WHERE condition");
+    Err(binder.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()))
+}
 
-    fn copy_columns(&self, table: &Table, trees: &[ast::Ident]) -> Result<Vec<usize>> {
-        if trees.is_empty() {
-            let stored = table.live_columns().filter(|(_, column)| column.generated.is_none());
-            return Ok(stored.map(|(position, _)| position).collect());
-        }
-        let mut columns = Vec::with_capacity(trees.len());
-        for tree in trees {
-            let position = self.column_of_table(table, &names::fold(tree), tree.span)?;
-            if table.columns[position].generated.is_some() {
-                let message = format!("column \"{}\" is a generated column", names::fold(tree));
-                let error = self.error(SqlState::INVALID_COLUMN_REFERENCE, message, tree.span);
-                return Err(error.with_detail("Generated columns cannot be used in COPY."));
-            }
-            if columns.contains(&position) {
-                let message = format!("column \"{}\" specified more than once", names::fold(tree));
-                return Err(self.error(SqlState::DUPLICATE_COLUMN, message, tree.span));
-            }
-            columns.push(position);
-        }
-        Ok(columns)
+fn copy_columns(binder: &Binder<'_>, table: &Table, trees: &[ast::Ident]) -> Result<Vec<usize>> {
+    if trees.is_empty() {
+        let stored = table.live_columns().filter(|(_, column)| column.generated.is_none());
+        return Ok(stored.map(|(position, _)| position).collect());
     }
+    let mut columns = Vec::with_capacity(trees.len());
+    for tree in trees {
+        let position = binder.column_of_table(table, &names::fold(tree), tree.span)?;
+        if table.columns[position].generated.is_some() {
+            let message = format!("column \"{}\" is a generated column", names::fold(tree));
+            let error = binder.error(SqlState::INVALID_COLUMN_REFERENCE, message, tree.span);
+            return Err(error.with_detail("Generated columns cannot be used in COPY."));
+        }
+        if columns.contains(&position) {
+            let message = format!("column \"{}\" specified more than once", names::fold(tree));
+            return Err(binder.error(SqlState::DUPLICATE_COLUMN, message, tree.span));
+        }
+        columns.push(position);
+    }
+    Ok(columns)
 }
 
 /// The options for columns of these names, which are those of a table or of a query.

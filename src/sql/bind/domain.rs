@@ -3,6 +3,7 @@
 use super::{
     Binder,
     rows::{field_at, internal_call},
+    size::count_implied,
     stored::Row,
 };
 use crate::{
@@ -84,7 +85,7 @@ impl<'a> Binder<'a> {
         constraints.sort_by_key(|constraint| &constraint.name);
         for constraint in constraints {
             let mut passes = self.stored_expression(&constraint.expression, Row::Value(data_type), Some(BOOL))?;
-            self.count_implied(sql::plan::expressions::size(&passes))?;
+            count_implied(self.context, sql::plan::expressions::size(&passes))?;
             refer_to_local(&mut passes, 0, data_type);
             checked = check(checked, passes, Value::text(&constraint.name))?;
         }
@@ -103,7 +104,7 @@ impl<'a> Binder<'a> {
         let fields = self.context.catalog.row_fields(data_type).unwrap_or_default();
         for (position, field) in fields.iter().enumerate() {
             if !field.dropped && self.has_constraints(field.declared()) {
-                self.count_implied(4)?;
+                count_implied(self.context, 4)?;
                 arguments
                     .push(self.enforce_domains(field_at(row.clone(), position, field.data_type)?, field.declared())?);
             }

@@ -1,6 +1,6 @@
 //! Messages that several parts of binding share.
 
-use super::Binder;
+use super::{Binder, refusal};
 use crate::{
     base::{sqlstate::SqlState, types::DataType},
     error::Error,
@@ -24,6 +24,11 @@ impl Binder<'_> {
     /// A feature that is known and not there, at its place.
     pub(super) fn unsupported(&self, what: &str, span: Span) -> Error {
         self.at(Error::unsupported(what), span)
+    }
+
+    /// 42601 for syntax of another database.
+    pub(super) fn other_dialect(&self, what: &str, span: Span) -> Error {
+        refusal::other_dialect(self.source, what, span)
     }
 
     /// Types that have no common one, as in CASE or UNION.

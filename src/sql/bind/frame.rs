@@ -13,6 +13,7 @@ use crate::{
     error::Result,
     sql::{
         expr::{Expr, cast::is_implicit, function::type_name, resolve::is_unknown},
+        parse::markers::FrameExclusion,
         plan::{
             SortKey,
             expressions::is_free_of_columns,
@@ -68,10 +69,10 @@ fn range_types(key: DataType, offsets: &[&Expr]) -> Option<(TypeKind, TypeKind)>
 }
 
 impl Binder<'_> {
-    /// Binds a frame clause, with the word after its EXCLUDE.
+    /// Binds a frame clause, with its EXCLUDE clause.
     pub(super) fn frame(
         &mut self,
-        (tree, excluded): (&ast::WindowFrame, Option<&str>),
+        (tree, excluded): (&ast::WindowFrame, Option<FrameExclusion>),
         order: &[SortKey],
         namespace: &Namespace,
         span: Span,
@@ -90,10 +91,10 @@ impl Binder<'_> {
             return Err(self.error(SqlState::WINDOWING_ERROR, "GROUPS mode requires an ORDER BY clause", span));
         }
         let exclusion = match excluded {
-            Some("current") => Exclusion::CurrentRow,
-            Some("group") => Exclusion::Group,
-            Some("ties") => Exclusion::Ties,
-            _ => Exclusion::NoOthers,
+            Some(FrameExclusion::CurrentRow) => Exclusion::CurrentRow,
+            Some(FrameExclusion::Group) => Exclusion::Group,
+            Some(FrameExclusion::Ties) => Exclusion::Ties,
+            Some(FrameExclusion::NoOthers) | None => Exclusion::NoOthers,
         };
         let (start, end) =
             (self.frame_bound(start_bound, name, namespace)?, self.frame_bound(end_bound, name, namespace)?);

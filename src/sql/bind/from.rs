@@ -2,10 +2,10 @@
 
 use super::{
     Binder, Query,
-    clauses::{Alias, Factor},
+    clauses::{Alias, Factor, alias_clauses, factor_clauses},
     relation::Name,
     scope::{Namespace, ScopeColumn, plain},
-    size::too_complex,
+    size::{count_implied, too_complex},
     view::Stored,
 };
 use crate::{
@@ -72,7 +72,7 @@ impl Binder<'_> {
 
     /// An operand of a join, and where it is named.
     fn factor(&mut self, tree: &TableFactor, base: usize) -> Result<(Source, Span)> {
-        let (factor, alias) = self.factor_clauses(tree)?;
+        let (factor, alias) = factor_clauses(self.source, tree)?;
         let alias = alias.as_ref();
         if !matches!(factor, Factor::Join(_)) {
             self.count_relation()?;
@@ -105,7 +105,7 @@ impl Binder<'_> {
                 ((plan, Namespace::of_table(&names::fold(alias.name), None, columns)), span)
             }
         };
-        self.count_implied(source.1.columns.len())?;
+        count_implied(self.context, source.1.columns.len())?;
         Ok((source, span))
     }
 
@@ -181,7 +181,7 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let alias = alias.as_ref().map(|alias| self.alias_clauses(alias)).transpose()?;
+        let alias = alias.as_ref().map(|alias| alias_clauses(self.source, alias)).transpose()?;
         self.system_relation(relation, &name, alias.as_ref()).map(Some)
     }
 

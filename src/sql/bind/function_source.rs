@@ -2,11 +2,13 @@
 
 use super::{
     Binder,
+    clauses::alias_clauses,
     from::Source,
     json_domains::{domain_condition, populates_row},
     rows::field_origin,
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
     set_calls::{has_set_call, set_call},
+    size::check_output_width,
 };
 use crate::{
     base::{
@@ -22,7 +24,7 @@ use crate::{
             functions::series::{SERIES, UNNEST},
         },
         names,
-        parse::query_syntax::{COLUMNS, ROWS_FROM},
+        parse::markers::{self, RowsFromItem},
         plan::{
             Generator, SubplanRuns,
             coordinated::{Operation, SetCall, SetFunction, SetFunctions},
@@ -32,7 +34,7 @@ use crate::{
     },
 };
 use sqlparser::{
-    ast::{self, FunctionArg, FunctionArgExpr, Spanned},
+    ast::{self, FunctionArg, Spanned},
     tokenizer::Span,
 };
 
@@ -62,20 +64,19 @@ struct BoundCall {
 
 /// The calls that `name(arguments)` in FROM stands for: several for ROWS FROM, and for unnest of several arrays.
 pub(super) fn calls<'t>(name: &ast::ObjectName, arguments: &'t [FunctionArg]) -> Option<Vec<Called<'t>>> {
-    if !is_named(name, ROWS_FROM) {
+    if !markers::is_rows_from(name) {
         return Some(each_array(name, arguments));
     }
     let mut calls: Vec<Called<'t>> = Vec::new();
     for argument in arguments {
-        let FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Function(call))) = argument else { return None };
-        match &call.args {
-            ast::FunctionArguments::List(list) if is_named(&call.name, COLUMNS) => {
-                calls.last_mut()?.definitions = list.args.iter().map(definition).collect::<Option<_>>()?;
-            }
-            ast::FunctionArguments::List(list) if is_named(&call.name, UNNEST) => {
-                calls.extend(each_array(&call.name, &list.args));
-            }
-            _ => calls.push(Called { tree: call.clone(), definitions: Vec::new() }),
+        match markers::rows_from_item(argument)? {
+            RowsFromItem::Columns(definitions) => calls.last_mut()?.definitions = definitions,
+            RowsFromItem::Call(call) => match &call.args {
+                ast::FunctionArguments::List(list) if is_named(&call.name, UNNEST) => {
+                    calls.extend(each_array(&call.name, &list.args));
+                }
+                _ => calls.push(Called { tree: call.clone(), definitions: Vec::new() }),
+            },
         }
     }
     Some(calls)
@@ -106,19 +107,6 @@ pub(super) fn each_array<'t>(name: &ast::ObjectName, arguments: &[FunctionArg]) 
 
 fn is_named(name: &ast::ObjectName, wanted: &str) -> bool {
     matches!(name.0.as_slice(), [ast::ObjectNamePart::Identifier(only)] if only.value == wanted)
-}
-
-/// `name => NULL::type`
-fn definition(argument: &FunctionArg) -> Option<(&ast::Ident, &ast::DataType)> {
-    let (FunctionArg::Named { name, arg, operator: _ }
-    | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, operator: _ }) = argument
-    else {
-        return None;
-    };
-    match arg {
-        FunctionArgExpr::Expr(ast::Expr::Cast { kind: _, expr: _, data_type, format: _ }) => Some((name, data_type)),
-        _ => None,
-    }
 }
 
 impl Binder<'_> {
@@ -184,7 +172,7 @@ impl Binder<'_> {
         let Some(alias) = functions.alias else { return Ok((None, Vec::new())) };
         let typed = alias.columns.iter().map(|column| Some((&column.name, column.data_type.as_ref()?)));
         let Some(definitions) = typed.collect::<Option<Vec<_>>>().filter(|typed| !typed.is_empty()) else {
-            return self.alias_clauses(alias).map(|alias| (Some(alias.name), alias.columns));
+            return alias_clauses(self.source, alias).map(|alias| (Some(alias.name), alias.columns));
         };
         let message = match &mut functions.calls[..] {
             _ if functions.has_ordinality => "WITH ORDINALITY cannot be used with a column definition list",
@@ -240,7 +228,7 @@ impl Binder<'_> {
     /// The fields that are defined for a function that returns records of some type.
     fn defined_fields(&mut self, called: &Called<'_>, returned: DataType) -> Result<Vec<RowField>> {
         let (mut fields, span) = (Vec::<RowField>::new(), called.tree.name.span());
-        self.check_output_width(called.definitions.len(), span)?;
+        check_output_width(self.source, called.definitions.len(), span)?;
         for (written, data_type) in &called.definitions {
             let name = names::fold(written);
             if fields.iter().any(|field| field.name == name) {

@@ -9,6 +9,7 @@ use super::{
     position::Start,
     scope::{Clause, Namespace, Scope},
     select_state::{GROUPING_BASE, is_output_clause},
+    size::count_implied,
 };
 use crate::{
     base::{
@@ -56,12 +57,12 @@ impl SetBinding<'_, '_> {
         for tree in trees {
             let more = self.item(tree)?;
             if let [only] = &more[..] {
-                self.binder.count_implied((sets.len() - 1) * only.len())?;
+                count_implied(self.binder.context, (sets.len() - 1) * only.len())?;
                 sets.iter_mut().for_each(|set| set.extend(only));
                 continue;
             }
             check_count(sets.len() * more.len())?;
-            self.binder.count_implied(sets.len() * more.len() * self.grouping.groups.len() / 16)?;
+            count_implied(self.binder.context, sets.len() * more.len() * self.grouping.groups.len() / 16)?;
             sets = sets.iter().flat_map(|set| more.iter().map(move |other| set | other)).collect();
         }
         Ok(sets)
@@ -99,7 +100,7 @@ impl SetBinding<'_, '_> {
 
     fn elements<'t>(&mut self, elements: impl ExactSizeIterator<Item = &'t [ast::Expr]>) -> Result<Vec<Set>> {
         check_count(elements.len() + 1)?;
-        self.binder.count_implied(elements.len() * elements.len() / 16)?;
+        count_implied(self.binder.context, elements.len() * elements.len() / 16)?;
         elements.map(|element| self.set(element)).collect()
     }
 

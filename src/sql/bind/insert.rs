@@ -3,7 +3,8 @@
 use super::{
     Binder, Bound, Returning,
     assignment::{ColumnTarget, generated_always, is_default},
-    constraint::located,
+    refusal::{no_such_clause, reject_clauses},
+    relation::located,
     scope::{Clause, Namespace, Scope, plain},
     target::Target,
     write::ChangeParts,
@@ -20,7 +21,7 @@ use crate::{
     sql::{
         expr::Expr,
         optimize::holds_subquery,
-        parse::dml::{OVERRIDING_SYSTEM, OVERRIDING_USER},
+        parse::markers::{self, Overriding},
         plan::{
             Field,
             expressions::{column, data_type},
@@ -41,15 +42,6 @@ pub(super) struct InsertTargets<'t> {
     /// Where each value goes, or why it cannot: a view's computed column is an error only if it gets a value.
     columns: Vec<Result<ColumnTarget>>,
     overriding: Option<Overriding>,
-}
-
-/// What becomes of a value for an identity column.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Overriding {
-    /// It is used, even if the column is generated always.
-    System,
-    /// It is ignored.
-    User,
 }
 
 impl InsertTargets<'_> {
@@ -105,9 +97,9 @@ impl Binder<'_> {
             (!multi_table_when_clauses.is_empty() || multi_table_else_clause.is_some(), "several tables"),
             (source.is_none() && !columns.is_empty(), "a column list with DEFAULT VALUES"),
         ];
-        self.reject_clauses("INSERT", &foreign, span)?;
+        reject_clauses(self.source, "INSERT", &foreign, span)?;
         let ast::TableObject::TableName(tree) = table else {
-            return Err(self.no_such_clause("INSERT", "a function or query as its target", span));
+            return Err(no_such_clause(self.source, "INSERT", "a function or query as its target", span));
         };
         let name = self.name(tree)?;
         let target = self.named_target(name, alias.map(|(_, alias)| located(alias).0), Privileges::INSERT)?;
@@ -140,13 +132,7 @@ impl Binder<'_> {
 
     /// The columns that the values go to, in their order.
     pub(super) fn insert_targets<'t>(&self, target: &Target, list: &'t [ast::ObjectName]) -> Result<InsertTargets<'t>> {
-        let last = list.last().and_then(|name| name.0.last()?.as_ident()).map(|name| located(name).0);
-        let overriding = match last.as_deref() {
-            Some(OVERRIDING_SYSTEM) => Some(Overriding::System),
-            Some(OVERRIDING_USER) => Some(Overriding::User),
-            _ => None,
-        };
-        let named = &list[..list.len() - usize::from(overriding.is_some())];
+        let (overriding, named) = markers::overriding(list);
         let span = Span::empty();
         let whole = |position| ColumnTarget { position, span, is_part: false };
         let mut columns: Vec<Result<ColumnTarget>> = Vec::with_capacity(named.len());
@@ -247,7 +233,7 @@ impl Binder<'_> {
     ) -> Result<Vec<Vec<Expr>>> {
         let ast::Values { explicit_row, value_keyword, rows: written } = values;
         let foreign = [(*value_keyword, "VALUE for VALUES"), (*explicit_row, "ROW before a row of VALUES")];
-        self.reject_clauses("INSERT", &foreign, Span::empty())?;
+        reject_clauses(self.source, "INSERT", &foreign, Span::empty())?;
         let scope = Scope { namespace, clause: Clause::Values };
         let (mut rows, mut cells, mut width) = (Vec::with_capacity(written.len()), Cells::new(target), None);
         for written in crate::sql::parse::rows(self.source, written) {
@@ -255,7 +241,7 @@ impl Binder<'_> {
             let ast::Parens { opening_token, content: row, closing_token: _ } = &*written;
             let row = &self.expanded_items(row, scope)?[..];
             fiber::charge(100 * cells.values.len());
-            self.reject_clauses("VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
+            reject_clauses(self.source, "VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
             self.check_width(row, *width.get_or_insert(row.len()), targets.columns.len(), targets.named)?;
             for (place, tree) in row.iter().enumerate() {
                 if is_default(tree) {

@@ -4,6 +4,7 @@ use super::{
     Binder,
     from::Source,
     scope::{Clause, Namespace, Scope, ScopeColumn, ScopeTable},
+    size::count_implied,
 };
 use crate::{
     base::{fiber, limits::JOINED_COLUMNS_MAX, sqlstate::SqlState},
@@ -11,7 +12,7 @@ use crate::{
     sql::{
         expr::{Comparison, Expr},
         names,
-        parse::query_syntax::USING_ALIAS,
+        parse::markers,
         plan::{
             JoinKind,
             expressions::{self, conjuncts},
@@ -83,11 +84,8 @@ impl Binder<'_> {
             }
             JoinConstraint::Using(columns) => {
                 let mut columns = &columns[..];
-                if let [listed @ .., last] = columns
-                    && let [ast::ObjectNamePart::Identifier(first), name] = last.0.as_slice()
-                    && first.value == USING_ALIAS
-                {
-                    (columns, alias) = (listed, name.as_ident());
+                if let Some((listed, name)) = markers::using_alias(columns) {
+                    (columns, alias) = (listed, Some(name));
                 }
                 let name = |column: &ast::ObjectName| match column.0.as_slice() {
                     [ast::ObjectNamePart::Identifier(name)] => Ok(names::fold(name)),
@@ -148,7 +146,7 @@ impl Binder<'_> {
             }
             let left = self.using_column(name, left_columns, "left", span)?;
             let right = self.using_column(name, right_columns, "right", span)?;
-            self.count_implied(expressions::size(&left.expression) + expressions::size(&right.expression))?;
+            count_implied(self.context, expressions::size(&left.expression) + expressions::size(&right.expression))?;
             let sides = ((left.expression.clone(), span), (right.expression.clone(), span));
             conditions.push(self.compare(Comparison::Equal, sides.0, sides.1, span)?);
             merged.push(self.merged_column(left, right, kind, span)?);

@@ -1,6 +1,9 @@
 //! The privileges of a locking clause. It needs UPDATE on each relation that it names, and the owner of a view on those behind it.
 
-use super::{Binder, clauses::Factor};
+use super::{
+    Binder,
+    clauses::{Factor, factor_clauses},
+};
 use crate::{
     base::{fiber, ids::TableId},
     catalog::{Object, Privileges, Relation},
@@ -47,7 +50,7 @@ impl LockedItems {
         tree: &ast::TableFactor,
         is_locked: &dyn Fn(&str) -> bool,
     ) -> Result<()> {
-        let (factor, alias) = binder.factor_clauses(tree)?;
+        let (factor, alias) = factor_clauses(binder.source, tree)?;
         let is_locked: &dyn Fn(&str) -> bool = match alias {
             Some(alias) if is_locked(&names::fold(alias.name)) => &|_| true,
             Some(_) => return Ok(()),

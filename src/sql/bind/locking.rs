@@ -1,31 +1,33 @@
-//! Locking clauses (FOR UPDATE and the like) and LOCK TABLE.
+//! Locking clauses (FOR UPDATE and the like).
 //!
 //! A query is first bound without its clause. Then the keys of the rows to lock are carried from the scans to the top of the plan,
 //! where a filter locks each row that comes out. If a row has changed since the snapshot, the whole statement runs again.
 
-use super::{Binder, Query, clauses::Factor, lock_privileges::need_to_lock, scope::Namespace};
+use super::{
+    Binder, Query,
+    clauses::{Factor, factor_clauses},
+    lock_privileges::need_to_lock,
+    scope::Namespace,
+};
 use crate::{
     base::{
         fiber,
-        ids::RoleId,
-        lock_mode::{LockMode, LockWait, RowLockMode},
+        lock_mode::{LockWait, RowLockMode},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::{Catalog, Object, Privileges, Relation, Table},
+    catalog::{Privileges, Table},
     error::{Error, Result},
     sql::{
-        access::Need,
         expr::{Comparison, Expr, functions::locks::row_lock},
         names,
-        parse::locking::WEAKER_LOCK,
+        parse::markers,
         plan::{
             SortKey,
             coordinated::{Nesting, Operation},
             expressions::{column, columns, is_free_of_columns, is_volatile, move_columns},
             logical::Logical,
         },
-        utility::Utility,
     },
 };
 use sqlparser::ast::{self, Spanned};
@@ -164,7 +166,7 @@ impl Binder<'_> {
     /// Collects the names under which FROM reads WITH queries, whose rows a clause does not lock.
     fn find_with_queries(&self, item: &ast::TableWithJoins, found: &mut Vec<String>) {
         for factor in std::iter::once(&item.relation).chain(item.joins.iter().map(|join| &join.relation)) {
-            match self.factor_clauses(factor) {
+            match factor_clauses(self.source, factor) {
                 Ok((Factor::Table(name, _), alias)) => {
                     let name =
                         self.name(name).ok().filter(|it| it.schema.is_none() && self.with.find(&it.name).is_some());
@@ -183,57 +185,9 @@ impl Binder<'_> {
         }
         refuse_multi(table)
     }
-
-    /// LOCK TABLE. A view stands for the tables that it reads.
-    pub(super) fn lock_tables(&mut self, trees: &[ast::ObjectName], mode: LockMode, no_wait: bool) -> Result<Utility> {
-        let mut tables = Vec::new();
-        for tree in trees {
-            let (name, known) = (self.name(tree)?, self.dependencies.len());
-            let (object, locked) = match self.relation(&name) {
-                Some(Relation::View(oid)) => {
-                    self.stored_source(&name)?;
-                    (Object::View(oid), self.dependencies[known..].iter().map(|(table, _)| *table).collect())
-                }
-                _ => {
-                    let table = self.table(&name, Privileges::NONE)?.id;
-                    (Object::Table(table), vec![table])
-                }
-            };
-            let (catalog, role) = (self.context.catalog, self.context.actor.role);
-            self.need_on(object, lock_privilege(catalog, role, object, mode));
-            for table in locked.into_iter().filter_map(|table| catalog.table(table)) {
-                if mode != LockMode::AccessShare {
-                    refuse_multi(table)?;
-                }
-                if let Object::View(oid) = object {
-                    let is_invoked = catalog.view(oid).is_some_and(|view| view.security_invoker);
-                    let (role, below) =
-                        (if is_invoked { role } else { catalog.owner(object) }, Object::Table(table.id));
-                    self.context.state.need(Need::ThroughView(
-                        Some(role),
-                        below,
-                        lock_privilege(catalog, role, below, mode),
-                    ));
-                }
-                tables.push(table.id);
-            }
-        }
-        Ok(Utility::Lock { tables, mode, no_wait })
-    }
 }
 
-/// One of the privileges that allow a mode: one that the role has, if any. A plan is made for one role and one catalog.
-fn lock_privilege(catalog: &Catalog, role: RoleId, object: Object, mode: LockMode) -> Privileges {
-    let weak = match mode {
-        LockMode::AccessShare => Some(Privileges::SELECT),
-        LockMode::RowExclusive => Some(Privileges::INSERT),
-        _ => None,
-    };
-    let mut enough = weak.into_iter().chain([Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE]);
-    enough.find(|privilege| catalog.allows(role, object, *privilege)).unwrap_or(Privileges::UPDATE)
-}
-
-fn refuse_multi(table: &Table) -> Result<()> {
+pub(super) fn refuse_multi(table: &Table) -> Result<()> {
     match table.is_multi() {
         true => Err(Error::unsupported(format_args!("locking the multi-leader table \"{}\"", table.name))
             .with_hint("Its replicas accept writes independently, so no lock could keep them out.")),
@@ -243,14 +197,7 @@ fn refuse_multi(table: &Table) -> Result<()> {
 
 /// The strength of a clause, and the parts of its name.
 fn read_clause(clause: &ast::LockClause) -> (Strength, Vec<String>) {
-    let parts = clause.of.iter().flat_map(|name| &name.0).filter_map(|part| part.as_ident());
-    let (markers, parts): (Vec<_>, Vec<_>) = parts.partition(|part| part.value == WEAKER_LOCK);
-    let mode = match (&clause.lock_type, markers.is_empty()) {
-        (ast::LockType::Share, false) => RowLockMode::KeyShare,
-        (ast::LockType::Share, true) => RowLockMode::Share,
-        (ast::LockType::Update, false) => RowLockMode::NoKeyUpdate,
-        (ast::LockType::Update, true) => RowLockMode::Update,
-    };
+    let (mode, parts) = markers::row_lock_mode(clause);
     let wait = match clause.nonblock {
         None => LockWait::Wait,
         Some(ast::NonBlock::SkipLocked) => LockWait::SkipLocked,

@@ -14,7 +14,7 @@ use crate::{
         types::{DataType, RowField},
     },
     catalog::{Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
-    sql::{deparse::Trace, expr::Expr, routines::variables::Resolution},
+    sql::{deparse::Trace, expr::Expr, syntax::variables::Resolution},
 };
 use sqlparser::{ast, tokenizer::Span};
 use std::{borrow::Cow, cell::RefCell, sync::Arc};

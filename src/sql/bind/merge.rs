@@ -2,6 +2,7 @@
 
 use super::{
     Binder, Bound,
+    refusal::{no_such_clause, reject_clauses},
     scope::{Clause, Namespace, Scope},
     target::Target,
     write::ChangeParts,
@@ -66,7 +67,7 @@ impl Binder<'_> {
         let span = merge_token.0.span;
         let foreign =
             [(!into, "a table without INTO"), (output.is_some(), "RETURNING"), (clauses.is_empty(), "no WHEN clause")];
-        self.reject_clauses("MERGE", &foreign, span)?;
+        reject_clauses(self.source, "MERGE", &foreign, span)?;
         let target = self.target("MERGE", table, Privileges::NONE, span)?;
         if target.is_view() || target.table.is_multi() {
             let kind = if target.is_view() { "a view" } else { "a multi-leader table" };
@@ -106,7 +107,7 @@ impl Binder<'_> {
         let is_matched = match clause_kind {
             MergeClauseKind::Matched => true,
             MergeClauseKind::NotMatched => false,
-            _ => return Err(self.no_such_clause("MERGE", "NOT MATCHED BY", span)),
+            _ => return Err(no_such_clause(self.source, "MERGE", "NOT MATCHED BY", span)),
         };
         if std::mem::replace(&mut bound.is_exhausted[usize::from(is_matched)], predicate.is_none()) {
             let message = "unreachable WHEN clause specified after unconditional WHEN clause";
@@ -162,10 +163,11 @@ impl Binder<'_> {
                 let targets = self.insert_targets(target, columns)?;
                 let mut rows = self.insert_rows(target, &targets, values, &joined.source)?;
                 let row = rows.pop().filter(|_| rows.is_empty());
-                let row = row.ok_or_else(|| self.no_such_clause("MERGE", "several rows of VALUES", values.span()))?;
+                let row =
+                    row.ok_or_else(|| no_such_clause(self.source, "MERGE", "several rows of VALUES", values.span()))?;
                 (MergeAction::Insert, target.table.live_columns().map(|(position, _)| position).zip(row).collect())
             }
-            _ => return Err(self.no_such_clause("MERGE", "this action", span)),
+            _ => return Err(no_such_clause(self.source, "MERGE", "this action", span)),
         }))
     }
 }

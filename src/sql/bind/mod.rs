@@ -8,11 +8,11 @@
 //! statements that come out hold no reference to the text.
 //!
 //! Start at [`statement`]. Queries are in [`select`] and [`query`], their tables in [`from`], expressions in
-//! [`expression`], types and casts in [`coerce`].
+//! [`expression`], types and casts in [`coerce`]. [`Binder`] binds those and DML;
+//! [`ddl`], [`copy`] and [`utility`] are functions that call it.
 
 mod aggregate;
 pub(crate) mod aggregate_call;
-mod alter;
 pub(crate) mod anonymous_rows;
 mod arguments;
 pub(crate) mod assignment;
@@ -23,14 +23,12 @@ mod collation;
 mod compare;
 mod composite;
 mod conflict;
-mod constraint;
 mod context;
 mod copy;
-mod create_table;
+pub(crate) mod ddl;
 mod default;
-mod define;
+mod dispatch;
 pub(crate) mod domain;
-mod drop;
 mod errors;
 pub(crate) mod expansion;
 mod expression;
@@ -42,32 +40,29 @@ pub(crate) mod function_source;
 mod gate;
 mod generate;
 pub(crate) mod grouping_sets;
-mod index;
 mod insert;
 mod join;
 pub(crate) mod json_domains;
 mod key_shift;
 mod lateral;
 pub(crate) mod lazy_subquery;
-mod like;
 mod literal;
 mod literal_text;
 mod lock_privileges;
+mod lock_table;
 pub(crate) mod locking;
 pub(crate) mod lookup;
 pub(crate) mod merge;
-mod modes;
 mod modify;
 mod multi;
 pub(crate) mod new_values;
-pub(crate) mod operator_class;
 mod order;
 pub(crate) mod ordered_set;
 pub(super) mod output_name;
-mod placement;
 mod position;
 mod power;
 mod query;
+mod refusal;
 mod relation;
 pub(crate) mod routine;
 pub(crate) mod routine_sql;
@@ -82,10 +77,8 @@ mod set_operation;
 mod share;
 mod size;
 mod special;
-mod storage;
 pub(crate) mod stored;
 mod subquery;
-pub(crate) mod table;
 pub(crate) mod table_sample;
 pub(crate) mod target;
 pub(crate) mod transition;
@@ -102,9 +95,9 @@ pub(crate) mod write_rules;
 use super::{
     access::Need,
     expr::{Aggregate, Expr},
-    parse::{Parsed, SourceText, Tree},
+    parse::{Parsed, SourceText},
     plan::{
-        ExplainFormat, ExplainShape, Field, OnConflict,
+        ExplainShape, Field, OnConflict,
         logical::{BoundSubplan, Logical},
     },
 };
@@ -119,13 +112,14 @@ use crate::{
     catalog::{Object, Privileges, Table},
     error::{Error, Result},
 };
-use sqlparser::{ast, tokenizer::Span};
+use dispatch::bind_tree;
+use sqlparser::tokenizer::Span;
 use std::{collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
 pub use context::{BindContext, BindState};
-pub use placement::is_placement_option;
+pub use ddl::placement::is_placement_option;
 pub use types::data_type as ast_type;
 
 /// What a statement was bound into.
@@ -221,11 +215,12 @@ pub fn statement(
         Binder::with_lookup(context, &parsed.source, lookup::Lookup::of(&parsed.source.variables.resolution));
     binder.parameters = parameter_types.to_vec();
     let state = context.state;
-    let (bound, needs) = state.with_needs(|| state.nested(|| parsed.with_stack(|| binder.tree(parsed.tree()))))?;
+    let (bound, needs) =
+        state.with_needs(|| state.nested(|| parsed.with_stack(|| bind_tree(&mut binder, parsed.tree()))))?;
     binder.finish(bound, needs)
 }
 
-/// The state of binding one text of a statement.
+/// The state of binding the queries and expressions in one text of a statement.
 pub(in crate::sql) struct Binder<'a> {
     pub(super) context: &'a BindContext<'a>,
     pub(super) source: &'a SourceText,
@@ -301,70 +296,6 @@ impl<'a> Binder<'a> {
         })
     }
 
-    fn tree(&mut self, tree: &Tree) -> Result<Bound> {
-        match tree {
-            Tree::Sql(statement) => self.sql(statement),
-            Tree::OwnedDatabase(statement, owner) => self.owned_database(statement, owner).map(Bound::Define),
-            Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
-            Tree::Edit(statement) => self.edit(statement),
-            Tree::Routine(tree) => self.routine_statement(tree).map(Bound::Query),
-            Tree::Table(statement) => self.table_statement(statement).map(Bound::Define),
-            Tree::TableOrView(table, view) => self.table_or_view(table, view),
-            Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
-            Tree::Explain(explain) => self.explain(explain),
-            Tree::Copy(copy) => self.copy(copy),
-            Tree::Unsupported(error) => Err(error.clone()),
-            Tree::Empty => Ok(Bound::Utility(super::utility::Utility::Empty)),
-        }
-    }
-
-    fn sql(&mut self, statement: &ast::Statement) -> Result<Bound> {
-        match statement {
-            ast::Statement::Query(query) => self.query_or_write(query),
-            ast::Statement::Merge(merge) => self.merge(merge),
-            ast::Statement::Insert(insert) => self.insert(insert),
-            ast::Statement::Update(update) => self.update(update),
-            ast::Statement::Delete(delete) => self.delete(delete),
-            ast::Statement::Savepoint { name } => {
-                Ok(Bound::Utility(super::utility::Utility::Savepoint(super::names::fold(name))))
-            }
-            ast::Statement::ReleaseSavepoint { name } => {
-                Ok(Bound::Utility(super::utility::Utility::ReleaseSavepoint(super::names::fold(name))))
-            }
-            ast::Statement::Rollback { savepoint: Some(name), chain } => {
-                self.reject_clauses("ROLLBACK TO", &[(*chain, "AND CHAIN")], Span::empty())?;
-                Ok(Bound::Utility(super::utility::Utility::RollbackTo(super::names::fold(name))))
-            }
-            other => self.define(other).map(Bound::Define),
-        }
-    }
-
-    fn explain(&mut self, explain: &super::parse::ExplainTree) -> Result<Bound> {
-        let (mut analyze, mut verbose, mut costs, mut timing) = (false, false, true, true);
-        let (mut summary, mut format) = (None, ExplainFormat::Text);
-        for (name, value) in &explain.options {
-            let on = !matches!(value.as_str(), "false" | "off" | "0");
-            match name.as_str() {
-                "analyze" => analyze = on,
-                "verbose" => verbose = on,
-                "costs" => costs = on,
-                "timing" => timing = on,
-                "summary" => summary = Some(on),
-                "format" if value == "text" => {}
-                "format" if value == "json" => format = ExplainFormat::Json,
-                "format" => return Err(Error::unsupported(format_args!("EXPLAIN (FORMAT {})", value.to_uppercase()))),
-                "buffers" | "settings" | "wal" => {}
-                _ => {
-                    let message = format!("unrecognized EXPLAIN option \"{name}\"");
-                    return Err(Error::new(SqlState::SYNTAX_ERROR, message));
-                }
-            }
-        }
-        let statement = Box::new(self.tree(&explain.statement)?);
-        let summary = summary.unwrap_or(analyze);
-        Ok(Bound::Explain { statement, shape: ExplainShape { analyze, verbose, costs, timing, summary, format } })
-    }
-
     /// Notes that the statement depends on a table.
     fn depend(&mut self, table: &Table) {
         let dependency = (table.id, table.version);
@@ -380,14 +311,11 @@ impl<'a> Binder<'a> {
 
     /// Puts the position of a piece of the tree on an error that has none.
     pub(super) fn at(&self, error: Error, span: Span) -> Error {
-        if error.position().is_some() || span.start.line == 0 {
-            return error;
-        }
-        error.with_position(self.source.position(span.start))
+        self.source.at(error, span)
     }
 
     /// An error at a piece of the tree.
     pub(super) fn error(&self, state: SqlState, message: impl Into<String>, span: Span) -> Error {
-        self.at(Error::new(state, message), span)
+        self.source.error(state, message, span)
     }
 }

@@ -2,10 +2,11 @@
 
 use super::{
     Binder, Bound, Returning,
-    constraint::located,
     from::Source,
     key_shift::{KeyShift, key_shift},
     locking::{in_key_order, is_one_row},
+    refusal::{no_such_clause, reject_clauses},
+    relation::located,
     scope::{Clause, Scope},
     target::Target,
     write::ChangeParts,
@@ -16,7 +17,7 @@ use crate::{
     error::Result,
     sql::{
         expr::{Comparison, Expr, functions::current_of::CursorColumn},
-        parse::dml::CURRENT_OF,
+        parse::markers,
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
             expressions::{RoutineCalls, any, column, conjuncts, needs_coordinator},
@@ -173,12 +174,12 @@ impl Binder<'_> {
             (!order_by.is_empty(), "ORDER BY"),
             (limit.is_some(), "LIMIT"),
         ];
-        self.reject_clauses("UPDATE", &foreign, span)?;
+        reject_clauses(self.source, "UPDATE", &foreign, span)?;
         let from: &[ast::TableWithJoins] = match from {
             None => &[],
             Some(UpdateTableFromKind::AfterSet(tables)) => tables,
             Some(UpdateTableFromKind::BeforeSet(_)) => {
-                return Err(self.no_such_clause("UPDATE", "FROM before SET", span));
+                return Err(no_such_clause(self.source, "UPDATE", "FROM before SET", span));
             }
         };
         let target = self.only_target("UPDATE", table, Privileges::UPDATE, span)?;
@@ -201,9 +202,9 @@ impl Binder<'_> {
             (!order_by.is_empty(), "ORDER BY"),
             (limit.is_some(), "LIMIT"),
         ];
-        self.reject_clauses("DELETE", &foreign, span)?;
+        reject_clauses(self.source, "DELETE", &foreign, span)?;
         let ast::FromTable::WithFromKeyword(tables) = from else {
-            return Err(self.no_such_clause("DELETE", "a table without FROM", span));
+            return Err(no_such_clause(self.source, "DELETE", "a table without FROM", span));
         };
         let [table] = tables.as_slice() else {
             return Err(self.error(SqlState::SYNTAX_ERROR, "DELETE takes one table", span));
@@ -222,7 +223,7 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<Target> {
         let ast::TableWithJoins { relation, joins } = tree;
-        self.reject_clauses(statement, &[(!joins.is_empty(), "a join as its target")], span)?;
+        reject_clauses(self.source, statement, &[(!joins.is_empty(), "a join as its target")], span)?;
         self.target(statement, relation, privileges, span)
     }
 
@@ -313,10 +314,7 @@ impl Binder<'_> {
 
     /// What must hold for a row to be changed.
     fn restriction(&mut self, target: &Target, tree: &ast::Expr, scope: Scope<'_>) -> Result<Vec<Expr>> {
-        if let ast::Expr::CompoundIdentifier(parts) = tree
-            && let [marker, cursor] = &parts[..]
-            && located(marker).0 == CURRENT_OF
-        {
+        if let Some(cursor) = markers::current_of(tree) {
             return self.current_of(target, cursor);
         }
         self.condition(tree, "WHERE", scope).map(conjuncts)

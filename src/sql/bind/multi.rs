@@ -3,7 +3,7 @@
 //! An assignment to a CRDT column is bound as its operand instead of its result: the `bigint` to add to a counter, the `text[]`
 //! to add to a set, or the `text` to remove from it.
 
-use super::{Binder, compare::unnested, constraint::located, scope::Scope};
+use super::{Binder, compare::unnested, relation::located, scope::Scope};
 use crate::{
     base::{modes::CrdtKind, sqlstate::SqlState, value::Value},
     catalog::{Column, HiddenColumn, Table},

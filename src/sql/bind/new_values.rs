@@ -12,15 +12,15 @@ use crate::{
     catalog::{Column, Index, StoredSql, Table},
     error::{Error, Result},
     sql::{
-        define::TypeChange,
         expr::{Expr, function::type_name},
         names,
         parse::SourceText,
         plan::expressions::{BOOL, any, columns_of},
+        syntax::table_change::TypeChange,
     },
 };
 
-pub(crate) use super::modes::no_unique;
+pub(crate) use super::ddl::modes::no_unique;
 
 /// The value of a column that was just added to a table, before its domain is checked.
 pub fn added_value(table: &Table, column: &Column, context: &BindContext<'_>) -> Result<Expr> {

@@ -7,6 +7,7 @@ use super::{
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
     set_calls::has_set_call,
+    size::check_output_width,
     window::numbered,
 };
 use crate::{
@@ -233,7 +234,7 @@ impl Binder<'_> {
                     }
                     None => {
                         projected.push(key);
-                        self.check_output_width(projected.len(), span)?;
+                        check_output_width(self.source, projected.len(), span)?;
                         projected.len() - 1
                     }
                 },

@@ -2,8 +2,9 @@
 
 use super::{
     Binder, Query,
-    clauses::{QueryClauses, Tail},
+    clauses::{QueryClauses, Tail, query_clauses},
     scope::{Clause, Namespace, Scope},
+    size::{check_depth, check_output_width},
 };
 use crate::{
     base::{
@@ -40,10 +41,10 @@ impl Binder<'_> {
 
     /// Binds a query; literals without a type stay so in the output, for INSERT and UNION to decide.
     pub(super) fn open_query(&mut self, query: &ast::Query) -> Result<Query> {
-        let QueryClauses { mut with, mut body, tail } = self.query_clauses(query)?;
+        let QueryClauses { mut with, mut body, tail } = query_clauses(self.source, query)?;
         // Clauses outside of parentheses belong to the query inside, if it has none of its own.
         while let SetExpr::Query(inner) = body {
-            let inner = self.query_clauses(inner)?;
+            let inner = query_clauses(self.source, inner)?;
             if !inner.tail.is_empty() || inner.with.is_some() && with.is_some() {
                 break;
             }
@@ -59,7 +60,7 @@ impl Binder<'_> {
                 body => binder.set_expression(body).and_then(|bound| binder.with_tail(bound, tail)),
             })
         })?;
-        self.check_depth(&bound.plan)?;
+        check_depth(&bound.plan)?;
         Ok(bound)
     }
 
@@ -147,7 +148,7 @@ impl Binder<'_> {
                 return Err(self.other_dialect("a row of VALUES without values", opening_token.0.span));
             };
             if columns.is_empty() {
-                self.check_output_width(content.len(), first.span())?;
+                check_output_width(self.source, content.len(), first.span())?;
                 columns.resize_with(content.len(), Vec::new);
             }
             if content.len() != columns.len() {

@@ -133,3 +133,9 @@ impl Binder<'_> {
         Ok(oid)
     }
 }
+
+/// The name that an identifier means, and its position.
+pub(super) fn located(identifier: &ast::Ident) -> (String, Span) {
+    let ast::Ident { value: _, quote_style: _, span } = identifier;
+    (names::fold(identifier), *span)
+}

@@ -5,6 +5,7 @@ use super::{
     position::Start,
     routine_sql::bind_default,
     scope::{Clause, Namespace, Scope},
+    size::count_implied,
     stored::contains,
 };
 use crate::{
@@ -26,7 +27,7 @@ use crate::{
             resolve::{Failure, is_unknown},
         },
         names,
-        parse::{Parsed, Tree, Visited, routine::RoutineTree},
+        parse::{Parsed, Tree, Visited},
         plan::{
             Field, SubplanKind, SubplanRuns, expressions,
             logical::{BoundSubplan, Logical},
@@ -34,8 +35,8 @@ use crate::{
         routines::{
             body,
             overloads::{self, Arguments, Candidate, call_parameters, resolved},
-            variables::Conflict,
         },
+        syntax::{routine::RoutineTree, variables::Conflict},
     },
 };
 use sqlparser::{
@@ -264,7 +265,7 @@ impl<'a> Binder<'a> {
                 _ if chosen.spreads && place + 1 == parameters.len() => Expr::Array { elements: values, data_type },
                 Some(stored) if values.is_empty() => {
                     let value = bind_default(stored, data_type, self.context)?;
-                    self.count_implied(expressions::size(&value).saturating_sub(1))?;
+                    count_implied(self.context, expressions::size(&value).saturating_sub(1))?;
                     self.volatile_calls += usize::from(expr::volatility(&value) == Volatility::Volatile);
                     value
                 }

@@ -2,6 +2,7 @@
 
 use super::{
     BindContext, Binder,
+    dispatch::bind_tree,
     lookup::Lookup,
     scope::{Clause, Namespace, Scope},
     stored::require_schemas,
@@ -14,7 +15,7 @@ use crate::{
         deparse::Trace,
         expr::Expr,
         parse::{self, Parsed, SourceText, Tree},
-        routines::variables::Resolution,
+        syntax::variables::Resolution,
     },
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -82,7 +83,7 @@ pub(in crate::sql) fn trace_statement(
 fn look_up(parsed: &Parsed, types: &[Option<DataType>], lookup: Lookup, context: &BindContext<'_>) -> Result<Lookup> {
     let mut binder = Binder::with_lookup(context, &parsed.source, lookup);
     binder.parameters = types.to_vec();
-    let bind = || parsed.with_stack(|| binder.tree(parsed.tree()).map(drop));
+    let bind = || parsed.with_stack(|| bind_tree(&mut binder, parsed.tree()).map(drop));
     context.state.unevaluated(|| context.state.nested(bind))?;
     Ok(binder.lookup)
 }

@@ -1,6 +1,6 @@
 //! Which columns can be named where, and what each name means.
 
-use super::{Binder, relation::Name};
+use super::{Binder, relation::Name, size::count_implied};
 use crate::{
     base::{
         fiber,
@@ -175,7 +175,7 @@ impl Binder<'_> {
             Err(error) => return self.column_around(names, span, &error)?.ok_or(error),
             Ok(found) => found,
         };
-        self.count_implied(expressions::size(&found.expression) - 1)?;
+        count_implied(self.context, expressions::size(&found.expression) - 1)?;
         self.note_read(&found.expression, &names.join("."), span);
         Ok(found.expression)
     }

@@ -3,10 +3,11 @@
 use super::{
     Binder, Query,
     aggregate::Output,
-    clauses::Tail,
+    clauses::{Tail, plain_wildcard, select_clauses},
     order::Arrangement,
     output_name,
     scope::{Clause, Namespace, Scope, ScopeColumn},
+    size::{check_output_width, count_implied},
     window::Windows,
     with::carried,
 };
@@ -27,7 +28,7 @@ use sqlparser::{
 impl Binder<'_> {
     /// Binds a SELECT with the ORDER BY and LIMIT of its query. Literals without a type stay so in the output.
     pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>) -> Result<Query> {
-        let select = self.select_clauses(select)?;
+        let select = select_clauses(self.source, select)?;
         let (mut plan, namespace) = self.from(select.from)?;
         self.read.clear();
         self.aggregates = Some(Vec::new());
@@ -108,7 +109,7 @@ impl Binder<'_> {
                     outputs.push(self.output(expr, names::fold(alias), scope)?)
                 }
                 SelectItem::Wildcard(options) => {
-                    let span = self.plain_wildcard(options)?;
+                    let span = plain_wildcard(self.source, options)?;
                     if namespace.tables.is_empty() {
                         let message = "SELECT * with no tables specified is not valid";
                         return Err(self.error(SqlState::SYNTAX_ERROR, message, span));
@@ -116,7 +117,7 @@ impl Binder<'_> {
                     self.star(&namespace.columns, namespace, span, &mut outputs)?;
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(tree), options) => {
-                    self.plain_wildcard(options)?;
+                    plain_wildcard(self.source, options)?;
                     self.table_star(tree, namespace, &mut outputs)?;
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::Expr(_), _) => {
@@ -126,7 +127,7 @@ impl Binder<'_> {
                     return Err(self.other_dialect("a list of aliases for one expression", expr.span()));
                 }
             }
-            self.check_output_width(outputs.len(), outputs.last().map_or(Span::empty(), |last| last.span))?;
+            check_output_width(self.source, outputs.len(), outputs.last().map_or(Span::empty(), |last| last.span))?;
         }
         Ok(outputs)
     }
@@ -146,7 +147,7 @@ impl Binder<'_> {
         });
         let (depth, columns) = around.ok_or(missing)?;
         for ScopeColumn { name, expression, origin } in columns {
-            self.count_implied(expressions::size(&expression))?;
+            count_implied(self.context, expressions::size(&expression))?;
             outputs.push(Output { expression: self.capture(depth, expression, name.clone()), name, origin, span });
         }
         Ok(())
@@ -161,7 +162,7 @@ impl Binder<'_> {
     ) -> Result<()> {
         for column in columns {
             self.uses_column(column, Some(namespace), span);
-            self.count_implied(expressions::size(&column.expression))?;
+            count_implied(self.context, expressions::size(&column.expression))?;
             self.note_read(&column.expression, &column.name, span);
             outputs.push(Output {
                 expression: column.expression.clone(),

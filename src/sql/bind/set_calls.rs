@@ -5,6 +5,7 @@ use super::{
     Binder,
     scope::{Clause, Scope},
     select_state::is_output_clause,
+    size::check_depth,
 };
 use crate::{
     base::sqlstate::SqlState,
@@ -100,7 +101,7 @@ impl Binder<'_> {
             }
             plan =
                 plan.sequential(Operation::SetFunctions(SetFunctions::of(calls.into_iter().map(set_call).collect())));
-            self.check_depth(&plan)?;
+            check_depth(&plan)?;
         }
     }
 }

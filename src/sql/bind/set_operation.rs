@@ -3,7 +3,7 @@
 //! The parser gives a chain of them as a tree that is as deep as the chain is long. It is bound in a loop, and into a plan whose
 //! depth does not depend on the number of arms: all arms are appended, each row marked with its arm, and equal rows are grouped.
 
-use super::{Binder, Query};
+use super::{Binder, Query, size::check_depth};
 use crate::{
     base::{
         fiber,
@@ -81,7 +81,7 @@ impl Binder<'_> {
             // Rows are compared in the types that they have at that point: a later cast may make different values equal.
             if removes_rows && common.iter().zip(&types).any(|(new, old)| new.kind != old.kind) {
                 let so_far = self.without_duplicates(arms, &types)?;
-                self.check_depth(&so_far.plan)?;
+                check_depth(&so_far.plan)?;
                 (arms, removes_rows) = (vec![first(so_far)], false);
             }
             types = common;
@@ -147,7 +147,7 @@ impl Binder<'_> {
         let function = SetFunction::Registered(function::resolve(SERIES, &[INT8, INT8])?.function);
         let series = SetFunctions::of(vec![SetCall { function, arguments: vec![integer(1), copies], data_type: INT8 }]);
         let plan = grouped.sequential(Operation::SetFunctions(series)).projected(groups);
-        self.check_depth(&plan)?;
+        check_depth(&plan)?;
         Ok(Query { plan, fields })
     }
 

@@ -1,43 +1,41 @@
 //! Bounds on what a statement is bound into. A short text can stand for a large plan, as `*` does for many columns.
 
-use super::Binder;
+use super::BindContext;
 use crate::{
     base::{fiber, limits, sqlstate::SqlState},
     error::{Error, Result},
-    sql::plan::logical::Logical,
+    sql::{parse::SourceText, plan::logical::Logical},
 };
 use sqlparser::tokenizer::Span;
 
-impl Binder<'_> {
-    /// Counts columns and expression nodes that binding makes although the text does not spell them out.
-    pub(super) fn count_implied(&mut self, nodes: usize) -> Result<()> {
-        fiber::charge(100 * nodes);
-        let count = &self.context.state.implied_nodes;
-        count.set(count.get() + nodes);
-        if count.get() > limits::IMPLIED_COLUMNS_MAX {
-            let most = limits::IMPLIED_COLUMNS_MAX;
-            return Err(too_complex(format!(
-                "All items of FROM, uses of * and repeated rows may have {most} columns together."
-            )));
-        }
-        Ok(())
+/// Counts columns and expression nodes that binding makes although the text does not spell them out.
+pub(super) fn count_implied(context: &BindContext<'_>, nodes: usize) -> Result<()> {
+    fiber::charge(100 * nodes);
+    let count = &context.state.implied_nodes;
+    count.set(count.get() + nodes);
+    if count.get() > limits::IMPLIED_COLUMNS_MAX {
+        let most = limits::IMPLIED_COLUMNS_MAX;
+        return Err(too_complex(format!(
+            "All items of FROM, uses of * and repeated rows may have {most} columns together."
+        )));
     }
+    Ok(())
+}
 
-    /// Refuses a row with more columns than a query may put out.
-    pub(super) fn check_output_width(&self, columns: usize, span: Span) -> Result<()> {
-        if columns > limits::OUTPUT_COLUMNS_MAX {
-            let message = format!("target lists can have at most {} entries", limits::OUTPUT_COLUMNS_MAX);
-            return Err(self
-                .error(SqlState::TOO_MANY_COLUMNS, message, span)
-                .with_hint("Select fewer columns, or put several values into an array."));
-        }
-        Ok(())
+/// Refuses a row with more columns than a query may put out.
+pub(super) fn check_output_width(source: &SourceText, columns: usize, span: Span) -> Result<()> {
+    if columns > limits::OUTPUT_COLUMNS_MAX {
+        let message = format!("target lists can have at most {} entries", limits::OUTPUT_COLUMNS_MAX);
+        return Err(source
+            .error(SqlState::TOO_MANY_COLUMNS, message, span)
+            .with_hint("Select fewer columns, or put several values into an array."));
     }
+    Ok(())
+}
 
-    /// Refuses a plan that has grown too deep to be dropped, cloned and sent safely.
-    pub(super) fn check_depth(&self, plan: &Logical) -> Result<()> {
-        if plan.depth() > limits::PLAN_DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
-    }
+/// Refuses a plan that has grown too deep to be dropped, cloned and sent safely.
+pub(super) fn check_depth(plan: &Logical) -> Result<()> {
+    if plan.depth() > limits::PLAN_DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
 }
 
 pub(super) fn too_deep() -> Error {

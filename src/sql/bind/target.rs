@@ -4,6 +4,7 @@ use super::{
     Binder,
     from::{Source, scan},
     lookup::Mode,
+    refusal::reject_clauses,
     relation::Name,
     scope::{Namespace, ScopeColumn, nearest},
     view_target::{ViewCondition, ViewTarget},
@@ -211,7 +212,7 @@ impl Binder<'_> {
             (json_path.is_some(), "a path"),
             (sample.is_some(), "TABLESAMPLE on its target"),
         ];
-        self.reject_clauses(statement, &foreign, span)?;
+        reject_clauses(self.source, statement, &foreign, span)?;
         let name = self.name(name)?;
         self.named_target(name, alias.map(|(alias, _)| alias), privileges)
     }

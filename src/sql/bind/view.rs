@@ -1,11 +1,11 @@
 //! Reading what the catalog has under a name: a table, a sequence, or a view, whose query is bound in its place.
 
 use super::{
-    Binder, Bound, Query,
+    Binder, Query,
     lookup::Lookup,
     relation::Name,
     scope::{ScopeColumn, plain},
-    size::too_complex,
+    size::{count_implied, too_complex},
 };
 use crate::{
     base::{
@@ -16,18 +16,7 @@ use crate::{
     },
     catalog::{Object, Privileges, Relation, Table, View},
     error::{Error, Result},
-    sql::{
-        access::Need,
-        define::Define,
-        edit::{
-            CatalogEdit, Finder,
-            target::Kind,
-            view::{AlterView, ViewAction},
-        },
-        expr::Expr,
-        parse::{self, Tree},
-        plan::logical::Logical,
-    },
+    sql::{access::Need, expr::Expr, parse, plan::logical::Logical},
 };
 use sqlparser::ast;
 use std::sync::Arc;
@@ -71,32 +60,6 @@ impl Binder<'_> {
         Ok(Stored { plan, columns: self.recorded_columns(oid, columns), oid, table })
     }
 
-    /// A statement that edits the catalog is bound when it runs, but the types of its parameters are needed now.
-    pub(super) fn edit(&mut self, statement: &Arc<dyn CatalogEdit>) -> Result<Bound> {
-        if let Some(query) = statement.query() {
-            let bound = super::statement(query, self.context, &self.parameters).map_err(Error::without_position)?;
-            self.parameters = bound.parameters.into_iter().map(Some).collect();
-        }
-        Ok(Bound::Define(Define::Edit(statement.clone())))
-    }
-
-    /// ALTER TABLE, which as in PostgreSQL also takes a view.
-    pub(super) fn table_or_view(&mut self, table: &Tree, view: &Arc<AlterView>) -> Result<Bound> {
-        match (Finder { catalog: self.context.catalog, session: self.context.scope() }).relation(&view.name) {
-            Ok(Some(Relation::View(_))) => Ok(Bound::Define(Define::Edit(view.clone()))),
-            Ok(Some(Relation::Table(id)))
-                if self.context.catalog.materialized_view(id).is_some()
-                    && matches!(view.actions[..], [ViewAction::RenameColumn(..)]) =>
-            {
-                Ok(Bound::Define(Define::Edit(Arc::new(AlterView {
-                    kind: Kind::MaterializedView,
-                    ..AlterView::clone(view)
-                }))))
-            }
-            _ => self.tree(table),
-        }
-    }
-
     pub(super) fn require_populated(&self, table: TableId) -> Result<()> {
         match self.context.catalog.materialized_view(table) {
             Some(view) if !view.is_populated && !self.lookup.only_describes => {
@@ -131,7 +94,7 @@ impl Binder<'_> {
             return Err(too_complex(format!("Views may be nested {VIEW_DEPTH_MAX} deep.")));
         }
         // Views that each read another twice double the plan with every level.
-        self.count_implied(view.query.text().len() / 4)?;
+        count_implied(self.context, view.query.text().len() / 4)?;
         let lookup = Lookup {
             owner: (!view.security_invoker).then(|| self.context.catalog.owner(Object::View(view.oid))),
             views: [&self.lookup.views[..], &[view.oid]].concat(),

@@ -6,6 +6,7 @@ use super::{
     scope::{Clause, Namespace, Scope},
     select_state::{WINDOW_BASE, has_call_of, is_output_clause},
     set_calls::{has_set_call, misplaced_set_call},
+    size::{check_depth, count_implied},
 };
 use crate::{
     base::{
@@ -20,7 +21,7 @@ use crate::{
             resolve::{is_unknown, select},
         },
         names,
-        parse::query_syntax::EXCLUDE,
+        parse::markers,
         plan::{
             SortKey,
             coordinated::Operation,
@@ -156,12 +157,7 @@ impl Binder<'_> {
 
     fn window_definition(&mut self, tree: &ast::WindowSpec, scope: Scope<'_>, span: Span) -> Result<Definition> {
         let ast::WindowSpec { window_name, partition_by, order_by, window_frame } = tree;
-        let (excluded, partition_by) = match partition_by.as_slice() {
-            [ast::Expr::Identifier(first), rest @ ..] if first.value.starts_with(EXCLUDE) => {
-                (first.value.strip_prefix(EXCLUDE), rest)
-            }
-            all => (None, all),
-        };
+        let (excluded, partition_by) = markers::frame_exclusion(partition_by);
         let mut definition = match window_name {
             None => Definition::default(),
             Some(name) => self.base_window(name, !partition_by.is_empty(), !order_by.is_empty())?,
@@ -233,7 +229,7 @@ impl Binder<'_> {
             ast::WindowType::NamedWindow(name) => self.named_window(name)?,
             ast::WindowType::WindowSpec(tree) => self.window_definition(tree, scope, span)?,
         };
-        self.count_implied(definition.partition.len() + definition.order.len())?;
+        count_implied(self.context, definition.partition.len() + definition.order.len())?;
         Ok(self.select.windows.get_or_insert_default().add(definition, computed, data_type))
     }
 
@@ -307,7 +303,7 @@ impl Binder<'_> {
             }
             starts[number] = plan.width();
             plan = plan.sequential(Operation::Window(window));
-            self.check_depth(&plan)?;
+            check_depth(&plan)?;
         }
         let place = |position: usize| match position.checked_sub(WINDOW_BASE).and_then(|call| windows.places.get(call))
         {

@@ -11,7 +11,12 @@ mod search;
 pub(super) use expand::expand;
 pub(super) use search::carried;
 
-use super::{Binder, Query, clauses::Alias, relation::Name, scope::ScopeColumn};
+use super::{
+    Binder, Query,
+    clauses::{Alias, alias_clauses},
+    relation::Name,
+    scope::ScopeColumn,
+};
 use crate::{
     base::{
         fiber,
@@ -142,7 +147,7 @@ impl Binder<'_> {
     /// Binds a WITH query, by `bind` unless it changes rows. Gives its place among all.
     fn cte(&mut self, tree: &ast::Cte, bind: impl FnOnce(&mut Self, &Alias<'_>) -> Result<Query>) -> Result<usize> {
         let ast::Cte { alias, query, from, materialized, closing_paren_token: _ } = tree;
-        let alias = self.alias_clauses(alias)?;
+        let alias = alias_clauses(self.source, alias)?;
         if let Some(from) = from {
             return Err(self.other_dialect("FROM after a WITH query", from.span));
         }

@@ -5,6 +5,7 @@
 
 use super::{
     Binder, Bound, Query, Returning,
+    dispatch::bind_sql,
     target::Target,
     write_rules::{may_run_statements, program},
 };
@@ -121,7 +122,7 @@ impl Binder<'_> {
         let is_foreign = for_clause.is_some() || settings.is_some() || format_clause.is_some();
         let statement = modifying_body(query).filter(|_| !has_tail && !is_foreign && pipe_operators.is_empty());
         let statement = statement.ok_or_else(|| self.other_dialect("this clause after a change", query.span()))?;
-        self.with_clause(with.as_ref(), |binder| binder.sql(statement))
+        self.with_clause(with.as_ref(), |binder| bind_sql(binder, statement))
     }
 
     /// The rows of a WITH query that changes rows; `None` for any other.

@@ -11,7 +11,7 @@ use crate::{
     },
     sql::{
         expr::Expr,
-        parse::{self, Visited},
+        parse::{self, Visited, markers},
     },
 };
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Visit, VisitMut, VisitorMut};
@@ -218,9 +218,7 @@ impl Printer<'_> {
     }
 
     fn between(&self, operand: &ast::Expr, limits: [&ast::Expr; 2], negated: bool, bound: Option<&Expr>) -> Piece {
-        if let ast::Expr::Function(call) = limits[0]
-            && call.name.to_string().contains('\0')
-        {
+        if markers::symmetric_bound(limits[0]).is_some() {
             let (not, low) = (if negated { "NOT " } else { "" }, self.children(limits[0], 1).concat());
             let text =
                 format!("{} {not}BETWEEN SYMMETRIC ({low}) AND {}", self.operand(operand), self.operand(limits[1]));

@@ -1,9 +1,6 @@
 //! RENAME TO, SET SCHEMA and OWNER TO, for every kind of object.
 
-use super::{
-    CatalogEdit, Editor, require_create,
-    target::{Kind, Target, is_missing},
-};
+use super::{CatalogEdit, Editor, require_create, target::is_missing};
 use crate::{
     base::{
         ids::{SchemaId, TableId},
@@ -12,26 +9,15 @@ use crate::{
     catalog::{Database, Object, PartKind, Privileges, Relation, Schema, Table, Trigger},
     error::{Error, Result},
     sql::{
-        access::{check_transfer, statement::RoleName},
+        access::check_transfer,
+        syntax::{
+            access::RoleName,
+            objects::{Action, AlterObject},
+            target::Kind,
+        },
         system,
     },
 };
-
-/// ALTER with one of the actions that all kinds share.
-#[derive(Debug)]
-pub struct AlterObject {
-    pub target: Target,
-    pub if_exists: bool,
-    pub action: Action,
-}
-
-/// What [`AlterObject`] does.
-#[derive(Debug)]
-pub enum Action {
-    Rename(String),
-    SetSchema(String),
-    SetOwner(RoleName),
-}
 
 impl CatalogEdit for AlterObject {
     fn tag(&self) -> &'static str {

@@ -1,23 +1,14 @@
 //! COMMENT ON.
 
-use super::{
-    CatalogEdit, Editor,
-    target::{Kind, Target},
-};
+use super::{CatalogEdit, Editor};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
     error::{Error, Result},
+    sql::syntax::{objects::Comment, target::Kind},
 };
 
 /// Every core holds all comments in memory.
 const COMMENT_BYTES_MAX: usize = 1 << 16;
-
-/// Sets or removes the comment on an object.
-#[derive(Debug)]
-pub struct Comment {
-    pub target: Target,
-    pub text: Option<String>,
-}
 
 impl CatalogEdit for Comment {
     fn tag(&self) -> &'static str {

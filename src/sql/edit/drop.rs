@@ -1,9 +1,6 @@
 //! DROP of everything but roles, and of databases only by force.
 
-use super::{
-    CatalogEdit, Editor, QualifiedName,
-    target::{Kind, Target, is_missing},
-};
+use super::{CatalogEdit, Editor, target::is_missing};
 use crate::{
     base::{
         fiber,
@@ -12,19 +9,12 @@ use crate::{
     },
     catalog::{Node, Object, PartKind},
     error::{Error, Result},
+    sql::syntax::{
+        name::QualifiedName,
+        objects::{DropAbsent, DropDatabaseByForce, DropObjects},
+        target::{Kind, Target},
+    },
 };
-
-/// DROP of objects of one kind.
-#[derive(Debug)]
-pub struct DropObjects {
-    pub kind: Kind,
-    pub targets: Vec<Target>,
-    pub if_exists: bool,
-    pub cascade: bool,
-    pub concurrently: bool,
-    /// The table of `DROP INDEX … ON table`.
-    pub on: Option<QualifiedName>,
-}
 
 impl CatalogEdit for DropObjects {
     fn tag(&self) -> &'static str {
@@ -100,13 +90,6 @@ fn no_relation(kind: Kind, name: &QualifiedName) -> Error {
     Error::new(state, format!("{} \"{name}\" does not exist", kind.words().0))
 }
 
-/// DROP DATABASE … WITH (FORCE).
-#[derive(Debug)]
-pub struct DropDatabaseByForce {
-    pub name: String,
-    pub if_exists: bool,
-}
-
 impl CatalogEdit for DropDatabaseByForce {
     fn tag(&self) -> &'static str {
         "DROP DATABASE"
@@ -126,13 +109,6 @@ impl CatalogEdit for DropDatabaseByForce {
         edit.catalog.remove_database(database);
         Ok(())
     }
-}
-
-/// DROP … IF EXISTS of a kind of object that cannot be created, as the scripts of other databases have it.
-#[derive(Debug)]
-pub struct DropAbsent {
-    pub tag: &'static str,
-    pub name: String,
 }
 
 impl CatalogEdit for DropAbsent {

@@ -5,6 +5,7 @@ use crate::{
     base::sqlstate::SqlState,
     catalog::{Address, Extension, Object, Privileges},
     error::{Error, Result},
+    sql::syntax::objects::CreateExtension,
 };
 
 /// The extensions that exist: name, version and comment. `plpgsql` is always installed, and has no row.
@@ -19,15 +20,6 @@ pub const EXTENSIONS: [(&str, &str, &str); 9] = [
     ("unaccent", "1.1", "removal of accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
 ];
-
-/// Installs an extension in the current database.
-#[derive(Debug)]
-pub struct CreateExtension {
-    pub name: String,
-    pub if_not_exists: bool,
-    pub schema: Option<String>,
-    pub version: Option<String>,
-}
 
 impl CatalogEdit for CreateExtension {
     fn tag(&self) -> &'static str {

@@ -2,8 +2,7 @@
 //! coordinator creates and fills them (`coordinator/ddl/from_query.rs`).
 
 use super::{
-    CatalogEdit, Editor, QualifiedName,
-    target::{Kind, Target},
+    CatalogEdit, Editor,
     view::{named_columns, uses_temporary},
 };
 use crate::{
@@ -13,7 +12,16 @@ use crate::{
     },
     catalog::{Catalog, Index, Object, StoredSql, View},
     error::{Error, Result},
-    sql::{bind::stored::store_query, names::quote, parse::Parsed, prepare},
+    sql::{
+        bind::stored::store_query,
+        names::quote,
+        parse::{CreateFromQuery, Parsed},
+        prepare,
+        syntax::{
+            target::{Kind, Target},
+            view::Refresh,
+        },
+    },
 };
 
 /// What the coordinator has to do.
@@ -40,28 +48,9 @@ impl Fill {
     }
 }
 
-/// CREATE TABLE AS, SELECT INTO or CREATE MATERIALIZED VIEW.
-#[derive(Debug)]
-pub struct CreateFromQuery {
-    pub is_materialized_view: bool,
-    pub name: QualifiedName,
-    pub is_temporary: bool,
-    pub is_unlogged: bool,
-    pub if_not_exists: bool,
-    pub columns: Vec<String>,
-    /// The text of the clauses that CREATE TABLE has after its columns.
-    pub options: String,
-    pub query: Parsed,
-    pub with_data: bool,
-}
-
 impl CatalogEdit for CreateFromQuery {
     fn tag(&self) -> &'static str {
         if self.is_materialized_view { "CREATE MATERIALIZED VIEW" } else { "CREATE TABLE AS" }
-    }
-
-    fn query(&self) -> Option<&Parsed> {
-        (!self.is_materialized_view).then_some(&self.query)
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
@@ -100,14 +89,6 @@ impl CatalogEdit for CreateFromQuery {
         edit.effects.fill = Some(Fill::Create { schema, name: name.clone(), definition, query, view });
         Ok(())
     }
-}
-
-/// REFRESH MATERIALIZED VIEW.
-#[derive(Debug)]
-pub struct Refresh {
-    pub name: QualifiedName,
-    pub concurrently: bool,
-    pub with_data: bool,
 }
 
 impl CatalogEdit for Refresh {

@@ -1,12 +1,13 @@
 //! Statements that only edit the catalog.
 //!
-//! Such a statement is parsed into a [`CatalogEdit`], which resolves its names and checks its privileges when it runs. It is a pure
+//! Each syntax node implements [`CatalogEdit`], which resolves its names and checks its privileges when it runs. It is a pure
 //! function of the catalog, so the coordinator tries it out to learn which tables it must lock (`coordinator/ddl/catalog_edit.rs`).
 
 pub mod alter;
 mod cascade;
 pub mod comment;
 mod describe;
+mod dispatch;
 pub mod drop;
 pub mod extension;
 pub mod from_query;
@@ -16,9 +17,16 @@ pub mod target;
 pub mod view;
 
 pub use cascade::drop_nodes;
+pub use dispatch::executable;
 pub use target::Finder;
 
-use super::{BindContext, deparse::Names, expr::Context, parse::Parsed, system};
+use super::{
+    BindContext,
+    deparse::Names,
+    expr::Context,
+    syntax::{name::QualifiedName, objects::SchemaScript},
+    system,
+};
 use crate::{
     base::{
         ids::{DatabaseId, RoleId, SchemaId, TableId},
@@ -39,45 +47,8 @@ pub trait CatalogEdit: fmt::Debug + Send + Sync {
     /// The command tag.
     fn tag(&self) -> &'static str;
 
-    /// The query that it runs. Its parameters are those of the statement.
-    fn query(&self) -> Option<&Parsed> {
-        None
-    }
-
     /// Checks and makes the change. It may be called several times, each with a fresh copy of the catalog.
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()>;
-}
-
-/// The name of an object in a schema, as it was written.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QualifiedName {
-    pub database: Option<String>,
-    pub schema: Option<String>,
-    pub name: String,
-}
-
-impl QualifiedName {
-    /// A name without a schema.
-    pub fn plain(name: impl Into<String>) -> QualifiedName {
-        QualifiedName { database: None, schema: None, name: name.into() }
-    }
-
-    /// A name of one to three parts.
-    pub fn from_parts(mut parts: Vec<String>) -> Result<QualifiedName> {
-        if parts.len() > 3 {
-            let message = format!("improper qualified name (too many dotted names): {}", parts.join("."));
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
-        }
-        let name = parts.pop().unwrap_or_default();
-        Ok(QualifiedName { name, schema: parts.pop(), database: parts.pop() })
-    }
-}
-
-impl fmt::Display for QualifiedName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.schema.iter().try_for_each(|schema| write!(f, "{schema}."))?;
-        f.write_str(&self.name)
-    }
 }
 
 /// A copy of the catalog that a statement edits, and the session that it runs in.
@@ -105,7 +76,7 @@ pub struct Effects {
     /// A table to create or fill.
     pub fill: Option<from_query::Fill>,
     /// Statements to run in place of the edit.
-    pub script: Option<schema::SchemaScript>,
+    pub script: Option<SchemaScript>,
     /// A database whose sessions are ended first.
     pub ends_sessions_of: Option<DatabaseId>,
     /// The name of a statement that may not run in a transaction block.

@@ -1,16 +1,7 @@
 //! CREATE SCHEMA with the statements that fill it.
 
 use super::{CatalogEdit, Editor};
-use crate::error::Result;
-
-/// The coordinator runs these statements one by one.
-#[derive(Clone, Debug)]
-pub struct SchemaScript {
-    /// CREATE SCHEMA without its elements.
-    pub head: String,
-    /// In an order in which they may refer to each other.
-    pub elements: Vec<String>,
-}
+use crate::{error::Result, sql::syntax::objects::SchemaScript};
 
 impl CatalogEdit for SchemaScript {
     fn tag(&self) -> &'static str {

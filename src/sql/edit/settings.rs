@@ -9,37 +9,13 @@ use crate::{
     catalog::Object,
     error::{Error, Result},
     sql::{
-        access::statement::RoleName,
         settings::{canonical, check_changeable, check_permitted, checked, unknown},
+        syntax::settings::{AlterSettings, Change},
     },
 };
 
 /// The most settings that are stored with one role.
 const SETTINGS_MAX: usize = 1000;
-
-/// One of these statements.
-#[derive(Debug)]
-pub struct AlterSettings {
-    pub tag: &'static str,
-    /// `None` is every role.
-    pub role: Option<RoleName>,
-    /// `None` is every database.
-    pub database: Option<String>,
-    pub change: Change,
-}
-
-/// What it does.
-#[derive(Debug)]
-pub enum Change {
-    Set {
-        name: String,
-        value: String,
-    },
-    /// SET … FROM CURRENT.
-    Copy(String),
-    /// RESET ALL is `None`.
-    Reset(Option<String>),
-}
 
 impl CatalogEdit for AlterSettings {
     fn tag(&self) -> &'static str {

@@ -1,6 +1,6 @@
 //! The objects that DROP, ALTER, COMMENT and GRANT name.
 
-use super::{QualifiedName, no_schema};
+use super::no_schema;
 use crate::{
     base::{
         ids::{ColumnId, SchemaId, TableId},
@@ -14,86 +14,14 @@ use crate::{
     sql::{
         access::{Scope, find_role},
         deparse::Names,
+        syntax::{
+            name::QualifiedName,
+            target::{Kind, Target},
+        },
         system, types,
     },
 };
 use sqlparser::ast;
-
-/// The kinds of objects, as statements name them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    Table,
-    View,
-    MaterializedView,
-    Index,
-    Sequence,
-    Type,
-    Domain,
-    Function,
-    Procedure,
-    Routine,
-    Trigger,
-    Schema,
-    Database,
-    Extension,
-    Column,
-    Constraint,
-    Role,
-}
-
-/// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 17] = [
-    (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
-    (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
-    (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
-    (Kind::Index, "index", "DROP INDEX", "ALTER INDEX"),
-    (Kind::Sequence, "sequence", "DROP SEQUENCE", "ALTER SEQUENCE"),
-    (Kind::Type, "type", "DROP TYPE", "ALTER TYPE"),
-    (Kind::Domain, "domain", "DROP DOMAIN", "ALTER DOMAIN"),
-    (Kind::Function, "function", "DROP FUNCTION", "ALTER FUNCTION"),
-    (Kind::Procedure, "procedure", "DROP PROCEDURE", "ALTER PROCEDURE"),
-    (Kind::Routine, "routine", "DROP ROUTINE", "ALTER ROUTINE"),
-    (Kind::Trigger, "trigger", "DROP TRIGGER", "ALTER TRIGGER"),
-    (Kind::Schema, "schema", "DROP SCHEMA", "ALTER SCHEMA"),
-    (Kind::Database, "database", "DROP DATABASE", "ALTER DATABASE"),
-    (Kind::Extension, "extension", "DROP EXTENSION", "ALTER EXTENSION"),
-    (Kind::Column, "column", "", ""),
-    (Kind::Constraint, "constraint", "", ""),
-    (Kind::Role, "role", "", ""),
-];
-
-impl Kind {
-    /// Its name, and its tags for DROP and ALTER.
-    pub fn words(self) -> (&'static str, &'static str, &'static str) {
-        let (_, name, drop, alter) = KINDS[self as usize];
-        (name, drop, alter)
-    }
-
-    fn with_article(self) -> String {
-        format!("{} {}", if self == Kind::Index { "an" } else { "a" }, self.words().0)
-    }
-}
-
-/// An object as it was written.
-#[derive(Clone, Debug)]
-pub struct Target {
-    pub kind: Kind,
-    /// For a column, constraint or trigger, that of its table, view or domain.
-    pub name: QualifiedName,
-    /// The name of a column, constraint or trigger.
-    pub member: String,
-    /// Of a routine, if they are given: each type, and whether it is that of an input.
-    pub arguments: Option<Vec<(ast::DataType, bool)>>,
-    /// A constraint is one of a domain.
-    pub is_of_domain: bool,
-}
-
-impl Target {
-    /// An object that its name alone identifies.
-    pub fn named(kind: Kind, name: QualifiedName) -> Target {
-        Target { kind, name, member: String::new(), arguments: None, is_of_domain: false }
-    }
-}
 
 /// Whether an error of [`Finder::find`] is one that IF EXISTS suppresses.
 pub(super) fn is_missing(error: &Error) -> bool {

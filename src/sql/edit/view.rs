@@ -1,9 +1,6 @@
 //! CREATE VIEW and ALTER VIEW.
 
-use super::{
-    CatalogEdit, Editor, QualifiedName,
-    target::{Kind, Target, is_missing},
-};
+use super::{CatalogEdit, Editor, target::is_missing};
 use crate::{
     base::{
         ids::TableId,
@@ -21,24 +18,13 @@ use crate::{
             view_target::updatable_columns,
         },
         plan::Field,
+        syntax::{
+            target::Target,
+            view::{AlterView, CreateView, ViewAction, ViewOption},
+        },
     },
 };
 use std::collections::BTreeSet;
-
-/// The name of an option, and its value if one is given.
-pub type ViewOption = (String, Option<String>);
-
-/// CREATE \[OR REPLACE\] VIEW.
-#[derive(Debug)]
-pub struct CreateView {
-    pub name: QualifiedName,
-    pub or_replace: bool,
-    pub is_temporary: bool,
-    pub columns: Vec<String>,
-    /// WITH CHECK OPTION is among them.
-    pub options: Vec<ViewOption>,
-    pub query: String,
-}
 
 impl CatalogEdit for CreateView {
     fn tag(&self) -> &'static str {
@@ -171,25 +157,6 @@ fn install(edit: &mut Editor<'_>, view: View) -> Result<()> {
     }
     edit.catalog.put_view(view);
     Ok(())
-}
-
-/// ALTER VIEW and ALTER MATERIALIZED VIEW, but for the actions that all objects share.
-#[derive(Clone, Debug)]
-pub struct AlterView {
-    /// [`Kind::View`] or [`Kind::MaterializedView`].
-    pub kind: Kind,
-    pub name: QualifiedName,
-    pub if_exists: bool,
-    pub actions: Vec<ViewAction>,
-}
-
-/// An action of [`AlterView`].
-#[derive(Clone, Debug)]
-pub enum ViewAction {
-    RenameColumn(String, String),
-    SetDefault(String, Option<String>),
-    SetOptions(Vec<ViewOption>),
-    ResetOptions(Vec<String>),
 }
 
 impl CatalogEdit for AlterView {

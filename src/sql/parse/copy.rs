@@ -1,7 +1,10 @@
 //! COPY, in the forms of PostgreSQL 9 and of before.
 
-use super::utility::{CopyOptionValue, CopyTree, Reader};
-use crate::error::Result;
+use super::utility::Reader;
+use crate::{
+    error::Result,
+    sql::syntax::copy::{CopyOptionValue, CopyTree},
+};
 use sqlparser::{
     ast::{CopySource, CopyTarget},
     parser::Parser,

@@ -1,10 +1,10 @@
 //! FETCH, MOVE and CLOSE.
 
-use super::utility::{Reader, UtilityTree};
+use super::utility::Reader;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::utility::Travel,
+    sql::syntax::utility::{Travel, UtilityTree},
 };
 use sqlparser::tokenizer::Token;
 

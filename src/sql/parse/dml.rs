@@ -3,21 +3,13 @@
 //! Each such clause becomes a marker: a quoted name that no client can write. Where a marker stands for an expression, its
 //! span is that of the expression, and the binder parses it from the text.
 
-use super::tokens::{self, at, is_name, quoted, unquoted};
+use super::{
+    markers::{CURRENT_OF, EXPRESSION, OVERRIDING_SYSTEM, OVERRIDING_USER, PREDICATE},
+    tokens::{self, at, is_name, quoted, unquoted},
+};
 use crate::base::fiber;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use std::ops::Range;
-
-/// A last name in the column list of INSERT.
-pub const OVERRIDING_SYSTEM: &str = "\0overriding system";
-/// A last name in the column list of INSERT.
-pub const OVERRIDING_USER: &str = "\0overriding user";
-/// A target with subscripts or field names, or an expression in the key of ON CONFLICT.
-pub const EXPRESSION: &str = "\0expression";
-/// A last name in the key of ON CONFLICT, which stands for the index predicate.
-pub const PREDICATE: &str = "\0predicate";
-/// Qualifies the name of the cursor in `WHERE CURRENT OF`.
-pub const CURRENT_OF: &str = "\0current of";
 
 /// What is known inside one pair of parentheses.
 #[derive(Clone, Copy, Default)]

@@ -3,6 +3,7 @@
 use super::{
     depth,
     dialect::{Postgres, Step, accept, peek},
+    markers::SYMMETRIC,
     operand,
 };
 use crate::{
@@ -14,9 +15,6 @@ use sqlparser::{
     parser::Parser,
     tokenizer::Token,
 };
-
-/// The quoted name of the call that wraps the lower bound of BETWEEN SYMMETRIC.
-pub const SYMMETRIC: &str = "\0symmetric";
 
 /// From the loosest to the tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,9 +10,11 @@ use crate::{
     catalog::{ObjectKind, Privileges},
     error::{Error, Result},
     sql::{
-        access::statement::{AccessStatement, MembershipChange, PrivilegeChange, RoleName, Targets},
-        edit::target::Kind,
         names,
+        syntax::{
+            access::{AccessStatement, MembershipChange, PrivilegeChange, RoleName, Targets},
+            target::Kind,
+        },
     },
 };
 use sqlparser::tokenizer::Token;

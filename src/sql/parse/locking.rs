@@ -2,11 +2,8 @@
 //!
 //! Each name gets a clause of its own, and the weaker modes become a marker that stands first in the name after OF.
 
-use super::tokens::text;
+use super::{markers::WEAKER_LOCK, tokens::text};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
-
-/// Turns UPDATE into NO KEY UPDATE, and SHARE into KEY SHARE.
-pub const WEAKER_LOCK: &str = "\0key";
 
 /// The tokens with their locking clauses adapted, and without FOR READ ONLY.
 pub(super) fn adapt(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {

@@ -2,7 +2,8 @@
 //!
 //! [`scan`] and [`tokens`] make the tokens of one statement at a time. `sqlparser` parses queries and DDL from them, with a
 //! [`dialect`] that brings PostgreSQL's expressions and reserved words, after [`rewrite`] has adapted what no hook reaches.
-//! [`utility`] parses the statements that `sqlparser` lacks or reads differently. Nothing here looks at the catalog.
+//! [`utility`] parses the statements that `sqlparser` lacks or reads differently. The result is plain data
+//! ([`syntax`](super::syntax)); [`markers`] reads the clauses that `sqlparser` has no field for. Nothing here looks at the catalog.
 //!
 //! Invariants: a text of any bytes gives a tree or an [`Error`], never a panic or a stack overflow ([`depth`]); parsing can be
 //! preempted; a syntax error names the token and its position as PostgreSQL does ([`errors`]). A tree may hold markers for the
@@ -16,19 +17,20 @@ mod database;
 mod deferred;
 mod depth;
 mod dialect;
-pub(crate) mod dml;
+mod dml;
 mod errors;
 mod expression;
 mod grants;
 mod identifiers;
 mod lists;
-pub(crate) mod locking;
+mod locking;
+pub(super) mod markers;
 pub(crate) mod modifiers;
 pub(crate) mod normalize;
 pub(crate) mod objects;
 mod operand;
 pub(crate) mod plpgsql;
-pub(crate) mod query_syntax;
+mod query_syntax;
 pub(crate) mod reader;
 mod rewrite;
 mod roles;
@@ -44,6 +46,7 @@ pub(crate) mod statements;
 mod strings;
 pub(crate) mod table;
 mod tokens;
+mod tree;
 pub(crate) mod trigger;
 pub(crate) mod types;
 mod unsupported;
@@ -56,10 +59,6 @@ use super::keywords;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::{
-        access::statement::AccessStatement,
-        edit::{CatalogEdit, view::AlterView},
-    },
 };
 use scan::Scanner;
 use source::Source;
@@ -67,10 +66,15 @@ use sqlparser::{ast, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Toke
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use tokens::{OddNames, Tokens};
 
+#[doc(hidden)]
+pub use super::syntax::{
+    copy::{CopyOptionValue, CopyTree},
+    utility::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
+};
 pub(super) use deferred::{items, rows, with_expression_at};
 pub use script::Script;
 pub use source::Source as SourceText;
-pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};
+pub use tree::{CreateFromQuery, ExplainTree, Tree};
 pub(super) use walk::{Visited, visit, walk};
 pub use weight::{kept_bytes, memory_bytes, text_bytes_max};
 
@@ -89,37 +93,6 @@ pub struct Parsed {
     /// Whether it nests so deeply that whoever walks the tree needs more stack.
     deep: bool,
     names: OddNames,
-}
-
-/// What a statement was parsed into.
-#[derive(Clone, Debug)]
-pub enum Tree {
-    Sql(Box<ast::Statement>),
-    /// CREATE DATABASE with an OWNER, for which `sqlparser` has no place.
-    OwnedDatabase(Box<ast::Statement>, String),
-    Access(Arc<AccessStatement>),
-    /// A statement that only edits the catalog.
-    Edit(Arc<dyn CatalogEdit>),
-    /// A statement about tables and indexes.
-    Table(Box<table::TableStatement>),
-    /// An ALTER TABLE that is also a valid ALTER VIEW. Which it is depends on what the name means.
-    TableOrView(Box<Tree>, Arc<AlterView>),
-    /// DO or CALL.
-    Routine(Box<routine::RoutineTree>),
-    Utility(UtilityTree),
-    Explain(ExplainTree),
-    Copy(Box<CopyTree>),
-    /// A statement of PostgreSQL that needs a missing feature. It is no syntax error, so it fails only when its turn comes.
-    Unsupported(Error),
-    /// Nothing but space and comments.
-    Empty,
-}
-
-impl Tree {
-    /// The tree of a statement that only edits the catalog.
-    pub fn edit(statement: impl CatalogEdit + 'static) -> Tree {
-        Tree::Edit(Arc::new(statement))
-    }
 }
 
 impl Parsed {

@@ -5,16 +5,15 @@ use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
     sql::{
-        edit::{
-            QualifiedName,
-            alter::{Action, AlterObject},
-            comment::Comment,
-            drop::{DropAbsent, DropDatabaseByForce, DropObjects},
-            extension::CreateExtension,
-            schema::SchemaScript,
+        names,
+        syntax::{
+            name::QualifiedName,
+            objects::{
+                Action, AlterObject, Comment, CreateExtension, DropAbsent, DropDatabaseByForce, DropObjects,
+                SchemaScript,
+            },
             target::{KINDS, Kind, Target},
         },
-        names,
     },
 };
 use sqlparser::{ast, tokenizer::Token};

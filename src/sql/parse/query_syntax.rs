@@ -2,30 +2,15 @@
 //!
 //! Each such clause becomes a marker, a quoted name that no client can write, in a place where `sqlparser` takes a name.
 
-use super::tokens::{self, at, is_name, quoted, unquoted};
+use super::{
+    markers::{
+        COLUMNS, COUNT_IN_LIMIT, CYCLE, DISTINCT_SETS, EXCLUDE, ROWS_FROM, SEARCH_BREADTH, SEARCH_DEPTH, USING_ALIAS,
+    },
+    tokens::{self, at, is_name, quoted, unquoted},
+};
 use crate::base::fiber;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::ops::Range;
-
-/// Begins the first item of PARTITION BY. The rest is `current`, `group` or `ties`: what the frame excludes.
-pub const EXCLUDE: &str = "\0exclude ";
-/// A function whose arguments are the calls of ROWS FROM.
-pub const ROWS_FROM: &str = "\0rows from";
-/// Follows a call of ROWS FROM with its column definitions, each as `name => NULL::type`.
-pub const COLUMNS: &str = "\0columns";
-/// Qualifies a last name in USING, which is the alias of the join.
-pub const USING_ALIAS: &str = "\0alias";
-/// The first item of GROUP BY DISTINCT.
-pub const DISTINCT_SETS: &str = "\0distinct";
-/// A WITH query that follows the one with this clause. Its columns are those of BY, then the one of SET.
-pub const SEARCH_DEPTH: &str = "\0search depth";
-/// The same for the other order.
-pub const SEARCH_BREADTH: &str = "\0search breadth";
-/// Likewise. Its columns are the compared ones, the mark and the path; its row has the two values of the mark.
-pub const CYCLE: &str = "\0cycle";
-
-/// A parameter in FETCH … WITH TIES whose count is in parentheses, which `sqlparser` takes only in LIMIT.
-pub const COUNT_IN_LIMIT: &str = "$limit";
 
 /// The work of looking at a token, in the units of [`fiber::charge`].
 const TOKEN_UNITS: usize = 10;

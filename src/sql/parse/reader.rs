@@ -4,7 +4,7 @@ use super::{dialect, errors, utility::Reader};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::{edit::QualifiedName, names},
+    sql::{names, syntax::name::QualifiedName},
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
 

@@ -12,8 +12,8 @@ use crate::{
     catalog::ObjectKind,
     error::{Error, Result},
     sql::{
-        access::statement::{AccessStatement, MembershipChange, Password, RoleName, RoleOptions},
         names,
+        syntax::access::{AccessStatement, MembershipChange, Password, RoleName, RoleOptions},
     },
 };
 use sqlparser::tokenizer::{Token, TokenWithSpan};

@@ -5,31 +5,14 @@ use crate::{
     base::sqlstate::SqlState,
     catalog::routine::{BodyForm, ParameterMode, RoutineLanguage, RoutineVolatility},
     error::{Error, Result},
-    sql::{
-        edit::QualifiedName,
-        routines::definition::{
-            AlterRoutine, CreateRoutine, RoutineOptions, SettingClause, WrittenParameter, WrittenType,
+    sql::syntax::{
+        name::QualifiedName,
+        routine::{
+            AlterRoutine, CreateRoutine, RoutineOptions, RoutineTree, SettingClause, WrittenParameter, WrittenType,
         },
     },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
-
-/// A statement that runs a body. It is planned as a query whose only expression is the call.
-#[derive(Clone, Debug)]
-pub enum RoutineTree {
-    Call(Box<ast::Function>),
-    Do(String),
-}
-
-impl RoutineTree {
-    /// The command tag.
-    pub fn tag(&self) -> &'static str {
-        match self {
-            RoutineTree::Call(_) => "CALL",
-            RoutineTree::Do(_) => "DO",
-        }
-    }
-}
 
 pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     let tree = if reader.accept("do") {

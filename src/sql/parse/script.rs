@@ -4,7 +4,7 @@
 //! thousand times the memory of a short statement, so only the first few are kept from that pass; the others are parsed again.
 
 use super::{Parsed, scan::Scanner, source::Source};
-use crate::{error::Result, sql::routines::variables::Variables};
+use crate::{error::Result, sql::syntax::variables::Variables};
 use std::{collections::VecDeque, sync::Arc};
 
 /// Trees are kept for the first statement, and for up to this many that end within this many bytes.

@@ -1,13 +1,12 @@
 //! CREATE SEQUENCE, ALTER SEQUENCE, and the options that identity columns share with them.
 
 use super::{Tree, utility::Reader};
-pub use crate::sql::routines::sequence::SequenceClauses;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::{
-        edit::QualifiedName,
-        routines::sequence::{AlterSequence, CreateSequence},
+    sql::syntax::{
+        name::QualifiedName,
+        sequence::{AlterSequence, CreateSequence, SequenceClauses},
     },
 };
 use sqlparser::tokenizer::Token;

@@ -1,10 +1,10 @@
 //! SET, SHOW, RESET and the transaction statements.
 
-use super::utility::{Reader, SetScope, SettingValue, UtilityTree};
+use super::utility::Reader;
 use crate::{
     base::{sqlstate::SqlState, text, types::DataType},
     error::{Error, Result},
-    sql::utility::{Isolation, TransactionModes},
+    sql::syntax::utility::{Isolation, SetScope, SettingValue, TransactionModes, UtilityTree},
 };
 use sqlparser::tokenizer::Token;
 

@@ -1,6 +1,6 @@
 //! LOCK, LISTEN, UNLISTEN, NOTIFY, DECLARE, EXPLAIN EXECUTE, DISCARD SEQUENCES, SET CONSTRAINTS, and the statements that store settings.
 
-use super::{Tree, UtilityTree, roles, utility::Reader};
+use super::{Tree, roles, utility::Reader};
 use crate::{
     base::{
         lock_mode::LockMode,
@@ -8,34 +8,14 @@ use crate::{
         types::{DataType, TypeKind},
     },
     error::{Error, Result},
-    sql::{
-        edit::settings::{AlterSettings, Change},
-        utility::{Enclosing, Utility},
+    sql::syntax::{
+        settings::{AlterSettings, Change},
+        utility::{Enclosing, SessionTree, UtilityTree},
     },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
 
 pub(in crate::sql) use super::session::setting_text;
-
-/// A statement of this file.
-#[derive(Clone, Debug)]
-pub enum SessionTree {
-    Lock {
-        tables: Vec<ast::ObjectName>,
-        mode: LockMode,
-        no_wait: bool,
-    },
-    /// DECLARE, with the tree of its query, from which the types of its parameters follow.
-    Declare(Box<Utility>, Box<Tree>),
-    /// EXPLAIN EXECUTE or CREATE TABLE AS EXECUTE.
-    EnclosedExecute {
-        within: Box<Enclosing>,
-        name: String,
-        arguments: Vec<ast::Expr>,
-    },
-    /// One that names nothing in the catalog.
-    Ready(Box<Utility>),
-}
 
 /// More than all options of EXPLAIN take.
 const EXPLAIN_TOKENS_MAX: usize = 64;
@@ -52,7 +32,6 @@ const LOCK_MODES: [(&[&str], LockMode); 8] = [
 ];
 
 pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
-    let ready = |utility: Utility| SessionTree::Ready(Box::new(utility));
     let tree = if reader.accept("lock") {
         lock(reader)?
     } else if reader.accept("declare") {
@@ -61,17 +40,17 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         let Some(tree) = explain_execute(reader)? else { return Ok(None) };
         tree
     } else if reader.accept("listen") {
-        ready(Utility::Listen(roles::name(reader)?))
+        SessionTree::Listen(roles::name(reader)?)
     } else if reader.accept("unlisten") {
-        ready(Utility::Unlisten(if reader.accept_token(&Token::Mul) { None } else { Some(roles::name(reader)?) }))
+        SessionTree::Unlisten(if reader.accept_token(&Token::Mul) { None } else { Some(roles::name(reader)?) })
     } else if reader.accept("notify") {
         let channel = roles::name(reader)?;
         let payload = if reader.accept_token(&Token::Comma) { reader.string()? } else { String::new() };
-        ready(Utility::Notify { channel, payload })
+        SessionTree::Notify { channel, payload }
     } else if reader.accept_all(&["discard", "sequences"]) {
-        ready(Utility::DiscardSequences)
+        SessionTree::DiscardSequences
     } else if reader.peek(2) != "." && reader.accept_all(&["set", "constraints"]) {
-        ready(set_constraints(reader)?)
+        set_constraints(reader)?
     } else {
         return Ok(alter_settings(reader)?.map(Tree::edit));
     };
@@ -119,9 +98,9 @@ fn declare(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
     reader.expect_word("for")?;
     let start = reader.source.offset(reader.parser.peek_token_ref().span.start);
     let stop = reader.end.map_or(reader.source.text().len(), |end| reader.source.offset(end));
-    let query = Box::new(reader.plannable()?);
+    let query = if let Tree::Sql(query) = reader.plannable()? { Some(query) } else { None };
     let statement = reader.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
-    Ok(SessionTree::Declare(Box::new(Utility::Declare { name, scroll, is_held, statement }), query))
+    Ok(SessionTree::Declare { name, scroll, is_held, statement, query })
 }
 
 fn explain_execute(reader: &mut Reader<'_, '_>) -> Result<Option<SessionTree>> {
@@ -151,7 +130,7 @@ pub(super) fn execute(reader: &mut Reader<'_, '_>) -> Result<(String, Vec<ast::E
     Ok((name, if has_arguments { reader.parenthesized(|it| it.list(Reader::expression))? } else { Vec::new() }))
 }
 
-fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<Utility> {
+fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
     let names = match reader.accept("all") {
         true => Vec::new(),
         false => reader.list(|reader| reader.qualified_name().map(|name| (name.schema, name.name)))?,
@@ -160,7 +139,7 @@ fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<Utility> {
     if deferred {
         reader.expect_word("deferred")?;
     }
-    Ok(Utility::SetConstraints { names, deferred })
+    Ok(SessionTree::SetConstraints { names, deferred })
 }
 
 /// ALTER SYSTEM, ALTER DATABASE and ALTER ROLE with SET or RESET.

@@ -3,7 +3,7 @@
 //! Tokens count bytes, not lines and characters: each [`Location`] is on line 1, and its column is the byte offset plus 1. Line 0
 //! is `sqlparser`'s mark for an unknown place.
 
-use crate::sql::routines::variables::Variables;
+use crate::{base::sqlstate::SqlState, error::Error, sql::syntax::variables::Variables};
 use sqlparser::tokenizer::{Location, Span};
 use std::{
     collections::BTreeSet,
@@ -69,6 +69,19 @@ impl Source {
     /// The position of a byte offset, in characters from 1.
     pub fn position_of_offset(&self, offset: usize) -> u32 {
         position(&self.text, offset)
+    }
+
+    /// Puts the position of a piece of the tree on an error that has none.
+    pub fn at(&self, error: Error, span: Span) -> Error {
+        if error.position().is_some() || span.start.line == 0 {
+            return error;
+        }
+        error.with_position(self.position(span.start))
+    }
+
+    /// An error at a piece of the tree.
+    pub fn error(&self, state: SqlState, message: impl Into<String>, span: Span) -> Error {
+        self.at(Error::new(state, message), span)
     }
 
     /// The position right behind the last character.

@@ -8,7 +8,7 @@ use crate::{
         trigger::{Trigger, TriggerEvent, TriggerFiring, TriggerTiming},
     },
     error::{Error, Result},
-    sql::routines::trigger::CreateTrigger,
+    sql::syntax::routine::CreateTrigger,
 };
 use sqlparser::tokenizer::Token;
 

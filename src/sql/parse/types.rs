@@ -4,13 +4,11 @@ use super::{Tree, utility::Reader};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::{
-        edit::QualifiedName,
+    sql::syntax::{
+        name::QualifiedName,
         types::{
-            WrittenType,
-            composites::{AlterComposite, Attribute, AttributeChange, CreateComposite},
-            domains::{AlterDomain, Check, CreateDomain, DomainChange},
-            enums::{AlterEnum, CreateEnum, EnumChange, Place},
+            AlterComposite, AlterDomain, AlterEnum, Attribute, AttributeChange, Check, CreateComposite, CreateDomain,
+            CreateEnum, DomainChange, EnumChange, Place, WrittenType,
         },
     },
 };

@@ -7,11 +7,12 @@ use super::{
     errors, operand, roles,
     source::Source,
     tokens,
+    tree::ExplainTree,
 };
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::utility::{TransactionModes, Travel},
+    sql::syntax::utility::{AnalyzeTree, UtilityTree},
 };
 use sqlparser::{
     ast,
@@ -35,128 +36,6 @@ const VACUUM_OPTIONS: &[&str] = &[
     "truncate",
     "parallel",
 ];
-
-/// A statement about the session or the storage.
-#[derive(Clone, Debug)]
-pub enum UtilityTree {
-    Set {
-        scope: SetScope,
-        name: String,
-        /// `None` is DEFAULT.
-        value: Option<Vec<SettingValue>>,
-    },
-    /// SET TRANSACTION, or with `session` SET SESSION CHARACTERISTICS AS TRANSACTION.
-    SetTransaction {
-        session: bool,
-        modes: TransactionModes,
-    },
-    /// LOCK, LISTEN, DECLARE and the like.
-    Session(super::session_commands::SessionTree),
-    /// FETCH, or MOVE.
-    Fetch {
-        name: String,
-        travel: Travel,
-        moves: bool,
-    },
-    /// `None` is ALL.
-    Close(Option<String>),
-    /// `None` is ALL.
-    Show(Option<String>),
-    ShowDatabases,
-    ShowTables {
-        schema: Option<String>,
-    },
-    ShowCreateTable(ast::ObjectName),
-    Reset(Option<String>),
-    Deallocate(Option<String>),
-    Discard,
-    Prepare {
-        name: String,
-        types: Vec<ast::DataType>,
-        statement: String,
-    },
-    Execute {
-        name: String,
-        arguments: Vec<ast::Expr>,
-    },
-    Vacuum {
-        tables: Vec<AnalyzeTree>,
-        analyze: bool,
-        verbose: bool,
-    },
-    Analyze {
-        tables: Vec<AnalyzeTree>,
-        verbose: bool,
-    },
-    /// BEGIN and START TRANSACTION.
-    Begin {
-        modes: TransactionModes,
-        tag: &'static str,
-    },
-    Commit {
-        chain: bool,
-    },
-    Rollback {
-        chain: bool,
-    },
-    /// Accepted without effect, with the tag that answers it.
-    Accepted(&'static str),
-}
-
-/// A table to be analyzed, and which of its columns (none: all).
-#[derive(Clone, Debug)]
-pub struct AnalyzeTree {
-    pub table: ast::ObjectName,
-    pub columns: Vec<ast::Ident>,
-}
-
-/// Where a SET holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SetScope {
-    Session,
-    Local,
-}
-
-/// One value in SET.
-#[derive(Clone, Debug, PartialEq)]
-pub enum SettingValue {
-    Text(String),
-    /// A bare word, lower-cased, or a quoted identifier.
-    Word(String),
-    Number(String),
-}
-
-/// EXPLAIN.
-#[derive(Clone, Debug)]
-pub struct ExplainTree {
-    /// Option names, lower-cased, with their values (`true` where none is given).
-    pub options: Vec<(String, String)>,
-    pub statement: Box<Tree>,
-}
-
-/// COPY.
-#[derive(Clone, Debug)]
-pub struct CopyTree {
-    pub source: ast::CopySource,
-    /// FROM, else TO.
-    pub from: bool,
-    pub target: ast::CopyTarget,
-    pub options: Vec<(String, CopyOptionValue)>,
-    /// COPY … FROM … WHERE.
-    pub filter: Option<ast::Expr>,
-}
-
-/// The value of a COPY option.
-#[derive(Clone, Debug, PartialEq)]
-pub enum CopyOptionValue {
-    None,
-    Text(String),
-    /// A bare word or number.
-    Word(String),
-    Columns(Vec<String>),
-    /// `*`
-    All,
-}
 
 /// The parser with the text it reads, for errors.
 pub struct Reader<'a, 'p> {

@@ -1,19 +1,21 @@
 //! Views, materialized views, CREATE TABLE AS and SELECT INTO.
 
-use super::{Parsed, Script, Tree, table, table::Persistence, tokens, utility::Reader};
+use super::{CreateFromQuery, Parsed, Script, Tree, table, tokens, utility::Reader};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
     sql::{
-        edit::{
-            from_query::{CreateFromQuery, Refresh},
-            target::Kind,
-            view::{AlterView, CreateView, ViewAction, ViewOption},
-        },
         names::quote,
+        syntax::{
+            table::Persistence,
+            target::Kind,
+            utility::{Enclosing, SessionTree, UtilityTree},
+            view::{AlterView, CreateView, Refresh, ViewAction, ViewOption},
+        },
     },
 };
 use sqlparser::{ast, tokenizer::Token};
+use std::sync::Arc;
 
 /// `None` for any other statement.
 pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
@@ -135,7 +137,7 @@ fn from_query(reader: &mut Reader<'_, '_>, persistence: Persistence, is_material
     let create = CreateFromQuery {
         is_materialized_view, name, is_temporary, is_unlogged, if_not_exists, columns, options, query, with_data,
     };
-    Ok(Tree::edit(create))
+    Ok(Tree::FromQuery(Arc::new(create)))
 }
 
 /// What follows CREATE TABLE … AS if that is EXECUTE. Only the session knows the query.
@@ -144,16 +146,16 @@ fn from_prepared(reader: &mut Reader<'_, '_>) -> Result<Tree> {
     let before = reader.source.text().get(offset(0)..offset(reader.mark())).unwrap_or_default().to_owned();
     let (name, arguments) = super::session_commands::execute(reader)?;
     let after = if with_data(reader)? { "" } else { "WITH NO DATA" };
-    let within = Box::new(crate::sql::utility::Enclosing { before, after, plan_type: None });
-    let tree = super::session_commands::SessionTree::EnclosedExecute { within, name, arguments };
-    Ok(Tree::Utility(super::UtilityTree::Session(tree)))
+    let within = Box::new(Enclosing { before, after, plan_type: None });
+    let tree = SessionTree::EnclosedExecute { within, name, arguments };
+    Ok(Tree::Utility(UtilityTree::Session(tree)))
 }
 
 /// A query as a statement of its own, which sees the variables of the function that it may be in.
 fn part(reader: &Reader<'_, '_>, text: &str) -> Result<Parsed> {
     let parsed = Script::with_variables(text, reader.source.variables.clone()).and_then(|mut script| script.next());
     match parsed.map_err(Error::without_position)? {
-        Some(parsed) if !matches!(parsed.tree(), Tree::Edit(_)) => Ok(parsed),
+        Some(parsed) if !matches!(parsed.tree(), Tree::Edit(_) | Tree::FromQuery(_)) => Ok(parsed),
         _ => Err(Error::new(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here")),
     }
 }
@@ -191,7 +193,7 @@ pub(super) fn select_into(reader: &mut Reader<'_, '_>, start: usize, query: &ast
     reader.accept("table");
     let name = reader.qualified_name()?;
     let ((), after) = reader.text_of(|reader| skip_to(reader, end))?;
-    Ok(Some(Tree::edit(CreateFromQuery {
+    Ok(Some(Tree::FromQuery(Arc::new(CreateFromQuery {
         is_materialized_view: false,
         name,
         is_temporary: persistence == Persistence::Temporary,
@@ -201,7 +203,7 @@ pub(super) fn select_into(reader: &mut Reader<'_, '_>, start: usize, query: &ast
         options: String::new(),
         query: part(reader, &format!("{before} {after}"))?,
         with_data: true,
-    })))
+    }))))
 }
 
 /// `None` for an ALTER TABLE that no view takes.

@@ -1,16 +1,18 @@
 //! The body of a routine, parsed.
 
-use super::{
-    program::{Program, TRIGGER_VARIABLES},
-    variables::{Resolution, VariableName, Variables},
-};
 use crate::{
     base::types::{DataType, TypeKind},
     catalog::{BodyForm, Routine, RoutineParameter, StoredSql},
     error::Result,
-    sql::parse::{
-        Parsed, Script,
-        plpgsql::{self, Header},
+    sql::{
+        parse::{
+            Parsed, Script,
+            plpgsql::{self, Header},
+        },
+        syntax::{
+            program::{Program, TRIGGER_VARIABLES},
+            variables::{Resolution, VariableName, Variables},
+        },
     },
 };
 

@@ -1,6 +1,6 @@
 //! CREATE and ALTER of functions and procedures.
 
-use super::{body, overloads, variables::Resolution};
+use super::{body, overloads};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -8,84 +8,27 @@ use crate::{
     },
     catalog::{
         Object, StoredSql,
-        routine::{BodyForm, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility},
+        routine::{BodyForm, ParameterMode, Routine, RoutineLanguage, RoutineParameter},
     },
     error::{Error, Result},
     sql::{
         access::Need,
         bind::{self, Bound, routine_sql},
-        edit::{CatalogEdit, Editor, QualifiedName},
+        edit::{CatalogEdit, Editor},
         expr::cast::is_assignable,
         parse,
         plan::Field,
-        settings, types,
+        settings,
+        syntax::{
+            routine::{AlterRoutine, CreateRoutine, RoutineOptions, SettingClause, WrittenParameter, WrittenType},
+            variables::Resolution,
+        },
+        types,
         utility::Utility,
     },
 };
 
 const PARAMETERS_MAX: usize = 100;
-
-/// A type in a signature.
-#[derive(Clone, Debug)]
-pub enum WrittenType {
-    Named(String),
-    /// `table.column%TYPE`
-    Column(QualifiedName, String),
-}
-
-/// A parameter as written.
-#[derive(Clone, Debug)]
-pub struct WrittenParameter {
-    pub name: Option<String>,
-    pub mode: ParameterMode,
-    pub written: WrittenType,
-    pub default: Option<String>,
-}
-
-/// A SET or RESET clause.
-#[derive(Clone, Debug)]
-pub enum SettingClause {
-    /// The text of the clause, which is also a statement.
-    Statement(String),
-    FromCurrent(String),
-}
-
-/// The options that both CREATE and ALTER take.
-#[derive(Clone, Debug, Default)]
-pub struct RoutineOptions {
-    pub volatility: Option<RoutineVolatility>,
-    pub is_strict: Option<bool>,
-    pub is_security_definer: Option<bool>,
-    pub is_leakproof: Option<bool>,
-    pub parallel: Option<char>,
-    pub cost: Option<f32>,
-    pub rows: Option<f32>,
-    pub settings: Vec<SettingClause>,
-}
-
-/// CREATE FUNCTION or CREATE PROCEDURE.
-#[derive(Debug)]
-pub struct CreateRoutine {
-    pub name: QualifiedName,
-    pub replaces: bool,
-    pub is_procedure: bool,
-    pub parameters: Vec<WrittenParameter>,
-    pub result: Option<WrittenType>,
-    pub returns_set: bool,
-    pub language: RoutineLanguage,
-    pub body: (BodyForm, String),
-    pub options: RoutineOptions,
-}
-
-/// ALTER FUNCTION, PROCEDURE or ROUTINE with options.
-#[derive(Debug)]
-pub struct AlterRoutine {
-    pub name: QualifiedName,
-    /// `None` for ROUTINE.
-    pub is_procedure: Option<bool>,
-    pub parameters: Option<Vec<WrittenParameter>>,
-    pub options: RoutineOptions,
-}
 
 impl CatalogEdit for CreateRoutine {
     fn tag(&self) -> &'static str {

@@ -13,45 +13,15 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        edit::{CatalogEdit, Editor, QualifiedName},
+        edit::{CatalogEdit, Editor},
         expr::{self, Context, Expr, function::Volatility},
         plan::{Body, Node, expressions::needs_coordinator},
+        syntax::{
+            name::QualifiedName,
+            sequence::{AlterSequence, CreateSequence, SequenceClauses},
+        },
     },
 };
-use sqlparser::ast;
-
-/// The options of a sequence as written. The inner `None` is NO MINVALUE, NO MAXVALUE, RESTART without a value, or OWNED BY NONE.
-#[derive(Clone, Debug, Default)]
-pub struct SequenceClauses {
-    pub data_type: Option<ast::DataType>,
-    pub increment: Option<i64>,
-    pub min: Option<Option<i64>>,
-    pub max: Option<Option<i64>>,
-    pub start: Option<i64>,
-    pub restart: Option<Option<i64>>,
-    pub cache: Option<i64>,
-    pub cycle: Option<bool>,
-    pub owned_by: Option<Option<(QualifiedName, String)>>,
-    /// SEQUENCE NAME, of an identity column.
-    pub name: Option<QualifiedName>,
-}
-
-/// CREATE SEQUENCE.
-#[derive(Debug)]
-pub struct CreateSequence {
-    pub name: QualifiedName,
-    pub is_temporary: bool,
-    pub if_not_exists: bool,
-    pub clauses: SequenceClauses,
-}
-
-/// ALTER SEQUENCE with options.
-#[derive(Debug)]
-pub struct AlterSequence {
-    pub name: QualifiedName,
-    pub if_exists: bool,
-    pub clauses: SequenceClauses,
-}
 
 impl CatalogEdit for CreateSequence {
     fn tag(&self) -> &'static str {

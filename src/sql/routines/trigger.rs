@@ -13,22 +13,11 @@ use crate::{
     error::{Error, Result},
     sql::{
         bind::stored::{Purpose, Row, store_expression},
-        edit::{CatalogEdit, Editor, QualifiedName},
+        edit::{CatalogEdit, Editor},
         plan::expressions,
+        syntax::routine::CreateTrigger,
     },
 };
-
-/// CREATE TRIGGER and CREATE CONSTRAINT TRIGGER.
-#[derive(Debug)]
-pub struct CreateTrigger {
-    /// Without what has to be looked up: its oid, function, columns and condition.
-    pub trigger: Trigger,
-    pub replaces: bool,
-    pub relation: QualifiedName,
-    pub function: QualifiedName,
-    pub columns: Vec<String>,
-    pub condition: Option<String>,
-}
 
 impl CatalogEdit for CreateTrigger {
     fn tag(&self) -> &'static str {

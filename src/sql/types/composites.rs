@@ -1,40 +1,17 @@
 //! `CREATE TYPE … AS (…)` and `ALTER TYPE … ATTRIBUTE`.
 
-use super::{WrittenType, owned_type, stored_columns};
+use super::{owned_type, stored_columns};
 use crate::{
     base::{ids::ColumnId, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState, types::RowField},
     catalog::{Address, Node, TypeDefinition, UserType},
     error::{Error, Result},
-    sql::edit::{CatalogEdit, Editor, QualifiedName},
+    sql::{
+        edit::{CatalogEdit, Editor},
+        syntax::types::{AlterComposite, Attribute, AttributeChange, CreateComposite},
+    },
 };
 
 const KIND: &str = "a composite type";
-
-#[derive(Debug)]
-pub(in crate::sql) struct Attribute {
-    pub name: String,
-    pub written: WrittenType,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) struct CreateComposite {
-    pub name: QualifiedName,
-    pub attributes: Vec<Attribute>,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) struct AlterComposite {
-    pub name: QualifiedName,
-    pub changes: Vec<AttributeChange>,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) enum AttributeChange {
-    Add(Attribute),
-    Drop { name: String, if_exists: bool, cascade: bool },
-    Retype(Attribute),
-    Rename { from: String, to: String },
-}
 
 impl Attribute {
     fn field(&self, edit: &Editor<'_>) -> Result<RowField> {

@@ -1,6 +1,6 @@
 //! `CREATE DOMAIN` and `ALTER DOMAIN`.
 
-use super::{WrittenType, owned_type, stored_columns};
+use super::{owned_type, stored_columns};
 use crate::{
     base::{
         ids::SchemaId,
@@ -12,41 +12,11 @@ use crate::{
     sql::{
         bind::stored::{Purpose, Row, store_default, store_expression},
         deparse,
-        edit::{CatalogEdit, Editor, QualifiedName},
+        edit::{CatalogEdit, Editor},
         names,
+        syntax::types::{AlterDomain, Check, CreateDomain, DomainChange},
     },
 };
-
-#[derive(Debug)]
-pub(in crate::sql) struct Check {
-    pub name: Option<String>,
-    pub text: String,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) struct CreateDomain {
-    pub name: QualifiedName,
-    pub base: WrittenType,
-    pub default: Option<String>,
-    pub not_null: bool,
-    pub checks: Vec<Check>,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) struct AlterDomain {
-    pub name: QualifiedName,
-    pub change: DomainChange,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) enum DomainChange {
-    Default(Option<String>),
-    NotNull(bool),
-    Add { check: Check, validate: bool },
-    Drop { name: String, if_exists: bool },
-    Rename { from: String, to: String },
-    Validate(String),
-}
 
 impl CatalogEdit for CreateDomain {
     fn tag(&self) -> &'static str {

@@ -5,35 +5,13 @@ use crate::{
     base::{limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState, types::EnumLabel},
     catalog::{TypeDefinition, UserType},
     error::{Error, Result},
-    sql::edit::{CatalogEdit, Editor, QualifiedName},
+    sql::{
+        edit::{CatalogEdit, Editor},
+        syntax::types::{AlterEnum, CreateEnum, EnumChange, Place},
+    },
 };
 
 const LABELS_MAX: usize = 10_000;
-
-#[derive(Debug)]
-pub(in crate::sql) struct CreateEnum {
-    pub name: QualifiedName,
-    pub labels: Vec<String>,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) struct AlterEnum {
-    pub name: QualifiedName,
-    pub change: EnumChange,
-}
-
-#[derive(Debug)]
-pub(in crate::sql) enum EnumChange {
-    Add { label: String, if_not_exists: bool, place: Place },
-    Rename { from: String, to: String },
-}
-
-#[derive(Debug)]
-pub(in crate::sql) enum Place {
-    Last,
-    Before(String),
-    After(String),
-}
 
 impl CatalogEdit for CreateEnum {
     fn tag(&self) -> &'static str {

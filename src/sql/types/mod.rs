@@ -6,8 +6,9 @@ pub(super) mod enums;
 
 use super::{
     bind::ast_type,
-    edit::{Editor, QualifiedName},
+    edit::Editor,
     names, parse,
+    syntax::{name::QualifiedName, types::WrittenType},
 };
 use crate::{
     base::{
@@ -145,13 +146,6 @@ pub(super) fn collated(data_type: DataType, collation: Collation) -> Result<Data
         None if collation.locale().is_none() => Ok(data_type.without_collation()),
         None => Err(Error::unsupported("a collation for strings with a length above 1048571")),
     }
-}
-
-/// The type of an attribute, or the base type of a domain, as it was written.
-#[derive(Debug)]
-pub(super) struct WrittenType {
-    pub data_type: ast::DataType,
-    pub collation: Option<String>,
 }
 
 impl WrittenType {

@@ -20,7 +20,7 @@ use crate::{
     kv::Level,
     sql::{
         settings::{DEFINITIONS, canonical, check_changeable, checked, definition, schema_names, size_kib, unknown},
-        utility::Isolation,
+        syntax::utility::Isolation,
     },
 };
 use std::{

@@ -16,10 +16,11 @@ use crate::{
     sql::{
         bind::{
             Binder, Query,
-            clauses::{Alias, QueryClauses, Tail},
+            clauses::{Alias, QueryClauses, Tail, query_clauses},
             collation::without_length,
             relation::Name,
             scope::{Namespace, ScopeColumn, plain},
+            size::{check_depth, count_implied},
         },
         expr::{
             Expr,
@@ -35,7 +36,7 @@ use sqlparser::{
     tokenizer::Span,
 };
 
-/// What a repeated attempt counts for in [`Binder::count_implied`], which bounds the attempts of nested lists.
+/// What a repeated attempt counts for in [`count_implied`], which bounds the attempts of nested lists.
 const ATTEMPT_NODES: usize = 200;
 
 /// A query of a WITH RECURSIVE list that is not completely bound.
@@ -82,7 +83,7 @@ impl Binder<'_> {
                 (Ok(place), _) => self.with.visible[first_visible + number].1 = Visible::Defined(place),
                 (Err(error), None) => return Err(error),
                 (Err(_), Some(wanted)) => {
-                    self.count_implied(ATTEMPT_NODES)?;
+                    count_implied(self.context, ATTEMPT_NODES)?;
                     for abandoned in self.subplans[first_subplan..].iter_mut().filter(|it| it.runs != SubplanRuns::Slot)
                     {
                         (abandoned.plan, abandoned.runs) = (Logical::one_row(), SubplanRuns::Never);
@@ -107,7 +108,7 @@ impl Binder<'_> {
             Unfinished::Unreadable("does not have the form non-recursive-term UNION [ALL] recursive-term");
         let mut tree = tree;
         let QueryClauses { with, body, tail } = loop {
-            match self.query_clauses(tree)? {
+            match query_clauses(self.source, tree)? {
                 QueryClauses { with: None, body: SetExpr::Query(inner), tail } if tail.is_empty() => tree = inner,
                 clauses => break clauses,
             }
@@ -208,7 +209,7 @@ impl Binder<'_> {
             .map(|(name, data_type)| crate::sql::plan::Field { name, data_type, origin: None })
             .collect();
         let plan = first.nested(next, Nesting::Recursive { slot: table.slot, is_distinct });
-        self.check_depth(&plan)?;
+        check_depth(&plan)?;
         Ok(Query { plan, fields })
     }
 

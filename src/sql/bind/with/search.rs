@@ -13,6 +13,7 @@ use crate::{
         bind::{
             Binder,
             aggregate::Output,
+            clauses::alias_clauses,
             position::Start,
             rows::{field_at, typed_row},
             scope::{Clause, Namespace, Scope, ScopeColumn, plain},
@@ -22,7 +23,7 @@ use crate::{
             function::{self, Function},
         },
         names,
-        parse::query_syntax::{CYCLE, SEARCH_BREADTH, SEARCH_DEPTH},
+        parse::markers::{self, RecursionClause},
         plan::{
             expressions::{BOOL, column, columns},
             logical::Logical,
@@ -60,7 +61,7 @@ struct Cycle {
 
 /// Whether the parser has made this WITH query of a clause of the one before.
 pub(super) fn is_clause(tree: &ast::Cte) -> bool {
-    matches!(tree.alias.name.value.as_str(), SEARCH_DEPTH | SEARCH_BREADTH | CYCLE)
+    markers::recursion_clause(tree).is_some()
 }
 
 /// The queries of a WITH list, each with its clauses.
@@ -186,9 +187,9 @@ impl Binder<'_> {
     pub(super) fn search_and_cycle(&mut self, trees: &[ast::Cte], own: &[ScopeColumn]) -> Result<Clauses> {
         let mut clauses = Clauses::default();
         for tree in trees {
-            let (kind, written) = (tree.alias.name.value.as_str(), self.alias_clauses(&tree.alias)?.columns);
+            let (kind, written) = (markers::recursion_clause(tree), alias_clauses(self.source, &tree.alias)?.columns);
             match (kind, &written[..]) {
-                (CYCLE, [listed @ .., mark, path]) => {
+                (Some(RecursionClause::Cycle), [listed @ .., mark, path]) => {
                     let compared = self.listed_columns(listed, own, "cycle")?;
                     let [closing, open] = self.cycle_marks(&tree.query, mark.span)?;
                     clauses.cycle = Some(Cycle {
@@ -199,9 +200,9 @@ impl Binder<'_> {
                         open,
                     });
                 }
-                (_, [listed @ .., name]) => {
+                (Some(RecursionClause::Search { is_depth_first }), [listed @ .., name]) => {
                     let by = self.listed_columns(listed, own, "search")?;
-                    clauses.search = Some(Search { is_depth_first: kind == SEARCH_DEPTH, by, name: names::fold(name) });
+                    clauses.search = Some(Search { is_depth_first, by, name: names::fold(name) });
                 }
                 _ => {}
             }

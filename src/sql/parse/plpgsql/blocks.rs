@@ -6,7 +6,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         names,
-        routines::{
+        syntax::{
             conditions,
             program::{Block, Declared, Handler, Step, Variable},
             variables::VariableName,

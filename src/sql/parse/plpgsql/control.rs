@@ -4,7 +4,7 @@ use super::{CASE_OPERAND, Parser, syntax};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::routines::program::{Action, Declared, LoopKind, Rows, Target, Variable},
+    sql::syntax::program::{Action, Declared, LoopKind, Rows, Target, Variable},
 };
 
 impl Parser<'_> {

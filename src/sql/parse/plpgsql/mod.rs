@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         names,
-        routines::{
+        syntax::{
             program::{Program, Sql, Target, Variable},
             variables::{Conflict, VariableName, Variables},
         },

@@ -3,7 +3,7 @@
 use super::{Parser, syntax};
 use crate::{
     error::{Error, Result},
-    sql::routines::program::{Action, Diagnostic, Raise, Rows, Sql, Target},
+    sql::syntax::program::{Action, Diagnostic, Raise, Rows, Sql, Target},
 };
 
 /// Items of GET STACKED DIAGNOSTICS, and the options of RAISE that set them.

@@ -1,18 +1,19 @@
 //! ALTER TABLE.
 
 use super::{
-    Action, TableStatement, access_method, collation, column, constraint, located_name, parameter_name, parameters,
-    partitions_are_no_tables, relation, tablespace,
+    access_method, collation, column, constraint, located_name, parameter_name, parameters, partitions_are_no_tables,
+    relation, tablespace,
 };
 use crate::{
     base::sqlstate::SqlState,
     catalog::TriggerFiring,
     error::{Error, Result},
     sql::{
-        define::{AlterTable, ColumnChange, Generation, Triggers},
-        parse::{
-            sequence::{self, SequenceClauses},
-            utility::Reader,
+        parse::{sequence, utility::Reader},
+        syntax::{
+            sequence::SequenceClauses,
+            table::{Action, TableStatement},
+            table_change::{AlterTable, ColumnChange, Generation, Triggers},
         },
     },
 };

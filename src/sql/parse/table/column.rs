@@ -1,13 +1,13 @@
 //! Column definitions.
 
-use super::{ColumnTree, collation, constraint, invalid_syntax, located_name};
+use super::{collation, constraint, invalid_syntax, located_name};
 use crate::{
     base::{fiber, sqlstate::SqlState},
     error::{Error, Result},
     sql::{
-        define::Generation,
         names,
         parse::{sequence, utility::Reader},
+        syntax::{table::ColumnTree, table_change::Generation},
     },
 };
 

@@ -1,13 +1,16 @@
 //! Constraints of tables and columns.
 
-use super::{Constraint, invalid_syntax, name_list, object_name, parameters, tablespace};
+use super::{invalid_syntax, name_list, object_name, parameters, tablespace};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Deferral, ReferentialAction},
     error::{Error, Result},
     sql::{
-        define::{AlterTable, ForeignKeyDefinition, KeyDefinition},
         parse::utility::Reader,
+        syntax::{
+            table::Constraint,
+            table_change::{AlterTable, ForeignKeyDefinition, KeyDefinition},
+        },
     },
 };
 

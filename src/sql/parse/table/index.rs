@@ -1,13 +1,16 @@
 //! CREATE INDEX, ALTER INDEX and REINDEX.
 
 use super::{
-    CreateIndexTree, IndexKey, KeyValue, ReindexTarget, TableStatement, alter::parameter_names, collation, constraint,
-    invalid_syntax, located_name, object_name, parameters, partitions_are_no_tables, relation, tablespace,
+    alter::parameter_names, collation, constraint, invalid_syntax, located_name, object_name, parameters,
+    partitions_are_no_tables, relation, tablespace,
 };
 use crate::{
     base::fiber,
     error::{Error, Result},
-    sql::parse::{tokens, utility::Reader},
+    sql::{
+        parse::{tokens, utility::Reader},
+        syntax::table::{CreateIndexTree, IndexKey, KeyValue, ReindexTarget, TableStatement},
+    },
 };
 use sqlparser::tokenizer::Token;
 

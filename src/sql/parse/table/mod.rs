@@ -4,18 +4,15 @@ mod alter;
 mod column;
 mod constraint;
 mod index;
-mod tree;
-
-pub use tree::{
-    Action, ColumnTree, Constraint, CreateIndexTree, CreateTableTree, Element, IndexKey, KeyValue, Persistence,
-    ReindexTarget, TableOptions, TableStatement,
-};
 
 use super::{Tree, utility::Reader};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::define::{LikeOptions, OnCommit},
+    sql::syntax::{
+        table::{CreateTableTree, Element, Persistence, TableOptions, TableStatement},
+        table_change::{LikeOptions, OnCommit},
+    },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
 

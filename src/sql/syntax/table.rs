@@ -1,6 +1,6 @@
 //! The syntax trees of statements about tables and indexes. Expressions stay text, which is how the catalog stores them.
 
-use crate::sql::define::{AlterTable, ForeignKeyDefinition, Generation, LikeOptions, OnCommit};
+use super::table_change::{AlterTable, ForeignKeyDefinition, Generation, KeyDefinition, LikeOptions, OnCommit};
 use sqlparser::ast;
 
 /// A statement about a table or an index.
@@ -66,7 +66,7 @@ pub struct ColumnTree {
 #[derive(Clone, Debug)]
 pub enum Constraint {
     /// PRIMARY KEY or UNIQUE, with the storage parameters of its index.
-    Key(crate::sql::define::KeyDefinition, Vec<ast::SqlOption>),
+    Key(KeyDefinition, Vec<ast::SqlOption>),
     /// With the name of the referenced table.
     ForeignKey(ForeignKeyDefinition, ast::ObjectName),
     /// It names nothing that the binder looks up.

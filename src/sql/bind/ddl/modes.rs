@@ -12,8 +12,9 @@ use crate::{
     catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table},
     error::{Error, Result},
     sql::{
-        define::{AlterTable, ColumnChange, ColumnDefinition, CreateTable},
+        define::CreateTable,
         names,
+        syntax::table_change::{AlterTable, ColumnChange, ColumnDefinition},
     },
 };
 use sqlparser::ast;

@@ -1,17 +1,20 @@
 //! PARTITION BY, and the options of CREATE TABLE that say how a table is partitioned, replicated and stored.
 
 use super::{
-    Binder,
-    constraint::located,
     modes::{self, MODE_OPTIONS},
     storage::constant,
-    types,
 };
 use crate::{
     base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
     catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode},
     error::{Error, Result},
-    sql::{bounds::BoundColumn, define::CreateTable, names, parse},
+    sql::{
+        bind::{BindContext, relation::located, types},
+        bounds::BoundColumn,
+        define::CreateTable,
+        names,
+        parse::{self, SourceText},
+    },
 };
 use sqlparser::ast;
 
@@ -115,115 +118,124 @@ impl<'t> PlacementOptions<'t> {
     }
 }
 
-impl Binder<'_> {
-    /// Sets the partition key, placement and engine of a table whose columns and keys are bound.
-    pub(super) fn place_table(
-        &self,
-        partition_by: Option<&ast::Expr>,
-        options: &PlacementOptions<'_>,
-        table: &mut CreateTable,
-    ) -> Result<()> {
-        let clause = partition_by.map(partition_clause).transpose()?;
-        let names = table.columns.iter().map(|column| column.name.as_str());
-        let is_namespace = self.context.catalog.namespace_schema() == Some(table.schema)
-            && names.take(RECORDS_COLUMNS.len()).eq(RECORDS_COLUMNS);
-        modes::replicate(options, is_namespace, table)?;
-        let kind = options.partitioning(clause.map(|(strategy, _)| strategy))?;
-        table.partition_columns = clause.map(|(_, columns)| partition_columns(columns, table)).transpose()?;
-        let partitioning = match kind {
-            "range" => {
-                let first = table.primary_key.as_ref().and_then(|(_, key)| table.columns.get(*key.first()?));
-                let first = first.ok_or_else(|| no_primary_key(table))?;
-                let mut key = table
-                    .primary_key
-                    .iter()
-                    .flat_map(|(_, key)| key)
-                    .take(table.partition_columns.map_or(usize::MAX, usize::from));
-                if key.any(|&position| table.columns[position].data_type.kind.user_oid().is_some()) {
-                    let error = Error::unsupported("range partitioning by an enum or composite type");
-                    return Err(error.with_hint("Use PARTITION BY HASH."));
-                }
-                let column = BoundColumn::new(&first.name, first.data_type);
-                let bounds = options.get("bounds").map(|tree| self.bounds(tree, column)).transpose()?;
-                Partitioning::Range { bounds: bounds.unwrap_or_default() }
+/// Sets the partition key, placement and engine of a table whose columns and keys are bound.
+pub(super) fn place_table(
+    context: &BindContext<'_>,
+    source: &SourceText,
+    partition_by: Option<&ast::Expr>,
+    options: &PlacementOptions<'_>,
+    table: &mut CreateTable,
+) -> Result<()> {
+    let clause = partition_by.map(partition_clause).transpose()?;
+    let names = table.columns.iter().map(|column| column.name.as_str());
+    let is_namespace = context.catalog.namespace_schema() == Some(table.schema)
+        && names.take(RECORDS_COLUMNS.len()).eq(RECORDS_COLUMNS);
+    modes::replicate(options, is_namespace, table)?;
+    let kind = options.partitioning(clause.map(|(strategy, _)| strategy))?;
+    table.partition_columns = clause.map(|(_, columns)| partition_columns(columns, table)).transpose()?;
+    let partitioning = match kind {
+        "range" => {
+            let first = table.primary_key.as_ref().and_then(|(_, key)| table.columns.get(*key.first()?));
+            let first = first.ok_or_else(|| no_primary_key(table))?;
+            let mut key = table
+                .primary_key
+                .iter()
+                .flat_map(|(_, key)| key)
+                .take(table.partition_columns.map_or(usize::MAX, usize::from));
+            if key.any(|&position| table.columns[position].data_type.kind.user_oid().is_some()) {
+                let error = Error::unsupported("range partitioning by an enum or composite type");
+                return Err(error.with_hint("Use PARTITION BY HASH."));
             }
-            "ring" => {
-                let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
-                Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
-            }
-            _ => {
-                // Only transactions within one tablet commit without their followers.
-                let default = (table.placement.replication.mode == ReplicationMode::Leader).then_some(1);
-                Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)?.or(default) }
-            }
-        };
-        table.placement.partitioning = partitioning;
-        if options.word("engine", &["lsm", "memory"])? == Some("memory") {
-            table.engine = Engine::Memory;
+            let column = BoundColumn::new(&first.name, first.data_type);
+            let bounds = options.get("bounds").map(|tree| encoded_bounds(context, source, tree, column)).transpose()?;
+            Partitioning::Range { bounds: bounds.unwrap_or_default() }
         }
-        Ok(())
+        "ring" => {
+            let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
+            Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
+        }
+        _ => {
+            // Only transactions within one tablet commit without their followers.
+            let default = (table.placement.replication.mode == ReplicationMode::Leader).then_some(1);
+            Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)?.or(default) }
+        }
+    };
+    table.placement.partitioning = partitioning;
+    if options.word("engine", &["lsm", "memory"])? == Some("memory") {
+        table.engine = Engine::Memory;
     }
+    Ok(())
+}
 
-    /// The encoded values of the option `bounds`.
-    fn bounds(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Vec<Vec<u8>>> {
-        let values = self.bound_values(tree, column)?;
-        if values.len() >= PARTITIONS_MAX {
-            let message = format!("a table can have at most {} bounds", PARTITIONS_MAX - 1);
-            return Err(invalid(message, "Give fewer bounds. Partitions are split as they grow."));
-        }
-        let bounds = values.iter().map(|value| column.encode(value)).collect::<Result<Vec<_>>>()?;
-        if let Some(at) = bounds.windows(2).position(|pair| pair[0] >= pair[1]) {
-            let [before, after] = [at, at + 1].map(|at| text::to_text(&values[at], column.data_type));
-            let message = format!("partition bounds must ascend, but {after} follows {before}");
-            return Err(invalid(message, "List each bound once, from the least to the greatest."));
-        }
-        if bounds.iter().map(Vec::len).sum::<usize>() > BOUNDS_BYTES_MAX {
-            let message = format!("the bounds of a table can have at most {BOUNDS_BYTES_MAX} bytes in all");
-            return Err(invalid(message, "Give fewer or shorter bounds."));
-        }
-        Ok(bounds)
+/// The encoded values of the option `bounds`.
+fn encoded_bounds(
+    context: &BindContext<'_>,
+    source: &SourceText,
+    tree: &ast::Expr,
+    column: BoundColumn<'_>,
+) -> Result<Vec<Vec<u8>>> {
+    let values = bound_values(context, source, tree, column)?;
+    if values.len() >= PARTITIONS_MAX {
+        let message = format!("a table can have at most {} bounds", PARTITIONS_MAX - 1);
+        return Err(invalid(message, "Give fewer bounds. Partitions are split as they grow."));
     }
+    let bounds = values.iter().map(|value| column.encode(value)).collect::<Result<Vec<_>>>()?;
+    if let Some(at) = bounds.windows(2).position(|pair| pair[0] >= pair[1]) {
+        let [before, after] = [at, at + 1].map(|at| text::to_text(&values[at], column.data_type));
+        let message = format!("partition bounds must ascend, but {after} follows {before}");
+        return Err(invalid(message, "List each bound once, from the least to the greatest."));
+    }
+    if bounds.iter().map(Vec::len).sum::<usize>() > BOUNDS_BYTES_MAX {
+        let message = format!("the bounds of a table can have at most {BOUNDS_BYTES_MAX} bytes in all");
+        return Err(invalid(message, "Give fewer or shorter bounds."));
+    }
+    Ok(bounds)
+}
 
-    fn bound_values(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Vec<Value>> {
-        if column.data_type.array {
-            let message = format!("bounds cannot be declared for the array column \"{}\"", column.name);
-            return Err(invalid(message, "Leave them out. Partitions are split as they grow."));
+fn bound_values(
+    context: &BindContext<'_>,
+    source: &SourceText,
+    tree: &ast::Expr,
+    column: BoundColumn<'_>,
+) -> Result<Vec<Value>> {
+    if column.data_type.array {
+        let message = format!("bounds cannot be declared for the array column \"{}\"", column.name);
+        return Err(invalid(message, "Leave them out. Partitions are split as they grow."));
+    }
+    let array_type = DataType { array: true, ..column.data_type };
+    let not_an_array = |problem: &str| {
+        let hint = format!("Write an array of {}, as '{{…}}' or ARRAY[…].", column.data_type.name());
+        invalid(format!("invalid value for parameter \"bounds\": {problem}"), hint)
+    };
+    match without_cast(tree, array_type) {
+        ast::Expr::Array(ast::Array { elem, named: _ }) => {
+            let items = parse::items(source, elem).take(PARTITIONS_MAX);
+            items.map(|item| bound_value(context, &*item?, column)).collect()
         }
-        let array_type = DataType { array: true, ..column.data_type };
-        let not_an_array = |problem: &str| {
-            let hint = format!("Write an array of {}, as '{{…}}' or ARRAY[…].", column.data_type.name());
-            invalid(format!("invalid value for parameter \"bounds\": {problem}"), hint)
-        };
-        match without_cast(tree, array_type) {
-            ast::Expr::Array(ast::Array { elem, named: _ }) => {
-                let items = parse::items(self.source, elem).take(PARTITIONS_MAX);
-                items.map(|item| self.bound_value(&*item?, column)).collect()
-            }
-            other => {
-                let written = constant(other).ok_or_else(|| not_an_array("it is no array of constants"))?;
-                match text::parse_with(&written, array_type, self.context.style) {
-                    Ok(Value::Array(array)) if array.dimensions.len() <= 1 => Ok(array.values.to_vec()),
-                    Ok(_) => Err(not_an_array("it has more than one dimension")),
-                    Err(error) => Err(not_an_array(error.message())),
-                }
+        other => {
+            let written = constant(other).ok_or_else(|| not_an_array("it is no array of constants"))?;
+            match text::parse_with(&written, array_type, context.style) {
+                Ok(Value::Array(array)) if array.dimensions.len() <= 1 => Ok(array.values.to_vec()),
+                Ok(_) => Err(not_an_array("it has more than one dimension")),
+                Err(error) => Err(not_an_array(error.message())),
             }
         }
     }
+}
 
-    /// An element of `ARRAY[…]`.
-    fn bound_value(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Value> {
-        fiber::charge(500);
-        let written = match without_cast(tree, column.data_type) {
-            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ }) => return Ok(Value::Null),
-            ast::Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
-                value.clone().into_string().filter(|_| is_of_type(data_type, column.data_type))
-            }
-            ast::Expr::Identifier(_) => None,
-            other => constant(other),
-        };
-        let written = written.ok_or_else(|| column.invalid("it is no constant of the column's type"))?;
-        column.parse(&written, self.context.style)
-    }
+/// An element of `ARRAY[…]`.
+fn bound_value(context: &BindContext<'_>, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Value> {
+    fiber::charge(500);
+    let written = match without_cast(tree, column.data_type) {
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ }) => return Ok(Value::Null),
+        ast::Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+            value.clone().into_string().filter(|_| is_of_type(data_type, column.data_type))
+        }
+        ast::Expr::Identifier(_) => None,
+        other => constant(other),
+    };
+    let written = written.ok_or_else(|| column.invalid("it is no constant of the column's type"))?;
+    column.parse(&written, context.style)
 }
 
 /// The strategy and the columns of PARTITION BY, which the grammar reads as a function call.

@@ -1,7 +1,7 @@
 //! The statements that manage roles, owners and privileges. Their names are looked up when they run.
 
+use super::target::{Kind, Target};
 use crate::catalog::{ObjectKind, Privileges};
-use crate::sql::edit::target::{Kind, Target};
 use std::fmt;
 
 /// One such statement.

@@ -1,0 +1,52 @@
+//! The statements that only edit the catalog.
+
+use super::{
+    objects::{AlterObject, Comment, CreateExtension, DropAbsent, DropDatabaseByForce, DropObjects, SchemaScript},
+    routine::{AlterRoutine, CreateRoutine, CreateTrigger},
+    sequence::{AlterSequence, CreateSequence},
+    settings::AlterSettings,
+    types::{AlterComposite, AlterDomain, AlterEnum, CreateComposite, CreateDomain, CreateEnum},
+    view::{AlterView, CreateView, Refresh},
+};
+use std::sync::Arc;
+
+macro_rules! edits {
+    ($($node:ident,)*) => {
+        /// A statement that only edits the catalog. Its plan shares the node, whose names are looked up when it runs.
+        #[derive(Clone, Debug)]
+        pub enum Edit {
+            $($node(Arc<$node>),)*
+        }
+
+        $(impl From<$node> for Edit {
+            fn from(node: $node) -> Edit {
+                Edit::$node(Arc::new(node))
+            }
+        })*
+    };
+}
+
+edits! {
+    AlterComposite,
+    AlterDomain,
+    AlterEnum,
+    AlterObject,
+    AlterRoutine,
+    AlterSequence,
+    AlterSettings,
+    AlterView,
+    Comment,
+    CreateComposite,
+    CreateDomain,
+    CreateEnum,
+    CreateExtension,
+    CreateRoutine,
+    CreateSequence,
+    CreateTrigger,
+    CreateView,
+    DropAbsent,
+    DropDatabaseByForce,
+    DropObjects,
+    Refresh,
+    SchemaScript,
+}

@@ -1,0 +1,37 @@
+//! Statements about sequences.
+
+use super::name::QualifiedName;
+use sqlparser::ast;
+
+/// CREATE SEQUENCE.
+#[derive(Debug)]
+pub struct CreateSequence {
+    pub name: QualifiedName,
+    pub is_temporary: bool,
+    pub if_not_exists: bool,
+    pub clauses: SequenceClauses,
+}
+
+/// ALTER SEQUENCE with options.
+#[derive(Debug)]
+pub struct AlterSequence {
+    pub name: QualifiedName,
+    pub if_exists: bool,
+    pub clauses: SequenceClauses,
+}
+
+/// The options of a sequence as written. The inner `None` is NO MINVALUE, NO MAXVALUE, RESTART without a value, or OWNED BY NONE.
+#[derive(Clone, Debug, Default)]
+pub struct SequenceClauses {
+    pub data_type: Option<ast::DataType>,
+    pub increment: Option<i64>,
+    pub min: Option<Option<i64>>,
+    pub max: Option<Option<i64>>,
+    pub start: Option<i64>,
+    pub restart: Option<Option<i64>>,
+    pub cache: Option<i64>,
+    pub cycle: Option<bool>,
+    pub owned_by: Option<Option<(QualifiedName, String)>>,
+    /// SEQUENCE NAME, of an identity column.
+    pub name: Option<QualifiedName>,
+}

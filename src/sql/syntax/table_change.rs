@@ -1,0 +1,237 @@
+//! Changes of a table's definition. The parser makes those that need no catalog lookup, and the binder makes the others.
+
+use super::sequence::SequenceClauses;
+use crate::{
+    base::{
+        ids::{RoleId, TableId},
+        modes::{CrdtKind, Quorum},
+        sqlstate::SqlState,
+        types::{DataType, DeclaredType},
+    },
+    catalog::{Deferral, ReferentialAction, TriggerFiring},
+};
+
+/// One action of ALTER TABLE. Its names are looked up in the table as the actions before it leave it.
+#[derive(Clone, Debug)]
+pub enum AlterTable {
+    AddColumn {
+        column: ColumnDefinition,
+    },
+    DropColumn {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    Column {
+        name: String,
+        change: ColumnChange,
+    },
+    /// All changes of types in a statement, which see the same old row and share one rewrite.
+    SetTypes(Vec<TypeChange>),
+    AddKey(KeyDefinition),
+    AddKeyUsingIndex {
+        name: Option<String>,
+        index: String,
+        is_primary: bool,
+        deferral: Deferral,
+    },
+    AddCheck {
+        name: Option<String>,
+        expression: String,
+        validate: bool,
+    },
+    AddForeignKey(ForeignKeyDefinition),
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
+    RenameConstraint {
+        name: String,
+        new_name: String,
+    },
+    ValidateConstraint(String),
+    /// ALTER CONSTRAINT.
+    SetDeferral {
+        name: String,
+        deferral: Deferral,
+    },
+    SetTriggers {
+        triggers: Triggers,
+        firing: TriggerFiring,
+    },
+    /// SET (…) of a multi-leader table; `None` leaves an option as it is.
+    SetQuorums {
+        write: Option<Quorum>,
+        read: Option<Quorum>,
+        sloppy: Option<bool>,
+    },
+    /// Storage parameters: `name=value` to set, and names to reset.
+    SetParameters {
+        set: Vec<String>,
+        reset: Vec<String>,
+    },
+    SetUnlogged(bool),
+    SetOwner(RoleId),
+    /// CLUSTER ON and REPLICA IDENTITY USING INDEX, which change nothing once the index is found.
+    RequireIndex {
+        name: String,
+        unique: bool,
+    },
+    /// A LIKE clause of CREATE TABLE, whose columns begin at position `first`.
+    Like {
+        source: TableId,
+        first: usize,
+        options: LikeOptions,
+    },
+    /// IF NOT EXISTS has found nothing to do.
+    Skip {
+        state: SqlState,
+        notice: String,
+    },
+}
+
+impl AlterTable {
+    /// The other table that it changes.
+    pub fn parent(&self) -> Option<TableId> {
+        if let AlterTable::AddForeignKey(key) = self { key.parent } else { None }
+    }
+
+    /// Whether it creates a relation in the table's schema.
+    pub fn creates_relation(&self) -> bool {
+        match self {
+            AlterTable::AddColumn { column } => {
+                matches!(column.generation, Some(Generation::Serial | Generation::Identity { .. }))
+            }
+            AlterTable::AddKey(_) | AlterTable::Column { name: _, change: ColumnChange::AddIdentity { .. } } => true,
+            _ => false,
+        }
+    }
+}
+
+/// What ALTER COLUMN or RENAME COLUMN does.
+#[derive(Clone, Debug)]
+pub enum ColumnChange {
+    Rename(String),
+    Default(Option<String>),
+    NotNull(bool),
+    AddIdentity {
+        always: bool,
+        options: Box<SequenceClauses>,
+    },
+    SetIdentity {
+        always: Option<bool>,
+        options: Box<SequenceClauses>,
+    },
+    DropIdentity {
+        if_exists: bool,
+    },
+    DropExpression {
+        if_exists: bool,
+    },
+    Statistics(Option<i16>),
+    Storage(char),
+    /// It asks for what holds anyway.
+    Nothing,
+}
+
+/// ALTER COLUMN … TYPE.
+#[derive(Clone, Debug)]
+pub struct TypeChange {
+    pub column: String,
+    pub to: DeclaredType,
+    pub using: Option<String>,
+}
+
+/// The triggers that ENABLE or DISABLE names.
+#[derive(Clone, Debug)]
+pub enum Triggers {
+    /// Also the enforcement of foreign keys.
+    All,
+    User,
+    Named(String),
+}
+
+/// A column in CREATE TABLE and ADD COLUMN.
+#[derive(Clone, Debug)]
+pub struct ColumnDefinition {
+    pub name: String,
+    pub data_type: DataType,
+    pub domain: Option<u32>,
+    pub not_null: bool,
+    /// SQL text of the default. Its literals are read when the statement runs.
+    pub default: Option<String>,
+    pub generation: Option<Generation>,
+    pub crdt: Option<CrdtKind>,
+}
+
+impl ColumnDefinition {
+    /// A nullable column without a default.
+    pub fn new(name: impl Into<String>, data_type: DataType) -> ColumnDefinition {
+        let name = name.into();
+        ColumnDefinition { name, data_type, domain: None, not_null: false, default: None, generation: None, crdt: None }
+    }
+}
+
+/// Where the values of a column come from.
+#[derive(Clone, Debug)]
+pub enum Generation {
+    Serial,
+    Identity {
+        always: bool,
+        options: Box<SequenceClauses>,
+    },
+    /// The text of GENERATED ALWAYS AS (…) STORED.
+    Expression(String),
+}
+
+/// A PRIMARY KEY or UNIQUE constraint.
+#[derive(Clone, Debug)]
+pub struct KeyDefinition {
+    pub name: Option<String>,
+    pub is_primary: bool,
+    pub columns: Vec<String>,
+    pub include: Vec<String>,
+    pub nulls_not_distinct: bool,
+    pub deferral: Deferral,
+    pub parameters: Vec<String>,
+}
+
+/// A FOREIGN KEY or REFERENCES constraint.
+#[derive(Clone, Debug, Default)]
+pub struct ForeignKeyDefinition {
+    pub name: Option<String>,
+    pub columns: Vec<String>,
+    /// `None` is the table itself.
+    pub parent: Option<TableId>,
+    /// Empty for the primary key.
+    pub parent_columns: Vec<String>,
+    pub match_full: bool,
+    pub on_delete: ReferentialAction,
+    pub on_update: ReferentialAction,
+    pub delete_set_columns: Vec<String>,
+    pub deferral: Deferral,
+    /// False with NOT VALID.
+    pub validate: bool,
+}
+
+/// What LIKE copies besides names, types and NOT NULL.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LikeOptions {
+    pub comments: bool,
+    pub constraints: bool,
+    pub defaults: bool,
+    pub generated: bool,
+    pub identity: bool,
+    pub indexes: bool,
+    pub storage: bool,
+}
+
+/// What the end of a transaction does to a temporary table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    #[default]
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
