@@ -17,6 +17,8 @@ mod imports;
 mod layers;
 #[path = "tidy/length.rs"]
 mod length;
+#[path = "tidy/markers.rs"]
+mod markers;
 #[path = "tidy/marks.rs"]
 mod marks;
 #[path = "tidy/paths.rs"]
@@ -73,6 +75,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
         "sql",
         &[
             &["keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
+            &["syntax"],
             &["parse"],
             &["expr", "plan"],
             &["execute", "optimize", "point", "spans", "routing"],
@@ -97,7 +100,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
 ];
 
-/// Modules of `sql` that deal in plans, and so never import `parse`.
+/// Modules of `sql` that deal in plans, and so never import `syntax` or `parse`.
 pub const WITHOUT_SYNTAX: &[&str] = &["expr", "plan", "execute", "optimize", "point", "spans", "routing"];
 
 /// The most files that may have inherent `impl` blocks of one type.
@@ -157,6 +160,7 @@ fn the_tree_is_tidy() {
         findings.extend(patterns::check(source));
     }
     findings.extend(words::check(&sources));
+    findings.extend(markers::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));
     let report: Vec<String> = findings.iter().map(Finding::to_string).collect();

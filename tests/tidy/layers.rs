@@ -26,7 +26,7 @@ pub fn measure(sources: &[Source]) -> Vec<Measure> {
         let target = aliases.iter().find(|(alias, _)| import.to.starts_with(alias)).map_or(&import.to, |(_, to)| *to);
         let (folder, from, to) = (&import.from[0], &import.from[1], &target[1]);
         let is_upward = layer(folder, from).is_some_and(|own| layer(folder, to).or(layer(folder, "mod")) > Some(own));
-        if is_upward || to == "parse" && WITHOUT_SYNTAX.contains(&from.as_str()) {
+        if is_upward || matches!(to.as_str(), "syntax" | "parse") && WITHOUT_SYNTAX.contains(&from.as_str()) {
             let name = format!("{folder}::{from}->{to}");
             let empty = Measure { kind: "layer", name: name.clone(), path: String::new(), line: 0, value: 0, limit: 0 };
             let measure = measures.entry(name).or_insert(empty);
