@@ -287,7 +287,7 @@ impl Parser<'_> {
         let named = self.scope.iter().filter(|(variable, _)| words.contains(&*variable.name)).cloned();
         let (list, slots) = unnamed.chain(named).unzip();
         self.statements += 1;
-        let variables = Variables { list, conflict: self.conflict, inlined: Vec::new() };
+        let variables = Variables { list, conflict: self.conflict, ..Variables::default() };
         Ok(Sql { number: self.statements - 1, text, slots, variables })
     }
 
