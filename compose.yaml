@@ -16,8 +16,8 @@ x-environment: &environment
 
 x-service: &service
   build: .
-  # A node that was removed from the cluster ends with status 0, and stays stopped.
-  restart: on-failure
+  # Not on-failure: a node ends with status 0 when its machine shuts down, and must come back after the reboot.
+  restart: unless-stopped
   stop_grace_period: 60s
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

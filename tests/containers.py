@@ -213,6 +213,7 @@ def the_compose_cluster(host: Host) -> None:
     assert published >= {(port, "tcp") for port in (8001, 8002, 8003)}
     assert published >= {(port, "udp") for port in (50051, 50052, 50053, 9100)}
     assert services["node"]["deploy"]["replicas"] == 0
+    assert all(it["restart"] == "unless-stopped" for it in services.values()), "they start again after a reboot"
 
     def up(*names: str) -> list[Container]:
         """A name that is not that of a service is the host name of a container of `--scale node=N`."""
@@ -239,12 +240,15 @@ def the_compose_cluster(host: Host) -> None:
     wait_until("the table exists", lambda: nodes[0].sql(create, password, root) is not None)
     insert = "INSERT INTO t SELECT n FROM generate_series(1, 100) AS s(n) ON CONFLICT DO NOTHING"
     wait_until("the rows are written", lambda: nodes[3].sql(insert, password, root) is not None)
+    shorten = "distdb cert node --certs-dir . --node-id node1 --host node1 --days 1 && mv node-node1.* /data/certs"
+    assert nodes[0].execute("sh", "-c", f"cd /secrets/ca && {shorten}").returncode == 0
     stop(router, *nodes)
 
     # `docker compose down` and `up`: all addresses are new, and so are the host names of the scaled containers.
     nodes = up("node3", "c0ffee000003", "node2", "c0ffee000004", "node1")
     for node in nodes:
         node.await_health()
+    assert [node.name for node in nodes if "renewed the certificate" in node.log.read_text()] == ["node1"]
     wait_until("the five nodes have found each other", lambda: are_all_up(5))
     wait_until("all serve", lambda: all(node.sql("SELECT count(*) FROM t", password, root) == "100" for node in nodes))
     stop(*nodes)

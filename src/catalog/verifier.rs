@@ -1,9 +1,10 @@
 //! What is stored in place of a password: the SCRAM-SHA-256 verifier of RFC 5802, in PostgreSQL's text form.
 
+use crate::base::saslprep;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, fmt, num::NonZeroU32};
+use std::{fmt, num::NonZeroU32};
 use subtle::ConstantTimeEq;
 
 const PREFIX: &str = "SCRAM-SHA-256$";
@@ -25,11 +26,9 @@ impl Verifier {
     /// The length of a salt that is made here.
     pub const SALT_BYTES: usize = 16;
 
-    /// The verifier of a password. As in PostgreSQL, a password that SASLprep refuses is taken as it is.
+    /// The verifier that PostgreSQL makes of a password.
     pub fn derive(password: &str, salt: &[u8], iterations: u32) -> Verifier {
-        let prepared = stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password));
-        let (rounds, mut salted) = (NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN), [0; 32]);
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, prepared.as_bytes(), &mut salted);
+        let salted = salted(&saslprep::prepare(password), salt, iterations);
         let (stored_key, server_key) = (hash(&sign(&salted, b"Client Key")), sign(&salted, b"Server Key"));
         Verifier { iterations, salt: salt.to_vec(), stored_key, server_key }
     }
@@ -55,7 +54,14 @@ impl Verifier {
 
     /// Whether it was made from this password.
     pub fn matches(&self, password: &str) -> bool {
-        Verifier::derive(password, &self.salt, self.iterations).stored_key[..].ct_eq(&self.stored_key[..]).into()
+        self.client_key(password).is_some()
+    }
+
+    /// SCRAM's ClientKey, if the verifier was made from either form of this password.
+    pub fn client_key(&self, password: &str) -> Option<[u8; 32]> {
+        let forms = std::iter::once(saslprep::prepare(password)).chain(saslprep::alternative(password));
+        let mut keys = forms.map(|form| sign(&salted(&form, &self.salt, self.iterations), b"Client Key"));
+        keys.find(|key| hash(key)[..].ct_eq(&self.stored_key[..]).into())
     }
 
     /// The server's signature, if the client's proof of the exchange is right.
@@ -79,6 +85,12 @@ impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Verifier").finish_non_exhaustive()
     }
+}
+
+fn salted(prepared: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
+    let (rounds, mut salted) = (NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN), [0; 32]);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, prepared.as_bytes(), &mut salted);
+    salted
 }
 
 fn sign(key: &[u8], message: &[u8]) -> [u8; 32] {

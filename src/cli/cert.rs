@@ -63,8 +63,8 @@ enum Command {
         /// Host name or IP address of the node; can be repeated
         #[arg(long, value_name = "HOST", required = true)]
         host: Vec<String>,
-        /// Validity period
-        #[arg(long, value_name = "DAYS", default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        /// Validity period. Apple's systems refuse a --tls-cert of 825 days or more
+        #[arg(long, value_name = "DAYS", default_value_t = certificates::SERVER_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
     },
     /// Create the certificate of a driver or router: client-NAME.crt and client-NAME.key

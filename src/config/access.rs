@@ -28,8 +28,6 @@ use std::{
 
 /// The name of the control token's file.
 pub const CONTROL_TOKEN_FILE: &str = "control.token";
-/// Clients pin a self-signed certificate, so a new one breaks them.
-const SELF_SIGNED_DAYS: u32 = 3650;
 /// A shorter token was not made here, and could be guessed.
 const TOKEN_BYTES_MIN: usize = 32;
 
@@ -103,11 +101,16 @@ pub(crate) fn ensure_self_signed(config: &NodeConfig) -> Result<Files> {
     let pair = authority::self_signed(
         &format!("{:.24} {serial:08x}", config.node_id),
         &names,
-        Validity::days(now, SELF_SIGNED_DAYS),
+        Validity::days(now, certificates::SERVER_DAYS),
     )?;
     certificates::create_folder(&config.data_dir.join("tls"))?;
     replace(&files.key, &pair.key, 0o600)?;
     replace(&files.certificate, &pair.certificate, 0o644).map(|()| files)
+}
+
+/// [`ensure_self_signed`] for a running node. It leaves a missing file alone: an operator may be about to put another there.
+pub(crate) fn renew_self_signed(config: &NodeConfig) -> Result<()> {
+    if certificate_path(&config.data_dir).exists() { ensure_self_signed(config).map(drop) } else { Ok(()) }
 }
 
 /// The password in a file, without the line's end.

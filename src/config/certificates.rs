@@ -25,13 +25,15 @@ use chrono::DateTime;
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
 const AUTHORITY: &str = "ca";
 /// So long before its end a node's certificate is to be renewed.
 pub(crate) const RENEW_BEFORE_SECONDS: u64 = 30 * 86_400;
+/// The default life of a certificate that browsers and PostgreSQL clients see. Apple's systems refuse more than 825 days.
+pub(crate) const SERVER_DAYS: u32 = 820;
 /// Keys and certificates are much smaller.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -106,11 +108,16 @@ pub(super) fn read(path: &Path) -> Result<String> {
     })
 }
 
+/// As in PostgreSQL, the group may read a key that root owns. That is how systemd and Kubernetes hand one to a service.
+fn is_private(owner: u32, mode: u32) -> bool {
+    let forbidden = if owner == 0 { 0o037 } else { 0o077 };
+    mode & forbidden == 0
+}
+
 pub(super) fn read_key(path: &Path) -> Result<String> {
-    let others = fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o077);
-    if others.is_ok_and(|others| others != 0) {
+    if fs::metadata(path).is_ok_and(|metadata| !is_private(metadata.uid(), metadata.mode())) {
         let message = format!("{} can be read by others than its owner", path.display());
-        return Err(invalid(message).with_hint(format!("chmod 600 {}", path.display())));
+        return Err(invalid(message).with_hint(format!("chmod 600 {} (or 640, if root owns it)", path.display())));
     }
     read(path)
 }
@@ -241,6 +248,7 @@ pub fn reminder(credentials: &Credentials, node: &str, now: u64) -> Option<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -290,11 +298,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_key_of_root_may_be_read_by_its_group() {
+        let accepted = |owner| [0o600, 0o440, 0o640, 0o660, 0o604].map(|mode| is_private(owner, mode));
+        assert_eq!(accepted(0), [true, true, true, false, false]);
+        assert_eq!(accepted(1000), [true, false, false, false, false]);
+    }
+
+    #[test]
     fn a_key_that_others_may_read_and_a_file_of_another_node_are_refused() {
         let scratch = tempfile::tempdir().unwrap();
         create_authority(scratch.path(), "main", 10).unwrap();
         let (files, _) = create_node(scratch.path(), "node1", &[], 10).unwrap();
-        fs::set_permissions(&files.key, fs::Permissions::from_mode(0o640)).unwrap();
+        fs::set_permissions(&files.key, fs::Permissions::from_mode(0o644)).unwrap();
         let error = load(scratch.path(), "node1").unwrap_err();
         assert!(error.message().contains("can be read by others"), "{error}");
         assert!(error.hint().unwrap().starts_with("chmod 600"));

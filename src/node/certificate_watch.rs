@@ -51,7 +51,10 @@ impl Expiry {
                 "Create a new authority with `distdb cert init`, add it to ca.crt on every node, then issue new certificates."
             }
             "node" => "Create a new one with `distdb cert node`. The node loads it without a restart.",
-            _ => "Replace the certificate and its key. The node loads them without a restart.",
+            _ => {
+                "Replace the certificate and its key. The node loads them without a restart. It replaces its own self-signed one \
+                 on expiry, or at a start without tls/server.crt; clients that verify it then need the new file."
+            }
         }
     }
 }
@@ -59,11 +62,15 @@ impl Expiry {
 /// Reads and checks files at a time in seconds since the Unix epoch, and puts them to use.
 type Reload = Box<dyn Fn(u64) -> Result<Vec<Expiry>> + Send>;
 
+/// Replaces the files of an expired certificate.
+type Renew = Box<dyn Fn() -> Result<()> + Send>;
+
 /// Files that are loaded together.
 struct Entry {
     name: &'static str,
     files: Vec<PathBuf>,
     reload: Reload,
+    renew: Option<Renew>,
     /// Of the files that are in use.
     fingerprint: u64,
     expiries: Vec<Expiry>,
@@ -74,12 +81,14 @@ struct Entry {
 
 impl Entry {
     fn poll(&mut self, now: u64) {
+        let has_expired = self.expiries.iter().any(|expiry| now > expiry.validity.until);
+        let renewed = self.renew.as_ref().filter(|_| has_expired).map_or(Ok(()), |renew| renew());
         let fingerprint = certificates::fingerprint(&self.files);
-        if fingerprint == self.fingerprint {
+        if fingerprint == self.fingerprint && renewed.is_ok() {
             self.failure = None;
             return;
         }
-        match (self.reload)(now) {
+        match renewed.and_then(|()| (self.reload)(now)) {
             Ok(expiries) => {
                 tracing::info!("reloaded the {} certificate", self.name);
                 (self.fingerprint, self.expiries, self.failure) = (fingerprint, expiries, None);
@@ -150,8 +159,24 @@ impl CertificateWatch {
                 expiries
             })
         });
-        lock(&self.entries).push(Entry { name, files, reload, fingerprint, expiries, reloads: 0, failure: None });
+        lock(&self.entries).push(Entry {
+            name,
+            files,
+            reload,
+            renew: None,
+            fingerprint,
+            expiries,
+            reloads: 0,
+            failure: None,
+        });
         Ok(current)
+    }
+
+    /// Calls `renew` while the certificate that was added under this name is expired.
+    pub fn renew_on_expiry(&self, name: &str, renew: impl Fn() -> Result<()> + Send + 'static) {
+        if let Some(entry) = lock(&self.entries).iter_mut().find(|entry| entry.name == name) {
+            entry.renew = Some(Box::new(renew));
+        }
     }
 
     /// The node's credentials and the name of its cluster. The first core that asks loads them.

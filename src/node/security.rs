@@ -38,7 +38,13 @@ pub fn open(config: &NodeConfig, certificates: &CertificateWatch) -> Result<Secu
     let (own_config, own_certificates) = (config.clone(), certificates.clone());
     let security = Security::new(move |security| {
         security.provide_control_token(access::ensure_control_token(&own_config.data_dir)?);
-        security.provide_tls(|| watch(&own_certificates, access::ensure_self_signed(&own_config)?))
+        security.provide_tls(|| {
+            let (tls, config) =
+                (watch(&own_certificates, access::ensure_self_signed(&own_config)?)?, own_config.clone());
+            // Not earlier: clients pin a self-signed certificate, so a new one breaks them.
+            own_certificates.renew_on_expiry("server", move || access::renew_self_signed(&config));
+            Ok(tls)
+        })
     });
     if let Some(files) = access::given_files(config) {
         security.provide_tls(|| watch(certificates, files))?;

@@ -70,19 +70,33 @@ make_authority() {
   say "created the certificate authority in $secrets/ca"
 }
 
-# make_certificate DIRECTORY KIND ARGUMENTS...: unless the directory exists, fills it by `distdb cert KIND`.
+# issue DIRECTORY KIND ARGUMENTS...: makes the directory anew, and fills it by `distdb cert KIND`.
+issue() {
+  rm -rf "$1" && mkdir "$1" && cp "$secrets/ca/ca.crt" "$1" && ln -s "$secrets/ca/ca.key" "$1" || return
+  distdb cert "${@:2}" --certs-dir "$1" --host localhost --host 127.0.0.1 > /dev/null && rm "$1/ca.key"
+}
+
+# make_certificate DIRECTORY KIND ARGUMENTS...: the same, unless the directory exists.
 make_certificate() {
-  local directory=$1 new=$1.new
-  [ ! -e "$directory" ] || return 0
+  [ ! -e "$1" ] || return 0
   require_writable "$secrets"
   exclusively "$secrets" make_authority
-  rm -rf "$new"
-  mkdir "$new"
-  cp "$secrets/ca/ca.crt" "$new"
-  ln -s "$secrets/ca/ca.key" "$new"
-  distdb cert "${@:2}" --certs-dir "$new" --host localhost --host 127.0.0.1 > /dev/null
-  rm "$new/ca.key"
-  publish "$new" "$directory"
+  issue "$1.new" "${@:2}"
+  publish "$1.new" "$1"
+}
+
+# renew_certificate DIRECTORY HOST: replaces the node's certificate once `distdb cert check` refuses it or asks for a new one. That
+# also mends a crash between the two files. A certificate of another authority is left to the operator.
+renew_certificate() {
+  local report file=node-$DISTDB_NODE_ID
+  cmp --silent "$1/ca.crt" "$secrets/ca/ca.crt" || return 0
+  if report=$(distdb cert check --certs-dir "$1" --node-id "$DISTDB_NODE_ID" 2>&1) && [[ $report != *"cert node"* ]]; then return; fi
+  if issue "$1.new" node --node-id "$DISTDB_NODE_ID" --host "$2" && mv "$1.new/$file".{key,crt} "$1"; then
+    say "renewed the certificate of $DISTDB_NODE_ID"
+  else
+    say "cannot renew the certificate of $DISTDB_NODE_ID"
+  fi
+  rm -rf "$1.new"
 }
 
 # For containers that share a volume and have no names of their own. The node keeps the lock, on descriptor 9, until it ends.
@@ -125,6 +139,9 @@ prepare_member() {
     is_joining=yes
   fi
   make_certificate "$home/certs" node --node-id "$DISTDB_NODE_ID" --host "$name"
+  renew_certificate "$home/certs" "$name"
+  # The loop ends with the container, and must not hold the lock on the node's directory.
+  while sleep 1h; do renew_certificate "$home/certs" "$name"; done 9<&- &
   prepare_password "$@"
   if [[ -n $is_joining && ! -e $DISTDB_DATA_DIR/CLUSTER && -z ${DISTDB_TOKEN:-} ]]; then fetch_token; fi
   export DISTDB_CERTS_DIR=$home/certs DISTDB_HOST=${DISTDB_HOST:-0.0.0.0} DISTDB_ADVERTISE=${DISTDB_ADVERTISE:-$name}

@@ -5,7 +5,7 @@
 use super::{Target, scram};
 use crate::{
     Error, Result,
-    base::{limits::WIRE_BATCH_BYTES_MAX, sqlstate::SqlState},
+    base::{limits::WIRE_BATCH_BYTES_MAX, saslprep, sqlstate::SqlState},
     cli::{
         login,
         stream::{self, Stream},
@@ -108,6 +108,18 @@ impl Connection {
 
     /// `None` if the node wants a password and there is none.
     fn try_open(target: &Target) -> Result<Option<Connection>> {
+        let has_two_forms =
+            || target.password.given().ok().flatten().is_some_and(|it| saslprep::alternative(&it.text).is_some());
+        match Connection::open_with(target, scram::libpq_key) {
+            Err(error) if error.state() == SqlState::INVALID_PASSWORD && has_two_forms() => {
+                Connection::open_with(target, |password| password.as_bytes().to_vec())
+            }
+            opened => opened,
+        }
+    }
+
+    /// `key_of` gives the form of the password that SCRAM gets.
+    fn open_with(target: &Target, key_of: fn(&str) -> Vec<u8>) -> Result<Option<Connection>> {
         let (address, stream) = (target.address(), open_stream(target)?);
         let mut connection = Connection {
             stream,
@@ -124,7 +136,7 @@ impl Connection {
         let own = [("user", target.user.as_str()), ("database", &target.database), ("client_encoding", "UTF8")];
         let more = target.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         connection.send(|out| frontend::startup_message(own.into_iter().chain(more), out))?;
-        if !connection.authenticate(target)? {
+        if !connection.authenticate(target, key_of)? {
             return Ok(None);
         }
         loop {
@@ -139,7 +151,7 @@ impl Connection {
     }
 
     /// Answers the node's challenges until it accepts. `false` if it wants a password and there is none.
-    fn authenticate(&mut self, target: &Target) -> Result<bool> {
+    fn authenticate(&mut self, target: &Target, key_of: fn(&str) -> Vec<u8>) -> Result<bool> {
         let mut exchange = None;
         loop {
             match (self.receive()?, &mut exchange) {
@@ -148,7 +160,7 @@ impl Connection {
                     let Some(password) = target.password.given()? else { return Ok(false) };
                     let offered: Vec<String> =
                         body.mechanisms().map(|name| Ok(name.into())).collect().map_err(|cause| self.lost(cause))?;
-                    let begun = scram::begin(&password.text, &offered, self.stream.certificate());
+                    let begun = scram::begin(&key_of(&password.text), &offered, self.stream.certificate());
                     let (mechanism, scram) = begun.ok_or_else(|| self.lost(NO_SCRAM))?;
                     self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))?;
                     exchange = Some(scram);

@@ -12,7 +12,7 @@ use crate::{
     cli::{
         complain,
         login::{self, PasswordSource},
-        pg::{Target, Transaction, identifier, literal},
+        pg::{Target, Transaction, identifier, libpq_key, literal},
         table::printable,
     },
 };
@@ -96,7 +96,7 @@ fn change_password(shell: &mut Shell, role: &str, script: &mut Script) -> Outcom
     if ask("Type it again: ")? != password {
         return Err(invalid("the passwords differ").into());
     }
-    let verifier = postgres_protocol::password::scram_sha_256(password.as_bytes());
+    let verifier = postgres_protocol::password::scram_sha_256(&libpq_key(&password));
     shell.execute(&format!("ALTER ROLE {} PASSWORD {}", identifier(&role), literal(&verifier)), script, None)?;
     if role == shell.target.user && shell.connection.transaction() == Transaction::Idle {
         shell.target.password = Arc::new(PasswordSource::changed_to(password));

@@ -10,10 +10,9 @@
 use super::lock;
 use crate::coordinator::Verifier;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::{aead, digest, hmac, pbkdf2};
+use ring::{aead, digest, hmac};
 use std::{
     collections::BTreeSet,
-    num::NonZeroU32,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -38,12 +37,9 @@ pub(super) struct Token {
 }
 
 impl Token {
-    /// The text of a token. It is valid only if the password is that of the verifier.
+    /// The text of a token, if the password is that of the verifier.
     pub fn issue(user: &str, password: &str, verifier: &Verifier, id: TokenId) -> Option<String> {
-        let prepared = stringprep::saslprep(password).unwrap_or(password.into());
-        let (iterations, mut salted) = (NonZeroU32::new(verifier.iterations)?, [0; 32]);
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, &verifier.salt, prepared.as_bytes(), &mut salted);
-        let mut sealed = sign(&salted, b"Client Key").as_ref().to_vec();
+        let mut sealed = verifier.client_key(password)?.to_vec();
         let nonce = aead::Nonce::assume_unique_for_key(id.1);
         sealing_key(verifier)?.seal_in_place_append_tag(nonce, context(user, id), &mut sealed).ok()?;
         Some(URL_SAFE_NO_PAD.encode([&[VERSION][..], &id.0.to_be_bytes(), &id.1, &sealed, user.as_bytes()].concat()))
@@ -119,7 +115,7 @@ mod tests {
         let text = Token::issue("ann", "I\u{ad}X", &verifier, (1000, [7; 12])).unwrap();
         let proves = |text: &str, verifier| Token::parse(text.as_bytes()).is_some_and(|token| token.proves(verifier));
         assert!(proves(&text, &verifier) && !proves(&text, &other));
-        assert!(!proves(&Token::issue("ann", "guess", &verifier, (1000, [7; 12])).unwrap(), &verifier));
+        assert!(Token::issue("ann", "guess", &verifier, (1000, [7; 12])).is_none());
         let bytes = URL_SAFE_NO_PAD.decode(&text).unwrap();
         for at in 0..bytes.len() {
             let mut altered = bytes.clone();

@@ -22,7 +22,7 @@ const COMMAND_HEADER: &str = "x-distdb-command";
 pub(super) enum Access {
     /// Any request: probes and scrapers use host names of their own.
     Anyone,
-    /// `Origin` is absent or this listener. Without credentials, `Host` is `localhost` or an IP address.
+    /// `Origin` is absent or this listener, or with credentials its reverse proxy. Without credentials, `Host` is `localhost` or an IP address.
     Local,
     /// As `Local`, with the command header.
     Command,
@@ -37,10 +37,10 @@ impl Access {
             Ok(())
         } else if !has_credentials && !has_local_host(headers) {
             refuse("this route is not served under this host name", "Use localhost or an IP address in the URL.")
-        } else if is_cross_origin(headers, is_tls) {
+        } else if is_cross_origin(headers, is_tls) && !(has_credentials && is_from_own_proxy(headers)) {
             refuse(
                 "this route is not served to web pages of other origins",
-                "Send the request without an Origin header.",
+                "Send the request without an Origin header. A reverse proxy needs a node with a password, and must pass on Host.",
             )
         } else if self == Access::Command && !headers.contains_key(COMMAND_HEADER) {
             refuse("this request is accepted only from the `distdb` command", "See `distdb --help`.")
@@ -65,6 +65,19 @@ fn is_cross_origin(headers: &HeaderMap, is_tls: bool) -> bool {
         .get_all(ORIGIN)
         .iter()
         .any(|origin| host.is_none() || origin.as_bytes().strip_prefix(scheme.as_bytes()) != host)
+}
+
+/// Whether the page came through the same reverse proxy as its request. The proxy may end TLS and rewrite `Host`. A page of
+/// another origin can set none of these headers, because no preflight request is granted.
+fn is_from_own_proxy(headers: &HeaderMap) -> bool {
+    let hosts = [headers.get(HOST), headers.get("x-forwarded-host")];
+    let is_own = |origin: &HeaderValue| {
+        hosts.iter().flatten().any(|host| origin.as_bytes().strip_prefix(b"https://") == Some(host.as_bytes()))
+    };
+    match headers.get("sec-fetch-site") {
+        Some(site) => site == "same-origin",
+        None => headers.get_all(ORIGIN).iter().all(is_own),
+    }
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ fn ask_for_tls(node: &Node) -> (u8, TcpStream) {
     (answer[0], socket)
 }
 
-fn https(node: &Node, root: &Path, name: &'static str, request: &str) -> io::Result<String> {
+pub fn https(node: &Node, root: &Path, name: &'static str, request: &str) -> io::Result<String> {
     let (mut stream, mut answer) =
         (secure(TcpStream::connect(("127.0.0.1", node.http_port))?, root, name)?, String::new());
     write!(stream, "{request}\r\nHost: db.example\r\nConnection: close\r\n\r\n")?;
@@ -54,7 +54,7 @@ fn https(node: &Node, root: &Path, name: &'static str, request: &str) -> io::Res
 }
 
 /// Sends bytes, and gives the tag and body of the next message.
-fn exchange(stream: &mut (impl Read + Write), bytes: &[u8]) -> (u8, Vec<u8>) {
+pub fn exchange(stream: &mut (impl Read + Write), bytes: &[u8]) -> (u8, Vec<u8>) {
     let mut header = [0; 5];
     stream.write_all(bytes).and_then(|()| stream.read_exact(&mut header)).unwrap();
     let mut body = vec![0; u32::from_be_bytes(header[1..].try_into().unwrap()) as usize - 4];
