@@ -63,7 +63,8 @@ pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.
 pub use crate::catalog::{Privileges, Verifier};
-pub use crate::kv::{Inbox, quorum::Consistency};
+pub use crate::kv::quorum::Consistency;
+pub use crate::shard::Inbox;
 pub use crate::sql::{
     execute::memory::Held as Memory,
     parse::{Parsed, Script},

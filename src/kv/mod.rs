@@ -24,7 +24,6 @@ pub(crate) mod vouched;
 pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
-pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
     AfterLock, CatalogChange, Fencing, FullScans, InFlight, InnerReads, Level, Loader, Mark, ReadSet, Recorder, Scan,
@@ -70,7 +69,6 @@ struct Inner {
     is_stopping: Cell<bool>,
     records: RecordCache,
     hints: HintStore,
-    listeners: Listeners,
     leader_clocks: reads::LeaderClocks,
     closed: closed::ClosedReads,
 }
@@ -89,7 +87,6 @@ impl Kv {
             forgettable: Forgettable::default(),
             is_stopping: Cell::new(false),
             records: RecordCache::default(),
-            listeners: Listeners::default(),
             leader_clocks: reads::LeaderClocks::default(),
             closed: closed::ClosedReads::default(),
         }))

@@ -351,7 +351,7 @@ impl Shard {
             }
             CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
             CoreRequest::Notify(call) => {
-                self.kv().listeners().deliver(call.notifications, self.scratch().budget(), self.env()).await;
+                self.listeners().deliver(call.notifications, self.scratch().budget(), self.env()).await;
                 CoreReply::Notify(())
             }
             _ => return Err(Error::internal("a core call has no handler")),

@@ -9,6 +9,7 @@
 //! Start with [`Shard::open`].
 
 mod dispatch;
+mod listeners;
 #[cfg(test)]
 mod load_tests;
 mod local;
@@ -20,6 +21,7 @@ mod server;
 pub(crate) mod tests;
 
 pub use dispatch::RowCountsHandler;
+pub use listeners::{Inbox, Listeners};
 pub(crate) use monitor::node_links;
 pub use server::Server;
 
@@ -123,6 +125,7 @@ struct Parts {
     control: Control,
     kv: Kv,
     fragments: Fragments,
+    listeners: Listeners,
     dispatch: Dispatch,
     /// Cancelled when the shard is closed.
     tasks: Tasks,
@@ -151,7 +154,8 @@ impl Shard {
             let router = Router::new(tablets.clone(), queues, options.encode_all, topology, dispatcher);
             let control = Control::new(router.clone());
             let (kv, fragments) = (Kv::new(router.clone(), control.clone()), Fragments::new(router.clone(), scratch));
-            Parts { tablets, router, control, kv, fragments, dispatch: Dispatch::default(), tasks: Tasks::new(env) }
+            let (listeners, dispatch) = (Listeners::default(), Dispatch::default());
+            Parts { tablets, router, control, kv, fragments, listeners, dispatch, tasks: Tasks::new(env) }
         }));
         shard.tasks().spawn(TaskClass::Query, shard.clone().take_requests(requests));
         shard.tasks().spawn(TaskClass::Query, shard.clone().take_answers(answers));
@@ -291,6 +295,11 @@ impl Shard {
     /// The temporary files of this core's statements, and their memory budget.
     pub fn scratch(&self) -> &Scratch {
         self.fragments().scratch()
+    }
+
+    /// The sessions of this core that wait for notifications.
+    pub fn listeners(&self) -> &Listeners {
+        &self.0.listeners
     }
 
     /// The current statistics.

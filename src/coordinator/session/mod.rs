@@ -183,7 +183,7 @@ impl Session {
     }
 
     /// Where its notifications arrive, once it has listened.
-    pub fn inbox(&self) -> Option<Rc<crate::kv::Inbox>> {
+    pub fn inbox(&self) -> Option<Rc<crate::shard::Inbox>> {
         self.connection.listening.inbox().cloned()
     }
 

@@ -3,10 +3,9 @@
 use crate::{
     base::{ids::DatabaseId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
-    fragment::scratch::{RowStore, Scratch, SpillLimits},
-    kv::{Inbox, Kv},
+    fragment::scratch::{RowStore, SpillLimits},
     rpc::calls::Notification,
-    shard::Shard,
+    shard::{Inbox, Shard},
     sql::execute::memory::Held,
 };
 use std::{collections::BTreeSet, rc::Rc};
@@ -61,16 +60,16 @@ impl PendingActions {
                 .with_hint("UNLISTEN those that are not needed any more."));
         }
         if matches!(action, Action::Listen(_)) && !listening.channels.is_empty() {
-            listening.scratch.budget().check()?;
+            listening.shard.scratch().budget().check()?;
         }
         let position = self.len();
         let log = self.0.get_or_insert_with(|| {
             Box::new(ActionLog {
                 subscriptions: Vec::new(),
-                notifications: RowStore::new(&listening.scratch, limits),
+                notifications: RowStore::new(listening.shard.scratch(), limits),
                 hashes: Vec::new(),
                 distinct: BTreeSet::new(),
-                held: listening.scratch.budget().hold(0),
+                held: listening.shard.scratch().budget().hold(0),
             })
         });
         let Action::Notify(Notification { channel, payload, .. }) = &action else {
@@ -103,8 +102,7 @@ impl PendingActions {
 
 /// The channels that a session listens on, until it is dropped.
 pub struct Listening {
-    kv: Kv,
-    scratch: Scratch,
+    shard: Shard,
     database: DatabaseId,
     process_id: i32,
     channels: BTreeSet<String>,
@@ -116,8 +114,8 @@ pub struct Listening {
 
 impl Listening {
     pub fn new(shard: &Shard, database: DatabaseId, process_id: i32) -> Listening {
-        let (kv, scratch, held) = (shard.kv().clone(), shard.scratch().clone(), shard.scratch().budget().hold(0));
-        Listening { kv, scratch, held, database, process_id, channels: BTreeSet::new(), inbox: None }
+        let (shard, held) = (shard.clone(), shard.scratch().budget().hold(0));
+        Listening { shard, held, database, process_id, channels: BTreeSet::new(), inbox: None }
     }
 
     /// The notifications that have arrived.
@@ -134,8 +132,8 @@ impl Listening {
         let mut log = pending.0?;
         for (_, action) in std::mem::take(&mut log.subscriptions) {
             if let Action::Listen(channel) = action {
-                let inbox = self.inbox.get_or_insert_with(|| self.kv.listeners().open_inbox()).clone();
-                self.kv.listeners().add((self.database, channel.clone(), self.process_id), inbox);
+                let inbox = self.inbox.get_or_insert_with(|| self.shard.listeners().open_inbox()).clone();
+                self.shard.listeners().add((self.database, channel.clone(), self.process_id), inbox);
                 self.channels.insert(channel);
             } else if let Action::Unlisten(only) = action {
                 self.unlisten(only.as_deref());
@@ -168,13 +166,13 @@ impl Listening {
             if message.is_empty() {
                 return Ok(unconfirmed.is_empty());
             }
-            self.kv.notify(&message, &mut unconfirmed).await;
+            self.shard.kv().notify(&message, &mut unconfirmed).await;
         }
     }
 
     fn unlisten(&mut self, only: Option<&str>) {
         for channel in self.channels.extract_if(.., |channel| only.is_none_or(|only| only == channel)) {
-            self.kv.listeners().remove(&(self.database, channel, self.process_id));
+            self.shard.listeners().remove(&(self.database, channel, self.process_id));
         }
     }
 }
