@@ -29,6 +29,7 @@ pub(crate) mod pipelined;
 pub mod plan;
 pub(crate) mod plan_size;
 pub mod point;
+pub mod read;
 pub mod read_ahead;
 pub mod sample;
 pub(crate) mod sequence_changes;

@@ -13,7 +13,7 @@ use super::{
     locking::locks_on_fetch,
     nested_retry::NestedRetry,
     plan::CachedPlan,
-    point::point_read,
+    read::{ReadRows, is_read, start_read},
     subplans::statement_context,
     visibility,
 };
@@ -339,20 +339,15 @@ async fn start(
     statement: &Statement,
     values: Vec<Value>,
 ) -> Result<(u64, Kept, Option<Box<Query>>)> {
-    let context = statement_context(execution, statement, values).await?;
-    let (rows, ready) = match &statement.body {
-        Body::Query(node) => {
-            let query = execution.connection.preemptible().run(|| execution.query(node, context)).await?;
-            return Ok((0, Kept::default(), Some(Box::new(query))));
+    let (rows, ready) = if is_read(statement) {
+        match start_read(execution, statement, values, None).await? {
+            ReadRows::Streamed(query) => return Ok((0, Kept::default(), Some(query))),
+            ReadRows::Complete(batch) => batch.map(|batch| (batch.rows as u64, Kept::of(batch))).unwrap_or_default(),
         }
-        Body::PointRead(read) => {
-            let batch = point_read(execution, read, &context).await?;
-            (batch.rows as u64, Kept::of(batch))
-        }
-        body => {
-            execution.connection.check_writable(body.command())?;
-            runtime(execution)?.change(execution, body, &context).await?
-        }
+    } else {
+        let context = statement_context(execution, statement, values).await?;
+        execution.connection.check_writable(statement.body.command())?;
+        runtime(execution)?.change(execution, &statement.body, &context).await?
     };
     execution.apply_effects().await?;
     Ok((rows, ready, None))

@@ -9,8 +9,9 @@ use super::{
     admit::memory_of_values,
     portals::{Hold, Portal, cannot_be_run},
     prepared::Prepared,
+    progress::split,
     protocol::Started,
-    run::{Run, split},
+    run::{self, Run},
     scroll::Scroll,
     utility::is_in_block,
 };
@@ -133,7 +134,7 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     session.connection.open_transaction();
     let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
     if locks_rows(&prepared.plan().last()) && !locks_later {
-        Box::pin(session.start(prepared.clone(), values)).await?;
+        Box::pin(run::start(session, prepared.clone(), values)).await?;
         return Ok(std::mem::replace(&mut session.run, Run::None));
     }
     session.connection.start_statement();

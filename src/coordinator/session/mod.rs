@@ -12,7 +12,9 @@ pub mod lookahead;
 mod own_writes;
 mod portals;
 pub mod prepared;
+mod progress;
 pub mod protocol;
+mod read;
 mod retry;
 pub(crate) mod returned;
 mod run;
@@ -278,7 +280,7 @@ impl Session {
         }
         self.running_portal = None;
         self.rows_in_run = 0;
-        self.start(prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))
+        run::start(self, prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))
     }
 
     /// A statement without rows and data has ended when it was started.
@@ -449,7 +451,7 @@ impl Session {
         };
         self.running_portal = Some(portal.to_string());
         prepared.note_run();
-        let started = self.start(prepared, values).await?;
+        let started = run::start(self, prepared, values).await?;
         if matches!(started, Started::Command(_) | Started::Empty) {
             self.running_portal = None;
         }

@@ -7,22 +7,25 @@
 //! - Under READ COMMITTED it always may, and as often as it takes. A query that locks rows counts as a change.
 //! - A change in a transaction that loses a leader runs again at the same snapshot.
 
-use super::Session;
+use super::{
+    Session, after_lock, own_writes, prepared::Prepared, protocol::Started, read::attempt_read, run::attempt_change,
+};
 use crate::{
-    base::sqlstate::SqlState,
+    base::{sqlstate::SqlState, value::Value},
     coordinator::{
         execution::{
             Execution, READ_TRIES_MAX,
-            catch_up::{before_nested_reads, reads_latest},
+            catch_up::{before_nested_reads, current_plan, reads_latest},
         },
+        routines::is_raised,
         state::{checkpoint::Checkpoint, connection::Connection},
     },
     error::{Effect, Error, Result},
     kv::{Level, closed},
-    sql::plan::MultiUse,
+    sql::plan::{MultiUse, Statement},
     txn::is_interrupted,
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// How often a statement is tried when others keep changing the same rows.
 const CONFLICT_TRIES_MAX: u32 = 100;
@@ -37,8 +40,51 @@ const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
 /// The pause for a change that is interrupted again and again.
 const INTERRUPTED_PAUSE: Duration = Duration::from_millis(100);
 
+/// Attempts a statement until it has started, or until no further attempt can help.
+pub(super) fn run_with_retries(
+    session: &mut Session,
+    prepared: &Prepared,
+    mut statement: Arc<Statement>,
+    values: &mut Vec<Value>,
+    is_read: bool,
+) -> impl Future<Output = Result<Started>> {
+    let mut retry = if is_read { Retry::of_read(&session.execution()) } else { Retry::of_change(&session.execution()) };
+    let notices = session.connection.notices.mark();
+    // The future of an `async fn` would hold each argument twice.
+    async move {
+        loop {
+            let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
+            let attempt = match retry.is_read {
+                true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
+                false => attempt_change(session, prepared, values_now).await,
+            };
+            let Err(error) = attempt else { return attempt };
+            session.state.take_cursors();
+            let error = Box::pin(cause_of(session, error, retry.is_read)).await;
+            let error = session.connection.without_unreadable_key(error);
+            if session.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error)
+            {
+                return Err(error);
+            }
+            let is_stale = error.is_stale_catalog();
+            Box::pin(retry.recover(session, error)).await?;
+            session.state.ops.restart();
+            session.connection.notices.truncate(notices);
+            if is_stale {
+                statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
+            }
+        }
+    }
+}
+
+/// The error of an attempt, or the conflict that may have caused it.
+async fn cause_of(session: &mut Session, error: Error, is_read: bool) -> Error {
+    let error = own_writes::explain(session, error).await;
+    if is_read { error } else { after_lock::explain(session, error).await }
+}
+
 /// The retry state of one statement.
-pub(super) struct Retry {
+struct Retry {
     is_read: bool,
     is_autocommit: bool,
     tries_left: u32,
@@ -49,34 +95,30 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    pub fn of_read(execution: &Execution<'_>) -> Retry {
+    fn of_read(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
         Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, conflicts: 0, start }
     }
 
-    pub fn of_change(execution: &Execution<'_>) -> Retry {
+    fn of_change(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
         // Multi-leader tables have no conflicts and no elections to wait out.
         let tries = if execution.state.multi_use == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
         Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, start }
     }
 
-    pub fn is_read(&self) -> bool {
-        self.is_read
-    }
-
     /// Whether another attempt may follow the next one.
-    pub fn is_possible(&self) -> bool {
+    fn is_possible(&self) -> bool {
         self.tries_left > 0
     }
 
     /// Whether that attempt would be a new transaction.
-    pub fn restarts(&self) -> bool {
+    fn restarts(&self) -> bool {
         self.is_autocommit && self.is_possible()
     }
 
     /// Readies the session for another attempt, or returns the error.
-    pub async fn recover(&mut self, session: &mut Session, error: Error) -> Result<()> {
+    async fn recover(&mut self, session: &mut Session, error: Error) -> Result<()> {
         if !self.is_possible() || !self.may_help(session, &error) {
             return Err(error);
         }

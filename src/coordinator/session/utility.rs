@@ -5,7 +5,7 @@ use super::{
     cursor::{close_cursor, declare_cursor, move_cursor, start_fetch},
     prepared::Prepared,
     protocol::Started,
-    run::Run,
+    run::{self, Run},
     vacuum::maintain,
 };
 use crate::{
@@ -61,7 +61,7 @@ pub(super) async fn run_utility(
         | Utility::DiscardSequences => Box::pin(run_nestable(session, utility)).await?,
         Utility::Show(name) => return show(session, name.as_deref(), prepared),
         Utility::ShowListing(listing) => return show_listing(session, listing, prepared),
-        Utility::Copy(copy) => return session.begin_copy(copy, values).await,
+        Utility::Copy(copy) => return run::begin_copy(session, copy, values).await,
         Utility::Prepare { name, types, statement } => {
             let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
             session.add_statement(name, statement, &oids).await?;
@@ -347,7 +347,7 @@ async fn execute_prepared(
     let values =
         session.execution().evaluate(|| arguments.iter().zip(prepared.parameters()).map(value).collect()).await?;
     session.execution().apply_effects().await?;
-    Box::pin(session.start(prepared, values)).await
+    Box::pin(run::start(session, prepared, values)).await
 }
 
 fn no_savepoint(name: &str) -> Error {

@@ -1,0 +1,275 @@
+//! Takes a started statement to its end: passes its rows or COPY data on, and then commits or rolls back an implicit transaction.
+
+use super::{
+    Session, after_lock, cursor::next_of_cursor, own_writes, protocol::Fetch, run::Run, statements::evict_unnamed,
+};
+use crate::{
+    base::{batch::Batch, sqlstate::SqlState},
+    coordinator::{
+        dml::copy::{CopyIn, abort_copy, feed_copy, finish_copy, next_of_copy},
+        state::audit::AuditKind,
+    },
+    error::{Error, Result},
+};
+
+/// The tag of a query that was suspended, which counts only the rows of its last run.
+const RESUMED_TAG: &str = "SELECT";
+
+impl Session {
+    /// The next rows or bytes of the statement just started. With a row limit (`max_rows`, 0 for none, the same in every
+    /// call of a run) the answer is `Suspended` once that many rows were given, whether or not there are more.
+    pub async fn fetch(&mut self, max_rows: usize) -> Result<Fetch> {
+        if let (Run::Query(query), 1..) = (&mut self.run, max_rows) {
+            query.deadline = None;
+        }
+        let left = match max_rows {
+            0 => usize::MAX,
+            limit if self.rows_in_run >= limit => return Box::pin(self.suspend()).await,
+            limit => limit - self.rows_in_run,
+        };
+        let fetched = match self.fetch_next(left).await {
+            Ok(fetched) => fetched,
+            Err(error) => return Err(Box::pin(own_writes::explain(self, error)).await),
+        };
+        if let Fetch::Batch(batch) = &fetched {
+            self.rows_in_run += batch.rows;
+        }
+        Ok(fetched)
+    }
+
+    async fn fetch_next(&mut self, left: usize) -> Result<Fetch> {
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
+            Run::Rows { mut batches, tag } => match batches.pop().await? {
+                None => {
+                    let tag = if tag == RESUMED_TAG { format!("SELECT {}", self.rows_in_run) } else { tag };
+                    self.complete(tag).await
+                }
+                Some(batch) => {
+                    let (first, rest) = split(batch, left);
+                    if let Some(rest) = rest {
+                        batches.put_back(rest);
+                    }
+                    self.run = Run::Rows { batches, tag };
+                    Ok(Fetch::Batch(first))
+                }
+            },
+            Run::Query(mut query) => match self.execution().next_batch(&mut query).await? {
+                None => {
+                    let tag = format!("SELECT {}", self.rows_in_run);
+                    drop(query);
+                    self.complete(tag).await
+                }
+                Some(batch) => {
+                    query.check_room(self.connection.core.shard.scratch().budget())?;
+                    let (first, rest) = split(batch, left);
+                    query.put_back(rest);
+                    self.run = Run::Query(query);
+                    Ok(Fetch::Batch(first))
+                }
+            },
+            Run::Fetch(mut fetching) => match next_of_cursor(self, &mut fetching, left).await? {
+                None => self.complete(fetching.tag()).await,
+                Some(batch) => {
+                    self.run = Run::Fetch(fetching);
+                    Ok(Fetch::Batch(batch))
+                }
+            },
+            Run::CopyOut(mut copy) => match next_of_copy(&mut self.execution(), &mut copy).await? {
+                None => {
+                    let tag = copy.tag();
+                    self.complete(tag).await
+                }
+                Some(bytes) => {
+                    self.run = Run::CopyOut(copy);
+                    Ok(Fetch::CopyData(bytes))
+                }
+            },
+            copy @ Run::CopyIn(_) => {
+                self.run = copy;
+                Err(Error::new(SqlState::PROTOCOL_VIOLATION, "COPY FROM STDIN awaits data"))
+            }
+        }
+    }
+
+    /// Puts the running portal aside after its row limit was met.
+    async fn suspend(&mut self) -> Result<Fetch> {
+        own_writes::check(self).await?;
+        // The rest may never be asked for, and what the rows so far have done must count.
+        if let Run::Query(query) = &self.run {
+            query.note_seen(&self.connection.core).await?;
+        }
+        if let Run::Rows { tag, .. } = &mut self.run
+            && tag.starts_with(RESUMED_TAG)
+        {
+            tag.truncate(RESUMED_TAG.len());
+        }
+        let context = self.state.context.clone();
+        self.state.closed = None;
+        self.execution().apply_effects().await?;
+        let run = std::mem::replace(&mut self.run, Run::None);
+        if let Some(name) = self.running_portal.take()
+            && let Some(portal) = self.portals.get_mut(&name)
+        {
+            (portal.suspended, portal.context) = (Some(run), context);
+        }
+        self.connection.activity.pause();
+        Ok(Fetch::Suspended)
+    }
+
+    async fn complete(&mut self, tag: String) -> Result<Fetch> {
+        (self.running_portal, self.state.closed) = (None, None);
+        self.finish_command().await?;
+        self.count_end(&tag);
+        Ok(Fetch::Complete(tag))
+    }
+
+    /// Counts a statement that has come to its end.
+    pub(super) fn count_end(&self, tag: &str) {
+        let took = self.connection.core.shard.env().now().saturating_sub(self.began);
+        self.connection.core.metrics.statement.observe_duration(took);
+        super::activity::note_end(self, took, tag);
+    }
+
+    /// A statement is done: if it is the last of an implicit transaction, the transaction commits before the client is
+    /// told of success.
+    pub(super) async fn finish_command(&mut self) -> Result<()> {
+        after_lock::after_statement(self, false).await?;
+        self.execution().apply_effects().await?;
+        // A commit checks the same.
+        if !self.state.last_in_batch || self.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
+            own_writes::check(self).await?;
+        }
+        let cursors = self.state.take_cursors();
+        if !cursors.is_empty() {
+            Box::pin(super::returned::adopt(self, cursors)).await?;
+        }
+        if std::mem::take(&mut self.state.last_in_batch) {
+            return self.end_batch().await;
+        }
+        Ok(())
+    }
+
+    /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.
+    pub(super) fn begin_running(&mut self) -> Result<()> {
+        self.began = self.connection.core.shard.env().now();
+        self.timed_since_parse = false;
+        self.connection.cancel.begin();
+        self.connection.cancel.check()?;
+        let (env, limits) = (self.connection.core.shard.env(), self.connection.settings.limits());
+        self.connection.cancel.limit_transaction(env, limits.transaction);
+        if let Some(time) = limits.statement {
+            self.timer.start(env, &self.connection.cancel, time);
+        }
+        Ok(())
+    }
+
+    /// Takes a chunk of the stream, cut anywhere.
+    pub async fn copy_data(&mut self, bytes: &[u8]) -> Result<()> {
+        let copy = self.take_copy_in()?;
+        self.run = Run::CopyIn(feed_copy(&mut self.execution(), copy, bytes).await?);
+        Ok(())
+    }
+
+    /// The stream has ended; gives the command tag.
+    pub async fn copy_done(&mut self) -> Result<String> {
+        let copy = self.take_copy_in()?;
+        let rows = finish_copy(&mut self.execution(), copy).await?;
+        self.finish_command().await?;
+        let tag = format!("COPY {rows}");
+        self.count_end(&tag);
+        Ok(tag)
+    }
+
+    /// The client gave up; gives the error to answer with.
+    pub async fn copy_fail(&mut self, message: &str) -> Error {
+        let error = Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::CopyIn(copy) => abort_copy(&mut self.execution(), &copy, error).await,
+            _ => error,
+        }
+    }
+
+    fn take_copy_in(&mut self) -> Result<Box<CopyIn>> {
+        self.connection.cancel.check()?;
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::CopyIn(copy) => Ok(copy),
+            other => {
+                self.run = other;
+                Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way"))
+            }
+        }
+    }
+
+    /// The end of a simple query or Sync: an implicit transaction commits.
+    pub async fn end_batch(&mut self) -> Result<()> {
+        self.state.last_in_batch = false;
+        match &self.connection.transaction {
+            Some(transaction) if !transaction.explicit => self.commit().await?,
+            Some(_) => return Ok(()),
+            None => self.portals.clear(),
+        }
+        self.connection.cancel.end_transaction(true);
+        evict_unnamed(self);
+        Ok(())
+    }
+
+    /// The listener met an error: an implicit transaction rolls back, an explicit one waits for its end.
+    pub async fn fail(&mut self, error: &Error) {
+        if error.state() == SqlState::INSUFFICIENT_PRIVILEGE {
+            self.connection.core.audit(&self.connection.event(AuditKind::Denied, error.message()));
+        }
+        self.connection.core.metrics.statement_errors.increment();
+        self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
+        self.abandon_statement().await;
+        if self.connection.transaction.as_ref().is_none_or(|open| open.savepoints() == 0) {
+            self.connection.cancel.end_transaction(false);
+        }
+    }
+
+    /// The same for an error that the client may never see.
+    pub(super) async fn abandon_statement(&mut self) {
+        self.state.last_in_batch = false;
+        self.run = Run::None;
+        (self.state.context, self.state.closed) = (None, None);
+        self.state.ahead.clear();
+        self.state.take_cursors();
+        let portal = self.running_portal.take();
+        match &mut self.connection.transaction {
+            Some(transaction) if transaction.explicit => {
+                transaction.failed = true;
+                if let Some(portal) = portal.and_then(|name| self.portals.get_mut(&name)) {
+                    portal.failed = true;
+                }
+                self.connection.settings.roll_back_to(transaction.savepoints());
+                transaction.kv.release_after_failure().await;
+                self.connection.release_advisory_since_savepoint().await;
+            }
+            Some(_) => self.roll_back().await,
+            None => {}
+        }
+        self.connection.activity.fail();
+    }
+
+    /// Commits the open transaction, which closes its portals.
+    pub(super) fn commit(&mut self) -> impl Future<Output = Result<()>> {
+        super::ending::commit(self)
+    }
+
+    /// Rolls the open transaction back, which closes its portals.
+    pub(super) fn roll_back(&mut self) -> impl Future<Output = ()> {
+        if self.connection.transaction.is_some() {
+            self.portals.clear();
+        }
+        self.connection.roll_back()
+    }
+}
+
+/// The first `max_rows` rows and the rest.
+pub(super) fn split(batch: Batch, max_rows: usize) -> (Batch, Option<Batch>) {
+    if batch.rows <= max_rows {
+        return (batch, None);
+    }
+    let rest = batch.slice(max_rows, batch.rows - max_rows);
+    (batch.slice(0, max_rows), Some(rest))
+}

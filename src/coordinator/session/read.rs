@@ -1,0 +1,116 @@
+//! Starts a client's query. Its rows may have been read ahead in a pipeline, or need no timestamp from the oracle; any other query
+//! starts as a nested one does (`execution/read.rs`).
+
+use super::{Session, activity, lookahead, prepared::Prepared, protocol::Started, run::Run};
+use crate::{
+    base::{batch::Batch, value::Value},
+    coordinator::execution::{
+        catch_up::{current_plan, visible_plan},
+        kept::Kept,
+        keyed,
+        nested::{locks_rows, may_write},
+        read::{ReadRows, is_read, start_read},
+        read_ahead::plain_read,
+    },
+    error::Result,
+    sql::plan::{Body, Statement},
+};
+use std::{ops::ControlFlow, sync::Arc};
+
+/// Whether a statement is a query that neither writes nor locks.
+pub(super) fn only_reads(prepared: &Prepared, statement: &Statement) -> bool {
+    is_read(statement) && prepared.is_query() && !may_write(statement) && !locks_rows(statement)
+}
+
+/// Answers a query that needs no snapshot of its own. For any other statement it gives the current plan.
+pub(super) async fn answer_or_plan(
+    session: &mut Session,
+    prepared: &Prepared,
+    values: &[Value],
+) -> Result<ControlFlow<Started, Arc<Statement>>> {
+    if !session.state.ahead.queries.is_empty()
+        && let Some(started) = Box::pin(lookahead::answer(session, prepared, values)).await?
+    {
+        return Ok(ControlFlow::Break(started));
+    }
+    let mut is_noted = false;
+    if prepared.is_query() && keyed::may_skip_oracle(&session.execution(), prepared.plan()) {
+        session.state.ahead.clear();
+        if let Some(started) = Box::pin(read_without_oracle(session, prepared, values)).await? {
+            return Ok(ControlFlow::Break(started));
+        }
+        is_noted = true;
+    }
+    let statement = current_plan(&mut session.execution(), prepared.plan(), values).await?;
+    if !is_noted {
+        activity::note_start(session, prepared, &statement);
+    }
+    if !session.state.ahead.is_empty()
+        && plain_read(&statement).is_none()
+        && !session.connection.core.shard.transactions().is_broken(crate::txn::Broken::IgnoresPipelineOrder)
+    {
+        session.state.ahead.clear();
+    }
+    Ok(ControlFlow::Continue(statement))
+}
+
+/// Tries a query by keys with a snapshot from the tablets that it reads. `None` if it has to run the usual way.
+async fn read_without_oracle(session: &mut Session, prepared: &Prepared, values: &[Value]) -> Result<Option<Started>> {
+    let statement = visible_plan(&mut session.execution(), prepared.plan()).await?;
+    activity::note_start(session, prepared, &statement);
+    let mut execution = session.execution();
+    let (Body::Query(plan), true) = (&statement.body, keyed::may_skip_oracle(&execution, prepared.plan())) else {
+        return Ok(None);
+    };
+    let context = execution.context(values.to_vec());
+    let Ok(row) = keyed::run_without_oracle(&execution, plan, &context).await else {
+        session.state.ops.restart();
+        return session.connection.cancel.check().map(|()| None);
+    };
+    session.run = few_rows(session, row)?;
+    Ok(Some(Started::Rows(prepared.fields_of(&statement))))
+}
+
+/// The result of a query that has one batch at most.
+fn few_rows(session: &Session, row: Option<Batch>) -> Result<Run> {
+    let Some(row) = row.filter(|row| row.rows > 0) else {
+        return Ok(Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() });
+    };
+    let tag = if row.rows == 1 { "SELECT 1".into() } else { format!("SELECT {}", row.rows) };
+    let batches = Kept::for_client(row, session.connection.core.shard.scratch().budget())?;
+    Ok(Run::Rows { batches, tag })
+}
+
+/// SELECT. With `reads_ahead` it waits for the first rows, so that an error up to there can still be retried.
+pub(super) async fn attempt_read(
+    session: &mut Session,
+    prepared: &Prepared,
+    statement: &Statement,
+    values: Vec<Value>,
+    reads_ahead: bool,
+) -> Result<Started> {
+    let rows = start_read(&mut session.execution(), statement, values, Some(prepared.plan())).await?;
+    session.run = match rows {
+        ReadRows::Complete(batch) => few_rows(session, batch)?,
+        ReadRows::Streamed(query) => Run::Query(query),
+    };
+    if reads_ahead {
+        fetch_ahead(session).await?;
+    }
+    Ok(Started::Rows(prepared.fields_of(statement)))
+}
+
+/// Waits for a query's first rows, or its end, and keeps them for `fetch`.
+async fn fetch_ahead(session: &mut Session) -> Result<()> {
+    session.run = match std::mem::replace(&mut session.run, Run::None) {
+        Run::Query(mut query) => match session.execution().next_batch(&mut query).await? {
+            None => Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() },
+            first => {
+                query.put_back(first);
+                Run::Query(query)
+            }
+        },
+        there => there,
+    };
+    Ok(())
+}
