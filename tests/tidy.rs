@@ -95,7 +95,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ddl", "vacuum", "partitions", "backup"],
             &["routines"],
             &["session", "verify"],
-            &["key_value", "monitor", "access", "mod"],
+            &["key_value", "monitor", "access", "time_zones", "mod"],
         ],
     ),
 ];

@@ -50,6 +50,7 @@ features! {
     /// Calls and fields with which nodes check each other's state, such as what a transaction has left on a tablet.
     IntegrityChecks = 6, "integrity_checks";
     /// Parameter defaults and SQL-standard bodies of routines are stored with the meanings of their names.
+    /// Members and indexes record their time zone rules.
     BoundRoutines = 7, "bound_routines";
 }
 
@@ -117,18 +118,27 @@ pub struct Build {
     pub features: Features,
     /// See [`ENCODINGS`].
     pub encodings: RangeInclusive<u8>,
+    /// The release of its time zone rules, unless that is `tzdb::UNRECORDED_VERSION`. Only heartbeats have it, with the feature
+    /// `bound_routines`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zones: Option<Box<str>>,
 }
 
 impl Default for Build {
     fn default() -> Build {
-        Build { version: String::new(), features: Features::default(), encodings: 4..=4 }
+        Build { version: String::new(), features: Features::default(), encodings: 4..=4, time_zones: None }
     }
 }
 
 impl Build {
     /// That of this program.
     pub fn current() -> Build {
-        Build { version: env!("CARGO_PKG_VERSION").into(), features: Features::supported(), encodings: ENCODINGS }
+        Build {
+            version: env!("CARGO_PKG_VERSION").into(),
+            features: Features::supported(),
+            encodings: ENCODINGS,
+            time_zones: None,
+        }
     }
 }
 

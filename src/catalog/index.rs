@@ -66,6 +66,17 @@ pub struct Index {
     /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
+    /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_routines`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_rules: Option<Box<ZoneRules>>,
+}
+
+/// The time zone rules that the entries of an index depend on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneRules {
+    pub release: String,
+    /// The zones that the index uses, each with the checksum of its rules. `None` if it may use any.
+    pub zones: Option<Vec<(String, u64)>>,
 }
 
 /// A computed key column.
@@ -169,6 +180,7 @@ impl Index {
             state: IndexState::default(),
             completed: None,
             parameters: Vec::new(),
+            zone_rules: None,
         }
     }
 

@@ -30,7 +30,7 @@ pub enum Change {
     /// A member listens elsewhere, or is heard of for the first time.
     Relocate { node: NodeId, host: IpAddr, port: u16, folder: u64 },
     /// A member runs another program, or advertises another name. Only the leader's own node asks for it.
-    Describe { node: NodeId, build: Build, hostname: Option<String> },
+    Describe { node: NodeId, build: Box<Build>, hostname: Option<String> },
     /// These features are enabled, as far as all members have them. Only the leader's own node asks for it.
     Enable(Features),
     /// A member gives its replicas to others, and then is none any more.
@@ -102,7 +102,7 @@ impl Topology {
             }
             Change::Describe { node, build, hostname } => {
                 let member = next.members.get_mut(node).ok_or_else(|| no_member(&format!("number {node}")))?;
-                (member.build, member.hostname) = (build.clone(), hostname.clone());
+                (member.build, member.hostname) = (Build::clone(build), hostname.clone());
             }
             Change::Enable(features) => next.enable(*features),
             Change::Set { name, value } => next.settings.set(name, *value)?,

@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_feature_is_enabled_when_all_have_it_and_then_stays() {
-        let describe = |build| Change::Describe { node: NodeId(2), build, hostname: None };
+        let describe = |build| Change::Describe { node: NodeId(2), build: Box::new(build), hostname: None };
         let enable = || Change::Enable(Features::supported());
         let members = vec![member("a", Build::current()), member("b", Build::default())];
         let mixed = apply(&Topology::first(members, [TabletId(1)], 2), enable());

@@ -3,7 +3,8 @@
 use super::topology::TopologyStore;
 use crate::{
     base::{
-        features::Features,
+        datetime::tzdb,
+        features::{Feature, Features},
         hash::HashMap,
         ids::{NodeId, Seat, ShardId},
     },
@@ -104,7 +105,10 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     while !network.has_left() {
         let NodeOptions { own, host, port, identity, .. } = network.options;
         let (catalog, topology) = (router.catalog().version(), router.topology().version);
-        let (build, hostname) = (Box::new(network.options.build.clone()), network.options.hostname.clone());
+        let (mut build, hostname) = (Box::new(network.options.build.clone()), network.options.hostname.clone());
+        if router.is_enabled(Feature::BoundRoutines) && tzdb::version() != tzdb::UNRECORDED_VERSION {
+            build.time_zones = Some(tzdb::version().into());
+        }
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
         if let Err(error) = async { store.install(send(router, heartbeat).await?).await }.await {
             tracing::debug!(%error, "the cluster does not say which nodes there are");

@@ -197,7 +197,7 @@ impl TopologyStore {
             return self.apply(system, &Change::Relocate { node, host, port, folder }).await;
         }
         if (&member.build, &member.hostname) != (&*build, &hostname) {
-            return self.apply(system, &Change::Describe { node, build: *build, hostname }).await;
+            return self.apply(system, &Change::Describe { node, build, hostname }).await;
         }
         // A node ignores the empty topology, and the real one grows with the cluster.
         Ok(if version == topology.version { Arc::default() } else { topology })

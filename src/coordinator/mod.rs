@@ -23,10 +23,11 @@ mod partitions;
 pub(crate) mod routines;
 mod session;
 mod state;
+pub(crate) mod time_zones;
 pub(crate) mod vacuum;
 mod verify;
 
-use crate::{base::ids::RoleId, error::Result, shard::Shard, sql::settings::REQUIRE_TLS};
+use crate::{base::ids::RoleId, env::TaskClass, error::Result, shard::Shard, sql::settings::REQUIRE_TLS};
 use jobs::auto_analyze::start_auto_analyze;
 use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
@@ -240,8 +241,9 @@ impl Coordinator {
         start_auto_analyze(&self.0);
     }
 
-    /// Starts the partition jobs of this core; they run until it stops.
+    /// Starts the partition and time zone jobs of this core; they run until it stops.
     pub fn reshape(&self) {
         jobs::start_partition_jobs(&self.0);
+        self.0.shard.env().spawn(TaskClass::Background, time_zones::run(Rc::downgrade(&self.0))).detach();
     }
 }

@@ -7,7 +7,7 @@ use super::{backup::Holds, call, manage, metrics};
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, time_zones},
     env::{
         Env, process_id,
         queue::{self, Sender},
@@ -114,6 +114,8 @@ fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let silent = (0..shard.count()).map(ShardId).filter(is_silent);
     let silent = silent.map(|core| json!({ "core": core, "problem": "the core does not respond", "remedy": null }));
     let told = told.chain(super::backup::unfinished_restore(shard));
+    let of_node = |trouble: Error| json!({ "core": null, "problem": trouble.message(), "remedy": trouble.hint() });
+    let told = told.chain(time_zones::troubles(shard).into_iter().map(of_node));
     manage::unreachable_nodes(shard, statuses).into_iter().chain(told).chain(silent).collect()
 }
 

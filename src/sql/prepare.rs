@@ -100,6 +100,7 @@ impl Statistics for WithCatalog<'_> {
     }
 
     fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
+        bind::index_zones::require_same_rules(table, index, self.0).ok()?;
         // They are only compared with the expressions of the statement.
         self.0.state.unevaluated(|| bind::new_values::index_sql(table, index, self.0)).ok()
     }

@@ -121,7 +121,7 @@ fn build_of(hello: &Hello) -> Build {
         0 => Build::default().encodings,
         max => version(hello.encoding_min)..=version(max),
     };
-    Build { version: hello.release.clone(), features: Features(hello.features), encodings }
+    Build { version: hello.release.clone(), features: Features(hello.features), encodings, time_zones: None }
 }
 
 fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<Peer, Refusal> {
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_node_is_refused_if_it_lacks_an_enabled_feature_or_a_common_encoding() {
         let of = |node, features, encodings| Options {
-            build: Build { version: String::new(), features: Features(features), encodings },
+            build: Build { version: String::new(), features: Features(features), encodings, time_zones: None },
             ..options(node, 1..=1)
         };
         let enabled = |features| Affiliation { features: Features(features), ..Affiliation::default() };

@@ -143,9 +143,12 @@ def fill_definitions(node: Node) -> list[str]:
         CREATE VIEW spread AS SELECT (at).*, id FROM site WHERE shows = ANY ('{red}');
         CREATE TABLE rate (low int CHECK ((ROW(low)::spot).x > 0), high int); INSERT INTO rate VALUES (3, 4);
         CREATE FUNCTION rates() RETURNS SETOF rate LANGUAGE sql AS 'SELECT * FROM rate';
+        CREATE TABLE visit (id int PRIMARY KEY, at timestamptz, zone text); INSERT INTO visit VALUES (1, '2020-01-15 12:00+00', 'Asia/Tokyo');
+        CREATE UNIQUE INDEX ON visit ((at AT TIME ZONE 'Europe/Berlin')); CREATE INDEX ON visit ((at AT TIME ZONE zone));
         CREATE VIEW highs AS SELECT high FROM rates();
         CREATE FUNCTION showing(l light DEFAULT 'green'::light) RETURNS bigint RETURN (SELECT count(*) FROM site WHERE shows <> l);""")
-    return ["SELECT * FROM spread", "SELECT * FROM highs", "SELECT showing()"]
+    return ["SELECT * FROM spread", "SELECT * FROM highs", "SELECT showing()",
+            "SELECT id FROM visit WHERE at AT TIME ZONE 'Europe/Berlin' = '2020-01-15 13:00'"]
 
 
 def format_of(folder):

@@ -77,6 +77,11 @@ impl Plan {
 
     /// Starts a node; it serves once a majority runs.
     pub fn start(&self, number: usize) -> JoinHandle<Node> {
+        self.start_under(String::new(), number)
+    }
+
+    /// The same, after these commands of a shell.
+    pub fn start_under(&self, commands: String, number: usize) -> JoinHandle<Node> {
         let (nodes, port) = (self.nodes(), self.ports[number].to_string());
         let (data, certs) = (self.folder.path().join(format!("data{number}")), self.certs());
         let more = self.flags;
@@ -85,7 +90,8 @@ impl Plan {
             let cores = CORES.to_string();
             let flags = ["--node-id", &name, "--certs-dir", &certs, "--cluster-nodes", &nodes, "--port", &port];
             let flags = [&flags[..], &["--cores", &cores], more].concat();
-            Node::start(data, &flags).unwrap_or_else(|output| panic!("node {number} did not start:\n{output}"))
+            Node::start_under(&commands, data, &flags)
+                .unwrap_or_else(|output| panic!("node {number} did not start:\n{output}"))
         })
     }
 }

@@ -83,6 +83,7 @@ mod start;
 mod storage;
 mod subqueries;
 mod temporary;
+mod time_zones;
 mod unread;
 mod upsert;
 mod user_types;

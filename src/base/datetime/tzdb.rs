@@ -5,18 +5,26 @@ use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
 };
-use jiff::tz::TimeZone;
+use jiff::{Timestamp, tz::TimeZone};
 use std::{
     borrow::Cow,
     cmp::Ordering,
     sync::{LazyLock, OnceLock},
 };
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The release of a node or index that records none: builds without the feature `bound_routines` have it compiled in.
+pub(crate) const UNRECORDED_VERSION: &str = "2026f";
+
+/// The start of the years 1800 and 2200 in Unix time. No zone changes before them, and after them each repeats a yearly rule.
+const CHECKSUM_SECONDS: [i64; 2] = [-5_364_662_400, 7_258_118_400];
 
 /// The rules of one zone.
 pub(super) struct Rules {
     pub name: String,
     tzif: Cow<'static, [u8]>,
     parsed: OnceLock<Option<TimeZone>>,
+    checksum: OnceLock<Option<u64>>,
 }
 
 /// One release of the database.
@@ -50,6 +58,27 @@ pub(super) fn find(name: &str) -> Option<(&'static Rules, &'static TimeZone)> {
     Some((rules, rules.parse()?))
 }
 
+/// A checksum of a zone's offsets and abbreviations over time, whatever the layout of its file. The catalog stores it.
+pub(crate) fn checksum(name: &str) -> Option<u64> {
+    let (rules, zone) = find(name)?;
+    *rules.checksum.get_or_init(|| {
+        let [start, end] = CHECKSUM_SECONDS;
+        let start = Timestamp::from_second(start).ok()?;
+        let transitions = zone.following(start).map(|it| it.timestamp()).take_while(|at| at.as_second() < end);
+        let (mut periods, mut last) = (Vec::new(), String::new());
+        for at in std::iter::once(start).chain(transitions) {
+            let info = zone.to_offset_info(at);
+            let period = format!("{} {}", info.offset().seconds(), info.abbreviation());
+            if period != last {
+                periods.extend_from_slice(&at.as_second().to_be_bytes());
+                periods.extend_from_slice(period.as_bytes());
+                last = period;
+            }
+        }
+        Some(xxh3_64(&periods))
+    })
+}
+
 fn compare_names(a: &str, b: &str) -> Ordering {
     a.bytes().map(|byte| byte.to_ascii_lowercase()).cmp(b.bytes().map(|byte| byte.to_ascii_lowercase()))
 }
@@ -68,7 +97,7 @@ fn release_order(version: &str) -> Option<(u32, &str)> {
 
 impl Rules {
     fn new(name: String, tzif: Cow<'static, [u8]>) -> Rules {
-        Rules { name, tzif, parsed: OnceLock::new() }
+        Rules { name, tzif, parsed: OnceLock::new(), checksum: OnceLock::new() }
     }
 
     fn parse(&self) -> Option<&TimeZone> {

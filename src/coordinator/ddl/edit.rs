@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        features::Feature,
         ids::{StorageId, TableId},
         limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
@@ -10,7 +11,7 @@ use crate::{
     catalog::{Catalog, Table},
     coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
-    sql::BindContext,
+    sql::{BindContext, bind::index_zones::current_rules},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -31,10 +32,24 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
+    if execution.connection.core.shard.router().is_enabled(Feature::BoundRoutines) {
+        record_zone_rules(&execution.connection.catalog(), &mut table);
+    }
     table.version += 1;
     let id: TableId = table.id;
     execution.connection.catalog_mut()?.put_table(table);
     current_table(execution, id)
+}
+
+/// Entries lie under a storage and an index number. If either is new, this node is about to compute all of them.
+fn record_zone_rules(catalog: &Catalog, table: &mut Table) {
+    let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
+    for index in &mut table.indexes {
+        index.zone_rules = match old.and_then(|old| old.index(index.id)) {
+            Some(filled) => filled.zone_rules.clone(),
+            None => current_rules(catalog, index).map(Box::new),
+        };
+    }
 }
 
 /// Changes the description of a table that is locked.

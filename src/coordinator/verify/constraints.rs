@@ -69,7 +69,9 @@ async fn check_constraint(
 
 async fn check_domains(checker: &mut Checker<'_>, rows: &[Row<'_>], checked: &mut Checked) -> Result<()> {
     let table = &checker.part.table;
-    let Some(domains) = checker.bind(|context| table_rules(table, context)).await?.domains else { return Ok(()) };
+    // An index under other time zone rules cannot be bound.
+    let unindexed = std::sync::Arc::new(Table { indexes: Vec::new(), ..Table::clone(table) });
+    let Some(domains) = checker.bind(|context| table_rules(&unindexed, context)).await?.domains else { return Ok(()) };
     for rows in rows.chunks(ROWS_AT_ONCE) {
         for (row, result) in rows.iter().zip(checker.evaluate(&domains.expressions, &domains.inputs, rows).await?) {
             if let Err(error) = result {

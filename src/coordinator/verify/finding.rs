@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 pub enum FindingKind {
     MissingEntry,
     StrayEntry,
-    /// The entry has other INCLUDE values than its row.
+    /// The entry has other INCLUDE values than its row, or its whole index was built with other time zone rules.
     WrongEntry,
     Unique,
     NotNull,

@@ -12,7 +12,11 @@ use crate::{
     coordinator::ddl::fill::with_only_index,
     error::Result,
     rpc::calls::KeyValue,
-    sql::{bind::new_values::index_values, expr::Expr, modify::Layout},
+    sql::{
+        bind::{index_zones::require_same_rules, new_values::index_values},
+        expr::Expr,
+        modify::Layout,
+    },
     tablet::multi::long_entry_marker,
 };
 use std::collections::BTreeMap;
@@ -25,9 +29,15 @@ struct Entries {
 }
 
 impl Entries {
-    async fn new(checker: &Checker<'_>, index: &Index) -> Result<Entries> {
+    /// `None` for an index under other time zone rules, which the first step reports as a whole.
+    async fn new(checker: &Checker<'_>, index: &Index) -> Result<Option<Entries>> {
         let table = with_only_index(&checker.part.table, index.id);
-        Ok(Entries { expressions: checker.bind(|context| index_values(&table, context)).await?, table })
+        let expressions = checker
+            .bind(|context| {
+                require_same_rules(&table, index, context).is_ok().then(|| index_values(&table, context)).transpose()
+            })
+            .await?;
+        Ok(expressions.map(|expressions| Entries { table, expressions }))
     }
 
     /// What a multi-leader replica stores instead of an entry that is too long.
@@ -85,7 +95,7 @@ pub(super) async fn check_rows(
         let start = key::prefix(table.storage, index.id, PartitionId(0)).to_vec();
         source.page(unit, start.clone()..key::successor(&start)).await?;
     }
-    let entries = Entries::new(checker, index).await?;
+    let Some(entries) = Entries::new(checker, index).await? else { return Ok(()) };
     for (row, entry) in rows.iter().zip(entries.of(checker, rows).await?) {
         match entry {
             Ok(entry) => expected.extend(entry.map(|entry| (row, entry))),
@@ -146,7 +156,8 @@ pub(super) async fn check_entries(
 }
 
 async fn find_strays(checker: &mut Checker<'_>, index: &Index, page: &Page, checked: &mut Checked) -> Result<()> {
-    let (catalog, source, entries) = (checker.catalog, checker.source, Entries::new(checker, index).await?);
+    let Some(entries) = Entries::new(checker, index).await? else { return Ok(()) };
+    let (catalog, source) = (checker.catalog, checker.source);
     let (mut by_tablet, mut owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for (entry, value) in &page.entries {
         match row_key(checker, index, (entry, value)).and_then(|key| Some((catalog.tablet_of_key(&key)?, key))) {

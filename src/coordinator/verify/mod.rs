@@ -27,11 +27,13 @@ pub use finding::{Finding, FindingKind};
 use super::{partitions::TableName, state::shared::Core};
 use crate::{
     base::{
+        features::Feature,
         ids::{IndexId, TableId},
         sqlstate::SqlState,
     },
     catalog::{Catalog, Table},
     error::{Error, Result},
+    sql::bind::index_zones::mismatch,
 };
 use cursor::{Cursor, Unit};
 use finding::{Checked, qualified_name};
@@ -74,11 +76,15 @@ pub struct VerifyStep {
 
 /// Checks the next pages after a cursor, or the first ones. A call that fails may be repeated.
 pub(super) async fn step(core: &Rc<Core>, scope: &VerifyScope, cursor: Option<&str>) -> Result<VerifyStep> {
+    let is_first = cursor.is_none();
     let mut cursor = cursor.map_or_else(|| Ok(Cursor::default()), Cursor::decode)?;
     let mut basis = Basis::take(&core.shard, &cursor.gaps).await?;
     let selection = cursor.select(|| Selection::resolve(scope, &basis.catalog))?;
     let (env, mut step) = (core.shard.env(), VerifyStep::default());
     let (until, mut tables) = (env.now() + STEP_TIME, selection.tables(&basis.catalog));
+    if is_first {
+        step.findings.extend(tables.iter().flat_map(|table| zone_mismatches(core, &basis.catalog, table)));
+    }
     let mut version = basis.catalog.version();
     loop {
         if version != basis.catalog.version() {
@@ -197,6 +203,19 @@ impl Selection {
         tables.sort_by_key(|table| table.id);
         tables
     }
+}
+
+/// A fault for each index of a table that was built with other time zone rules than this node has.
+fn zone_mismatches(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
+    let are_recorded = core.shard.router().is_enabled(Feature::BoundRoutines);
+    let errors = table.indexes.iter().filter_map(|index| mismatch(catalog, table, index, are_recorded));
+    let fault = |error: Error| Finding {
+        kind: FindingKind::WrongEntry,
+        table: qualified_name(catalog, table),
+        key: Some("any row".into()),
+        message: error.message().to_owned(),
+    };
+    errors.map(fault).collect()
 }
 
 /// The notes about the parts of a table that promise nothing, and so are not checked.

@@ -40,6 +40,8 @@ pub(crate) mod function_source;
 mod gate;
 mod generate;
 pub(crate) mod grouping_sets;
+pub(crate) mod index_routines;
+pub(crate) mod index_zones;
 mod insert;
 mod join;
 pub(crate) mod json_domains;

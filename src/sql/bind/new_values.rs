@@ -2,6 +2,7 @@
 
 use super::{
     BindContext, Binder,
+    index_zones::require_same_rules,
     stored::{Purpose, Row, bind_stored, store_expression},
 };
 use crate::{
@@ -101,6 +102,7 @@ pub fn require_immutable(index_sql: &[Expr]) -> Result<()> {
 pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
     let mut values = Vec::new();
     for index in table.indexes.iter().filter(|index| index.is_maintained()) {
+        require_same_rules(table, index, context)?;
         let mut keys = index_sql(table, index, context)?;
         let predicate = index.predicate.as_ref().and_then(|_| keys.pop());
         values.extend(keys.into_iter().map(|key| match &predicate {

@@ -54,6 +54,7 @@ mod utility;
 pub(crate) mod views;
 mod walk;
 mod weight;
+pub(crate) mod zones;
 
 use super::keywords;
 use crate::{

@@ -1,0 +1,34 @@
+//! Finds the routines that an index may call, directly or through others.
+
+use crate::{
+    catalog::{Catalog, Index, Routine},
+    sql::parse::names_in,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Their oids. `callees` caches what each routine calls directly.
+pub fn routines_of(catalog: &Catalog, index: &Index, callees: &mut BTreeMap<u32, Vec<u32>>) -> BTreeSet<u32> {
+    let mut open: Vec<u32> = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
+    let mut seen = BTreeSet::new();
+    while let Some(oid) = open.pop() {
+        if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {
+            open.extend_from_slice(callees.entry(oid).or_insert_with(|| callees_of(catalog, routine)));
+        }
+    }
+    seen
+}
+
+/// A body that is a string is bound only when it runs, so every name in it counts. Schemas that it has nothing to do with do not:
+/// their owners must not be able to make others' tables wait for a rebuild.
+fn callees_of(catalog: &Catalog, caller: &Routine) -> Vec<u32> {
+    let mut names = names_in(&caller.body);
+    names.extend(caller.settings.iter().flat_map(|(_, value)| names_in(value)));
+    let is_in_reach = |callee: &Routine| {
+        catalog.schema(caller.schema).zip(catalog.schema(callee.schema)).is_some_and(|(own, other)| {
+            own.database == other.database
+                && (own.id == other.id || other.name == "public" || names.contains(&other.name))
+        })
+    };
+    let named = catalog.routines().filter(|callee| names.contains(&callee.name) && is_in_reach(callee));
+    named.map(|callee| callee.oid).chain(caller.uses.iter().copied()).collect()
+}

@@ -1,0 +1,99 @@
+//! Compares the time zone rules that an index was built with and those of this node.
+//!
+//! Under other rules the node would compute other keys: it would miss rows, accept duplicates and leave entries behind. So it neither
+//! reads such an index nor writes its table, until the index is rebuilt (`coordinator/time_zones.rs`).
+
+use super::{BindContext, index_routines::routines_of};
+use crate::{
+    base::{
+        datetime::{Zone, tzdb},
+        sqlstate::SqlState,
+    },
+    catalog::{Catalog, Index, Routine, StoredSql, Table, index::ZoneRules},
+    error::{Error, Result},
+    sql::{
+        names::quote,
+        parse::{names_in, zones::zones_in},
+    },
+};
+use std::collections::BTreeMap;
+
+/// Further ways to apply a zone. None is immutable, so an index reaches them only through a routine.
+const ZONE_WORDS: [&str; 7] =
+    ["date_trunc", "execute", "make_timestamptz", "set_config", "timestamptz", "timetz", "to_timestamp"];
+
+/// What to record for an index that this node fills. `None` if it computes nothing.
+pub fn current_rules(catalog: &Catalog, index: &Index) -> Option<ZoneRules> {
+    index
+        .stored_sql()
+        .next()
+        .map(|_| ZoneRules { release: tzdb::version().to_owned(), zones: zones_of(catalog, index) })
+}
+
+/// The value of [`ZoneRules::zones`].
+fn zones_of(catalog: &Catalog, index: &Index) -> Option<Vec<(String, u64)>> {
+    let mut texts = Vec::from_iter(index.stored_sql().map(StoredSql::text));
+    for oid in routines_of(catalog, index, &mut BTreeMap::new()) {
+        let routine = catalog.routine(oid)?;
+        if may_use_any_zone(routine) {
+            return None;
+        }
+        texts.push(routine.body.as_str());
+        texts.extend(routine.parameters.iter().filter_map(|it| it.default.as_ref()).map(StoredSql::text));
+    }
+    let mut zones = BTreeMap::new();
+    for text in texts {
+        for name in zones_in(text)? {
+            if let Zone::Named(zone) = Zone::parse(&name).ok()? {
+                zones.insert(zone.name().to_owned(), tzdb::checksum(zone.name())?);
+            }
+        }
+    }
+    Some(Vec::from_iter(zones))
+}
+
+fn may_use_any_zone(routine: &Routine) -> bool {
+    let words = names_in(&routine.body);
+    ZONE_WORDS.iter().any(|word| words.contains(*word))
+        || ["with", "time", "zone"].iter().all(|word| words.contains(*word))
+        || routine.settings.iter().any(|(name, _)| name.eq_ignore_ascii_case("timezone"))
+}
+
+/// The error for an index whose keys this node may compute differently. `are_recorded` says whether the cluster records rules: until
+/// it does, no rebuild could clear the error.
+pub fn mismatch(catalog: &Catalog, table: &Table, index: &Index, are_recorded: bool) -> Option<Error> {
+    let (built, own) =
+        (index.zone_rules.as_ref().map_or(tzdb::UNRECORDED_VERSION, |it| it.release.as_str()), tzdb::version());
+    if built == own || !index.is_maintained() || table.id.is_temporary() {
+        return None;
+    }
+    let is_unchanged = |(name, checksum): &(String, u64)| tzdb::checksum(name) == Some(*checksum);
+    let has_same_keys = match &index.zone_rules {
+        Some(rules) => rules.zones.as_ref().is_some_and(|zones| zones.iter().all(is_unchanged)),
+        None => !are_recorded || zones_of(catalog, index).is_some_and(|zones| zones.is_empty()),
+    };
+    if has_same_keys {
+        return None;
+    }
+    let message =
+        format!("index \"{}\" was built with the time zone rules {built}, but this node has {own}", index.name);
+    let (database, statement) = reindex_statement(catalog, table, index).unwrap_or_default();
+    let hint = format!(
+        "Give all nodes the same rules: the cluster then rebuilds the index. Or run {statement} in database \"{database}\". \
+         If that finds duplicates, drop the index, change those rows and create it again."
+    );
+    let detail = format!("This node does not read the index, and cannot change table \"{}\".", table.name);
+    Some(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_detail(detail).with_hint(hint))
+}
+
+/// Fails with 55000 if a statement must not compute keys of an index.
+pub fn require_same_rules(table: &Table, index: &Index, context: &BindContext<'_>) -> Result<()> {
+    mismatch(context.catalog, table, index, context.statistics.has_bound_routines()).map_or(Ok(()), Err)
+}
+
+/// The name of an index's database, and the statement that rebuilds the index there.
+pub fn reindex_statement(catalog: &Catalog, table: &Table, index: &Index) -> Option<(String, String)> {
+    let schema = catalog.schema(table.schema)?;
+    let database = catalog.databases().find(|database| database.id == schema.database)?;
+    Some((database.name.clone(), format!("REINDEX INDEX {}.{}", quote(&schema.name), quote(&index.name))))
+}
