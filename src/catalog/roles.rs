@@ -216,6 +216,13 @@ impl Roles {
         holders.any(|holder| holder.settings.iter().any(|setting| setting.name == name))
     }
 
+    /// A role by name. While clients need not log in, the administrator also answers to the name that the session came with, and to
+    /// `postgres`, which dumps name as the owner.
+    pub(crate) fn resolve(&self, name: &str, session_name: &str) -> Option<&Role> {
+        let is_alias = !self.require_authentication() && [session_name, "postgres"].contains(&name);
+        self.named(name).or_else(|| self.get(RoleId::ADMINISTRATOR).filter(|_| is_alias))
+    }
+
     /// Whether clients must log in. They must from the moment that the administrator has a password.
     pub fn require_authentication(&self) -> bool {
         self.administrator_verifier().is_some()

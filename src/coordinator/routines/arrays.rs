@@ -15,7 +15,10 @@ use crate::{
     coordinator::execution::visibility,
     error::Result,
     sql::{
-        expr::{Expr, function::Function},
+        expr::{
+            Expr,
+            functions::arrays::{ARRAY_APPEND, ARRAY_CONCATENATE},
+        },
         routines::overloads::is_same,
         syntax::program::{Sql, Target},
     },
@@ -98,8 +101,8 @@ pub async fn append(frame: &mut Frame<'_>, target: &Target, sql: &Sql) -> Result
     let (statement, own_type) = (plan.statement(frame.execution.connection).await?, frame.get(target.slot).data_type);
     let Some(Expr::Call { function, arguments, data_type }) = only_expression(&statement) else { return Ok(false) };
     let [Expr::Parameter { number, .. }, tail] = arguments.as_slice() else { return Ok(false) };
-    let is_element = matches!(function, Function::ArrayAppend);
-    let is_append = (is_element || matches!(function, Function::ArrayConcatenate))
+    let is_element = function.is(&ARRAY_APPEND);
+    let is_append = (is_element || function.is(&ARRAY_CONCATENATE))
         && statement.fields.len() == 1
         && sql.slots.get(*number) == Some(&target.slot)
         && is_same(*data_type, own_type);

@@ -1,6 +1,6 @@
 //! The forms of expressions.
 //!
-//! Functions travel by their names in code, which serde knows: to rename one is to change the form, and needs
+//! Aggregates travel by their names in code, which serde knows: to rename one is to change the form, and needs
 //! `#[serde(rename)]` with the old name.
 
 use super::{
@@ -11,10 +11,7 @@ use super::{
 use crate::{
     error::Result,
     sql::{
-        expr::{
-            Aggregate, Comparison, Expr,
-            function::{AggregateFunction, Function},
-        },
+        expr::{Aggregate, Comparison, Expr, function::AggregateFunction},
         plan::SortKey,
     },
 };
@@ -58,19 +55,6 @@ choice!(Comparison, "comparison":
 
 record!(Aggregate { function, arguments, distinct, filter, order_by, data_type });
 record!(SortKey { expression, descending, nulls_first });
-
-impl Form for Function {
-    fn write(&self, to: &mut Writer<'_>) {
-        let needs = to.needs();
-        needs.settings |= self.reads_settings();
-        needs.catalog |= self.reads_catalog();
-        to.named(self);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Function> {
-        from.named("function")
-    }
-}
 
 impl Form for AggregateFunction {
     fn write(&self, to: &mut Writer<'_>) {

@@ -34,6 +34,7 @@ mod envelope;
 mod expression;
 mod failure;
 mod form;
+mod function;
 mod plan;
 mod reader;
 pub(crate) mod reads;

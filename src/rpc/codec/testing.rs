@@ -27,7 +27,7 @@ use crate::{
     },
     sql::{
         execute::{Measured, Measurements, Sent, spill::Usage},
-        expr::{Context, Expr, SessionFacts, SettingChange, function::Function},
+        expr::{Context, Expr, SessionFacts, SettingChange, registry::by_wire_name},
         plan::{Body, Node, Scan, Statement},
     },
     tablet::raft::{Ailing, Ailment},
@@ -215,7 +215,8 @@ pub(super) fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
 }
 
 /// Calls a function of nothing.
-pub(super) fn calling(function: Function) -> Arc<Node> {
+pub(super) fn calling(wire_name: &str) -> Arc<Node> {
+    let function = by_wire_name(wire_name).unwrap();
     let data_type = DataType::of(TypeKind::Text);
     let call = Expr::Call { function, arguments: Vec::new(), data_type };
     Arc::new(Node::Values { rows: vec![vec![call]], types: vec![data_type] })
@@ -233,9 +234,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let mut pack = Pack::default();
     (1..).zip(&writes).for_each(|(row, write)| pack.push_write(write, row));
     let catalog = Arc::new(Catalog::bootstrap(3));
-    let (plan, scans) = (calling(Function::CurrentSetting), context(&catalog));
-    let mut reads =
-        vec![Reread::Key(random.bytes(9)), Reread::Scans { plan: calling(Function::Pi), context: scans.clone() }];
+    let (plan, scans) = (calling("CurrentSetting"), context(&catalog));
+    let mut reads = vec![Reread::Key(random.bytes(9)), Reread::Scans { plan: calling("Pi"), context: scans.clone() }];
     reads.extend((0..3).map(|_| Reread::Scans { plan: plan.clone(), context: scans.clone() }));
     vec![
         Request::of(calls::Get { view: ReadView::at(snapshot), key: random.bytes(100) }),
@@ -554,11 +554,7 @@ pub(crate) fn samples() -> Vec<(String, Vec<u8>)> {
     let mut all = vec![
         sample("batch", &batch(random, 5), &catalog),
         sample("summary", &Ok(Box::new(summary())), &catalog),
-        sample(
-            "context",
-            &FragmentRequest { context: context(&catalog), ..fragment(calling(Function::Pi), None) },
-            &catalog,
-        ),
+        sample("context", &FragmentRequest { context: context(&catalog), ..fragment(calling("Pi"), None) }, &catalog),
     ];
     for (number, request) in requests(random).iter().enumerate() {
         all.push(sample(format!("request-{number}"), request, &catalog));

@@ -17,10 +17,7 @@ use crate::{
         mailbox::{Answer, Ask},
     },
     sql::{
-        expr::{
-            Comparison, Context, Expr, SessionFacts,
-            function::{AggregateFunction, Function},
-        },
+        expr::{Context, Expr, SessionFacts, function::AggregateFunction},
         plan::{Gather, Node, Targets},
     },
 };
@@ -158,19 +155,8 @@ fn strings_are_checked() {
 
 #[test]
 fn functions_have_names_that_come_back() {
-    let all = crate::sql::expr::function::all().chain(crate::sql::expr::operator::SIGNATURES);
-    let others = [
-        Function::Quantified { comparison: Comparison::LessOrEqual, all: true },
-        Function::AmongRows { negated: true },
-        Function::Subscript,
-        Function::Slice,
-    ];
-    for function in all.map(|signature| signature.function).chain(others) {
-        let sent = fragment(calling(function), None);
-        assert_eq!(shown(&through(&sent, &Arc::default()).unwrap().plan), shown(&sent.plan));
-    }
     let mut bytes = Vec::new();
-    encode(&fragment(calling(Function::Pi), None), Some(&Arc::default()), &mut bytes).unwrap();
+    encode(&fragment(calling("Pi"), None), Some(&Arc::default()), &mut bytes).unwrap();
     let name = bytes.windows(2).position(|two| two == b"Pi").unwrap();
     bytes[name] = b'Q';
     let error = decode::<FragmentRequest>(&bytes, Some(&Arc::default())).unwrap_err();
@@ -185,13 +171,13 @@ fn functions_have_names_that_come_back() {
 #[test]
 fn a_context_takes_along_what_the_plan_reads() {
     let catalog = Arc::new(Catalog::bootstrap(2));
-    let here = FragmentRequest { context: context(&catalog), ..fragment(calling(Function::Pi), None) };
+    let here = FragmentRequest { context: context(&catalog), ..fragment(calling("Pi"), None) };
     let arrive = |plan, to| through(&FragmentRequest { plan, ..here.clone() }, to).map(|arrived| arrived.context);
-    let plain = arrive(calling(Function::Pi), &catalog).unwrap();
+    let plain = arrive(calling("Pi"), &catalog).unwrap();
     assert!(plain.session.settings.is_empty() && Arc::ptr_eq(&plain.session.catalog, &catalog));
     let settings = |arrived: Arc<Context>| arrived.session.settings.clone();
-    assert_eq!(settings(arrive(calling(Function::CurrentSetting), &catalog).unwrap()), here.context.session.settings);
-    assert!(settings(arrive(calling(Function::DatabaseSize), &catalog).unwrap()).is_empty());
+    assert_eq!(settings(arrive(calling("CurrentSetting"), &catalog).unwrap()), here.context.session.settings);
+    assert!(settings(arrive(calling("DatabaseSize"), &catalog).unwrap()).is_empty());
 
     let sent = |context: &Context| {
         let context = Context { seed: 0, effects: Arc::default(), ..context.clone() };
@@ -202,13 +188,13 @@ fn a_context_takes_along_what_the_plan_reads() {
     // The long text stands in it once.
     assert!(matches!(&plain.parameters[..2], [Value::Text(a), Value::Text(b)] if Arc::ptr_eq(a, b)));
     // No two copies draw the same numbers.
-    assert_ne!(arrive(calling(Function::Pi), &catalog).unwrap().seed, plain.seed);
+    assert_ne!(arrive(calling("Pi"), &catalog).unwrap().seed, plain.seed);
 
     // One that nobody else has comes whole; one that is another here is told.
     let mut working = (*catalog).clone();
     working.advance();
     let changed = FragmentRequest { context: context(&Arc::new(working.clone())), ..here.clone() };
-    let changed = FragmentRequest { plan: calling(Function::ToRegclass), ..changed };
+    let changed = FragmentRequest { plan: calling("ToRegclass"), ..changed };
     assert_eq!(*through(&changed, &catalog).unwrap().context.session.catalog, working);
     let mut bytes = Vec::new();
     encode(&changed, Some(&Arc::new(working)), &mut bytes).unwrap();
@@ -340,7 +326,7 @@ fn other_versions_and_kinds_are_refused() {
 fn envelopes_say_who_is_to_be_told() {
     let catalog = Arc::new(Catalog::bootstrap(2));
     let (from, number, serial, tablet) = (ShardId(3), 4, u64::MAX, TabletId(70_000));
-    let request = Box::new(fragment(calling(Function::Pi), None));
+    let request = Box::new(fragment(calling("Pi"), None));
     for ask in [
         Ask::Call { from, number, tablet, request: Request::of(calls::Flush) },
         Ask::Fragment { from, number, serial, tablet, request },

@@ -53,12 +53,9 @@ pub struct Scope<'a> {
     pub style: &'a Style,
 }
 
-/// A role by name. While clients need not log in, the administrator also answers to the name that the session came with, and to
-/// `postgres`, which dumps name as the owner.
+/// The role that a name means to a session, or 42704.
 pub fn find_role<'c>(catalog: &'c Catalog, name: &str, session_name: &str) -> Result<&'c Role> {
-    let roles = catalog.roles();
-    let is_alias = !roles.require_authentication() && [session_name, "postgres"].contains(&name);
-    roles.named(name).or_else(|| roles.get(RoleId::ADMINISTRATOR).filter(|_| is_alias)).ok_or_else(|| {
+    catalog.roles().resolve(name, session_name).ok_or_else(|| {
         Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
             .with_hint("Create it with CREATE ROLE; pg_roles lists the roles.")
     })

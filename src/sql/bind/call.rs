@@ -18,6 +18,7 @@ use crate::{
         expr::{
             Comparison, Expr, aggregate,
             function::{self, Function, Volatility},
+            functions::{math, quote, session},
             operator,
             registry::{self, Kind},
             resolve::{Failure, Slot, is_unknown},
@@ -288,25 +289,29 @@ impl Binder<'_> {
                 return self.unlisted_call(name, arguments, self.at(with_suggestion(error, name), span), span);
             }
         };
-        if matches!(resolved.function, Function::Greatest | Function::Least) {
+        if resolved.function.is(&math::GREATEST) || resolved.function.is(&math::LEAST) {
             self.require_ordering(resolved.result, span)?;
         }
         self.require_extension(resolved.function, span)?;
         self.reads_sizes |= resolved.function.reads_sizes();
         match (resolved.function, arguments.as_slice()) {
-            (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
+            (function, [(Expr::Literal { data_type, .. }, _)])
+                if function.is(&session::TYPE_OF) && is_unknown(*data_type) =>
+            {
                 return Ok(Expr::Literal { value: Value::Oid(data_type.oid()), data_type: resolved.result });
             }
             (_, [(only, _)]) if name == "unnest" && is_unknown(data_type(only)) => {
                 return Err(self.at(function::unresolved(name, &types, Failure::Ambiguous), span));
             }
-            (Function::CurrentUser, _) if name == "session_user" => return Ok(self.session_user(resolved.result)),
+            _ if name == "session_user" => return Ok(self.session_user(resolved.result)),
             // They quote what a cast to text gives, which for a boolean is not its output form.
-            (Function::QuoteLiteral | Function::QuoteNullable, _) => {
+            (function, _) if function.is(&quote::QUOTE_LITERAL) || function.is(&quote::QUOTE_NULLABLE) => {
                 resolved.arguments.fill(DataType::of(TypeKind::Text))
             }
             (function, [(first, _), ..])
-                if needs_array_type(function) && is_unknown(data_type(first)) && !self.is_stored_default() =>
+                if function.implementation().needs_array_type
+                    && is_unknown(data_type(first))
+                    && !self.is_stored_default() =>
             {
                 let message = "could not determine polymorphic type because input has type unknown";
                 return Err(
@@ -347,7 +352,7 @@ impl Binder<'_> {
     fn session_user(&self, data_type: DataType) -> Expr {
         match self.context.actor.session_name {
             name if name != self.context.actor.name => Expr::Literal { value: Value::text(name), data_type },
-            _ => Expr::Call { function: Function::CurrentUser, arguments: Vec::new(), data_type },
+            _ => Expr::Call { function: Function::of(&session::CURRENT_USER), arguments: Vec::new(), data_type },
         }
     }
 
@@ -470,21 +475,4 @@ fn result_type(function: Function, declared: DataType, arguments: &[Expr]) -> Da
         _ => RowField::new(*name, arguments.first().map_or(declared, |first| first.data_type().element())),
     };
     if columns.len() > 1 { DataType::record(columns.iter().map(field).collect()) } else { declared }
-}
-
-/// Whether the first argument alone says of which type the array is. Other array functions take text if nothing says so.
-fn needs_array_type(function: Function) -> bool {
-    use Function as F;
-    matches!(
-        function,
-        F::ArrayLength
-            | F::ArrayLower
-            | F::ArrayUpper
-            | F::ArrayNdims
-            | F::ArrayDims
-            | F::Cardinality
-            | F::ArrayToString
-            | F::ArrayFill
-            | F::TrimArray
-    ) || function.entry().is_some_and(|entry| entry.signature.arguments.first() == Some(&Slot::AnyArray))
 }

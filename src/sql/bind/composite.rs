@@ -21,6 +21,7 @@ use crate::{
             Expr,
             cast::is_implicit,
             function::{self, Function, type_name},
+            functions::arrays,
         },
         names,
     },
@@ -351,8 +352,11 @@ impl Binder<'_> {
                 });
             }
         }
-        let (function, data_type) =
-            if has_slice { (Function::Slice, array_type) } else { (Function::Subscript, array_type.element()) };
+        let (function, data_type) = if has_slice {
+            (Function::of(&arrays::SLICE), array_type)
+        } else {
+            (Function::of(&arrays::SUBSCRIPT), array_type.element())
+        };
         Ok(Expr::Call { function, arguments, data_type })
     }
 }

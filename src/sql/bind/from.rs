@@ -160,6 +160,7 @@ impl Binder<'_> {
         let columns = columns.collect();
         let plan = Logical::Virtual {
             relation: format!("{}.{}", relation.schema, relation.name),
+            declared: relation.columns,
             columns: (0..types.len()).collect(),
             types,
         };

@@ -20,7 +20,7 @@ use crate::{
         expr::{
             self, Context, Expr,
             function::{self, Function, Volatility, type_name},
-            operator, resolve,
+            resolve,
         },
         parse::{self, SourceText, Visited},
         plan::{Field, expressions},
@@ -95,8 +95,7 @@ impl Purpose {
 /// Whether a node depends on more than its operands. For the planner a function is as volatile as any of its overloads.
 pub(super) fn is_mutable(node: &Expr) -> bool {
     let of_call = |function: Function, types: &[DataType]| {
-        let overloads = function::all().chain(operator::SIGNATURES).filter(|it| it.function == function);
-        let chosen = resolve::select(overloads.copied().collect::<Vec<_>>().into_iter(), types, false);
+        let chosen = resolve::select(function.overloads(), types, false);
         chosen.map_or_else(|_| function::volatility(function), |chosen| chosen.volatility) != Volatility::Immutable
     };
     match node {

@@ -13,7 +13,7 @@ use crate::{
         expr::{
             Expr,
             function::{self, Slot},
-            operator,
+            operator, registry,
         },
         names::{fold, quote},
     },
@@ -255,7 +255,7 @@ impl Printer<'_> {
 
 /// The parameters of the overload of a built-in function that takes these arguments; `None` for a call that the binder made up.
 fn slots_of(function: function::Function, arguments: &[Expr]) -> Option<&'static [Slot]> {
-    if let Some(entry) = function.entry() {
+    if let Some(entry) = function.entry().filter(|entry| entry.kind != registry::Kind::Overloaded) {
         let name = entry.signature.name;
         return (function::exists(name) || operator::candidates(name).next().is_some())
             .then_some(entry.signature.arguments);
@@ -268,7 +268,5 @@ fn slots_of(function: function::Function, arguments: &[Expr]) -> Option<&'static
             _ => true,
         })
     };
-    let mut overloads =
-        function::all().chain(operator::SIGNATURES).filter(|it| it.function == function).map(|it| it.arguments);
-    overloads.find(fits).or(Some(&[]))
+    function.overloads().map(|it| it.arguments).find(fits).or(Some(&[]))
 }

@@ -13,7 +13,10 @@ use crate::{
         value::Value,
     },
     sql::{
-        expr::{Aggregate, Comparison, Context, Expr, function::Function},
+        expr::{
+            Aggregate, Comparison, Context, Expr,
+            function::{self, Function},
+        },
         plan::{AggregateMode, JoinKind, Node, SortKey},
     },
 };
@@ -121,8 +124,11 @@ fn first_rows_that_do_not_fit_are_sorted_on_disk() {
 fn keys_are_computed_once() {
     let types = kinds(&[TypeKind::Int8, TypeKind::Text]);
     let rows: Vec<Row> = (0..20_000).map(|number| vec![Value::Int8(number), Value::text("x".repeat(50))]).collect();
-    let random =
-        Expr::Call { function: Function::Random, arguments: Vec::new(), data_type: DataType::of(TypeKind::Float8) };
+    let random = Expr::Call {
+        function: function::resolve("random", &[]).unwrap().function,
+        arguments: Vec::new(),
+        data_type: DataType::of(TypeKind::Float8),
+    };
     let negated = Expr::Call { function: Function::Negate, arguments: vec![column(0, types[0])], data_type: types[0] };
     let by = |expression: Expr| vec![SortKey { expression, descending: false, nulls_first: false }];
     let sources: [(&[DataType], &[Row]); 1] = [(&types, &rows)];
@@ -195,8 +201,11 @@ fn partial_groups_go_out_when_there_is_no_room() {
 fn computed_keys_are_put_aside_with_their_rows() {
     let types = kinds(&[TypeKind::Int8, TypeKind::Text]);
     let rows: Vec<Row> = (0..20_000).map(|number| vec![Value::Int8(number), Value::text("x".repeat(50))]).collect();
-    let random =
-        Expr::Call { function: Function::Random, arguments: Vec::new(), data_type: DataType::of(TypeKind::Float8) };
+    let random = Expr::Call {
+        function: function::resolve("random", &[]).unwrap().function,
+        arguments: Vec::new(),
+        data_type: DataType::of(TypeKind::Float8),
+    };
     let groups = vec![random, column(1, types[1])];
     let aggregates = vec![call("count", None)];
     let plan = Node::Aggregate { input: Box::new(source(&types)), mode: AggregateMode::Single, groups, aggregates };

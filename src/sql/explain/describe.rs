@@ -9,6 +9,7 @@ use crate::{
     sql::expr::{
         Aggregate, Comparison, Expr,
         function::{AggregateFunction, Function},
+        functions::regexp,
         registry::Kind,
     },
 };
@@ -163,8 +164,8 @@ fn symbol(function: Function) -> &'static str {
         Function::NotLike => "!~~",
         Function::InsensitiveLike => "~~*",
         Function::NotInsensitiveLike => "!~~*",
-        Function::Matches => "~",
-        Function::NotMatches => "!~",
+        _ if function.is(&regexp::MATCHES) => "~",
+        _ if function.is(&regexp::NOT_MATCHES) => "!~",
         other => other.entry().filter(|entry| entry.kind == Kind::Operator).map_or("", |entry| entry.signature.name),
     }
 }
@@ -182,10 +183,7 @@ fn call(function: Function, arguments: &[Expr], names: &[String]) -> String {
             let word = if all { "ALL" } else { "ANY" };
             format!("({} {} {word} ({}))", expression(left, names), comparison(operator), expression(right, names))
         }
-        ("", arguments) if let Some(entry) = function.entry() => {
-            format!("{}({})", entry.signature.name, list(arguments, names))
-        }
-        ("", arguments) => format!("{}({})", spoken(&format!("{function:?}")), list(arguments, names)),
+        ("", arguments) => format!("{}({})", spoken(function.implementation().signature.name), list(arguments, names)),
         (symbol, [operand]) => format!("({symbol} {})", expression(operand, names)),
         (symbol, [left, right]) => format!("({} {symbol} {})", expression(left, names), expression(right, names)),
         (symbol, arguments) => format!("{symbol}({})", list(arguments, names)),

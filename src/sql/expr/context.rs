@@ -1,5 +1,6 @@
 //! What an expression may need beside its input rows.
 
+use super::registry::Entry;
 use crate::{
     base::{
         datetime::{UNIX_EPOCH_MICROS, Zone},
@@ -8,6 +9,7 @@ use crate::{
         limits,
         sqlstate::SqlState,
         text::Style,
+        types::TypeKind,
         value::Value,
     },
     catalog::{Catalog, Keyspace},
@@ -53,7 +55,7 @@ pub struct SessionFacts {
 impl SessionFacts {
     /// The role whose privileges count.
     pub fn current_role(&self) -> RoleId {
-        let by_name = || crate::sql::access::find_role(&self.catalog, &self.user, &self.user).map(|role| role.id);
+        let by_name = || self.catalog.roles().resolve(&self.user, &self.user).map(|role| role.id);
         self.role.unwrap_or_else(|| by_name().unwrap_or(RoleId::NOBODY))
     }
 
@@ -131,6 +133,19 @@ pub struct Context {
     pub new_keyspaces: Vec<Arc<Keyspace>>,
     /// What evaluation leaves behind. A new one for each statement.
     pub effects: Arc<Effects>,
+}
+
+/// What expressions need of the system catalog, which is in a higher layer. `sql::system` implements it for [`Context`], so every
+/// context has it, also one that arrives from another node or is made for constant folding.
+pub(crate) trait SystemCatalog {
+    /// The registry entries of the catalog functions.
+    const MODULES: &'static [&'static [Entry]];
+
+    /// The object that a text means as a `regclass`, a `regtype` or a similar type.
+    fn object_oid(&self, text: &str, kind: TypeKind) -> Result<u32>;
+
+    /// The text of such a value; `None` if there is no such object.
+    fn object_name(&self, oid: u32, kind: TypeKind) -> Option<String>;
 }
 
 /// Batches in a temporary file, which exists as long as a copy of this does.

@@ -3,7 +3,7 @@
 //! Which casts exist is [`super::cast`]'s to say; a pair that is not in its table gives 42846 here. Numbers and declared
 //! lengths are `base::convert`'s work, text forms `base::text`'s.
 
-use super::Context;
+use super::{Context, context::SystemCatalog, function::type_name};
 use crate::{
     base::{
         convert::{apply_modifier, number, out_of_range},
@@ -22,11 +22,6 @@ use crate::{
         value::{Array, ArrayBuilder, Interval, Value},
     },
     error::{Error, Result},
-    sql::{
-        deparse::Names,
-        expr::function::type_name,
-        system::{describe, resolve::reg_oid},
-    },
 };
 use std::sync::Arc;
 
@@ -169,17 +164,7 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
             text::parse_with(text.trim_end_matches(' '), bare, &context.style())
         }
         TypeKind::Bpchar => Ok(Value::text(text)),
-        kind if kind.is_object_name() => {
-            let session = &context.session;
-            let names = Names {
-                catalog: &session.catalog,
-                database: session.database_id,
-                search_path: &session.search_path,
-                style: &session.style,
-                role: session.current_role(),
-            };
-            reg_oid(names, session.login_name(), kind, text).map(Value::Oid)
-        }
+        kind if kind.is_object_name() => context.object_oid(text, kind).map(Value::Oid),
         TypeKind::Int4 if from.kind == TypeKind::Char => Ok(Value::Int4(i32::from(text::char_byte(text) as i8))),
         _ => text::parse_with(text, bare, &context.style()),
     }
@@ -198,7 +183,7 @@ fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> St
 pub fn to_text(value: &Value, data_type: DataType, context: &Context) -> String {
     match value {
         Value::Oid(oid) if data_type.kind.is_object_name() => {
-            if let Some(name) = describe::object_name(context, *oid, data_type.kind) {
+            if let Some(name) = context.object_name(*oid, data_type.kind) {
                 return name;
             }
         }

@@ -4,7 +4,7 @@
 use super::{
     Comparison, Context, Expr, aggregate, evaluate,
     function::{self, Function},
-    functions, operator,
+    registry::{Kind, numbered},
     resolve::{Signature, Slot},
 };
 use crate::base::{
@@ -38,15 +38,8 @@ const KINDS: [TypeKind; 20] = [
 ];
 
 fn signatures() -> Vec<Signature<Function>> {
-    let tables = [
-        functions::math::SIGNATURES,
-        functions::strings::SIGNATURES,
-        functions::datetime::SIGNATURES,
-        functions::session::SIGNATURES,
-        functions::arrays::SIGNATURES,
-        operator::SIGNATURES,
-    ];
-    tables.concat()
+    let all = numbered(Kind::Scalar).chain(numbered(Kind::Operator));
+    all.filter(|signature| !signature.function.reads_catalog()).copied().collect()
 }
 
 struct Maker {

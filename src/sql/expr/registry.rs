@@ -1,14 +1,17 @@
-//! The function registry: one [`Entry`] for each overload, with its signature, volatility and kernel.
+//! The function registry: an [`Entry`] has the signature, volatility and kernel of a function or operator.
 //!
 //! To add a function, put an entry into the `ENTRIES` of its module; a new module is listed in [`MODULES`]. The binder, the
-//! evaluator, `pg_proc` and `pg_operator` find it there. Functions of the first release are variants of [`Function`] instead,
-//! because older nodes know them by those names; [`definitions`] lists both alike.
+//! evaluator, `pg_proc` and `pg_operator` find it there. The catalog functions come from `sql::system`, through [`SystemCatalog`].
+//!
+//! Nodes name an entry to each other by its SQL name and argument types. The functions of the first release travel without
+//! their argument types, so each of those is one [`overloaded`] entry with all its signatures.
 
 use super::{
     aggregate,
+    context::{Context, SystemCatalog},
     function::{self, Function},
     functions::{self, Call},
-    kinds, operator,
+    kinds,
     resolve::{Signature, Slot, signature},
 };
 use crate::{
@@ -28,13 +31,17 @@ use std::{
 
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
+    functions::arithmetic::ENTRIES,
+    functions::arrays::ENTRIES,
     functions::assign::ENTRIES,
     functions::backend::ENTRIES,
     functions::bit_strings::ENTRIES,
     functions::bits_of_bytes::ENTRIES,
+    functions::bytes::ENTRIES,
     functions::citext::ENTRIES,
     functions::crypto::ENTRIES,
     functions::current_of::ENTRIES,
+    functions::datetime::ENTRIES,
     functions::degrees::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
@@ -43,20 +50,23 @@ const MODULES: &[&[Entry]] = &[
     functions::json::path::ENTRIES,
     functions::json::record::ENTRIES,
     functions::locks::ENTRIES,
+    functions::math::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
-    functions::reflection::ENTRIES,
+    functions::quote::ENTRIES,
+    functions::regexp::ENTRIES,
     functions::regexp::entries::ENTRIES,
     functions::routines::ENTRIES,
     functions::row_identity::ENTRIES,
     functions::sequences::ENTRIES,
     functions::series::ENTRIES,
     functions::server::ENTRIES,
+    functions::session::ENTRIES,
     functions::statistics::ENTRIES,
+    functions::strings::ENTRIES,
     functions::subquery::ENTRIES,
     functions::text_search::ENTRIES,
     functions::transactions::ENTRIES,
-    functions::type_facts::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,
 ];
@@ -97,19 +107,35 @@ pub enum Kind {
     Window,
     /// Only the binder makes calls of it.
     Internal,
+    /// Each of the entry's overloads has its own name and kind.
+    Overloaded,
 }
 
-/// One overload of a function or operator.
+/// Where `pg_proc` or `pg_operator` lists a signature of an [`overloaded`] entry.
+#[derive(Clone, Copy)]
+pub(crate) struct Listing {
+    kind: Kind,
+    /// Its place among those of its kind. It decides the oid and the order of candidates, whichever file has the entry.
+    number: u16,
+}
+
+/// A function or operator.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry {
     pub signature: Signature<()>,
     pub kind: Kind,
     pub kernel: Kernel,
+    /// The signatures of an [`overloaded`] entry, whose `signature` has only its wire name, strictness and volatility.
+    pub overloads: &'static [Signature<Listing>],
     /// Names and types of its OUT parameters, if it has any.
     pub columns: &'static [(&'static str, Slot)],
     /// The extension that must be installed for it to be found.
     pub extension: Option<&'static str>,
     pub reads_catalog: bool,
+    pub reads_settings: bool,
+    pub reads_sizes: bool,
+    pub once_per_batch: bool,
+    pub needs_array_type: bool,
     /// It must not run in a fragment.
     pub on_coordinator: bool,
     /// It returns records whose columns the query defines. The binder appends a name and a typed NULL for each.
@@ -125,7 +151,12 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         kernel,
         columns: &[],
         extension: None,
+        overloads: &[],
         reads_catalog: false,
+        reads_settings: false,
+        reads_sizes: false,
+        once_per_batch: false,
+        needs_array_type: matches!(arguments, [Slot::AnyArray, ..]),
         on_coordinator: false,
         needs_columns: false,
     }
@@ -139,6 +170,46 @@ pub(crate) const fn scalar(name: &'static str, arguments: &'static [Slot], resul
 /// A strict, immutable operator; a prefix operator has one argument.
 pub(crate) const fn operator(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
     entry(name, arguments, result, Kind::Operator, Kernel::Scalar(run))
+}
+
+/// A function with one kernel for all its signatures, which nodes and EXPLAIN know by `wire_name`. It is as volatile as the most
+/// volatile of them.
+pub(crate) const fn overloaded(
+    wire_name: &'static str,
+    overloads: &'static [Signature<Listing>],
+    run: ScalarKernel,
+) -> Entry {
+    let mut made = entry(wire_name, &[kinds::ANY], kinds::ANY, Kind::Overloaded, Kernel::Scalar(run));
+    let mut rest = overloads;
+    while let [first, others @ ..] = rest {
+        assert!(first.strict == overloads[0].strict, "a kernel gets NULLs for all its signatures or for none");
+        made.signature.strict = first.strict;
+        if first.volatility as u8 > made.signature.volatility as u8 {
+            made.signature.volatility = first.volatility;
+        }
+        rest = others;
+    }
+    Entry { overloads, ..made }
+}
+
+/// A strict, immutable signature of an [`overloaded`] entry, with its number in `pg_proc`.
+pub(crate) const fn overload(
+    number: u16,
+    name: &'static str,
+    arguments: &'static [Slot],
+    result: Slot,
+) -> Signature<Listing> {
+    signature(name, Listing { kind: Kind::Scalar, number }, arguments, result)
+}
+
+/// The same for an operator, with its number in `pg_operator`.
+pub(crate) const fn symbol(
+    number: u16,
+    name: &'static str,
+    arguments: &'static [Slot],
+    result: Slot,
+) -> Signature<Listing> {
+    signature(name, Listing { kind: Kind::Operator, number }, arguments, result)
 }
 
 /// A strict, immutable function that SQL cannot name. The binder gets it from [`find_internal`], and chooses the types.
@@ -208,6 +279,26 @@ impl Entry {
         Entry { reads_catalog: true, ..self }
     }
 
+    /// It reads `context.session.settings`, which other nodes get only for such functions.
+    pub const fn reads_settings(self) -> Entry {
+        Entry { reads_settings: true, ..self }
+    }
+
+    /// It reads the sizes of tables, which the coordinator brings up to date in the catalog first.
+    pub const fn reads_sizes(self) -> Entry {
+        Entry { reads_sizes: true, ..self.reads_catalog() }
+    }
+
+    /// Although it is volatile, one call with constant arguments serves all rows of a batch.
+    pub const fn once_per_batch(self) -> Entry {
+        Entry { once_per_batch: true, ..self }
+    }
+
+    /// Its first argument alone decides the type of an array, so a literal without a type is an error there.
+    pub const fn needs_array_type(self) -> Entry {
+        Entry { needs_array_type: true, ..self }
+    }
+
     /// It needs the session, so it runs on the coordinator. Make it stable or volatile too.
     pub const fn on_coordinator(self) -> Entry {
         Entry { on_coordinator: true, ..self }
@@ -263,7 +354,9 @@ impl fmt::Debug for SlotNames {
 
 impl PartialEq for Registered {
     fn eq(&self, other: &Registered) -> bool {
+        // An entry that is a named constant has no unique address.
         std::ptr::eq(self.0, other.0)
+            || self.0.kind == Kind::Overloaded && self.0.signature.name == other.0.signature.name
     }
 }
 
@@ -295,27 +388,69 @@ impl<'de> Deserialize<'de> for Registered {
     }
 }
 
+fn listed() -> impl Iterator<Item = &'static Entry> {
+    MODULES.iter().chain(<Context as SystemCatalog>::MODULES).copied().flatten()
+}
+
+static BY_WIRE_NAME: LazyLock<BTreeMap<&'static str, Function>> = LazyLock::new(|| {
+    let others = listed().filter(|entry| entry.kind == Kind::Overloaded).map(Function::of);
+    function::VARIANTS.iter().copied().chain(others).map(|it| (it.implementation().signature.name, it)).collect()
+});
+
+/// The signatures of one SQL name, in the order in which overload resolution tries them.
+type Candidates = Vec<(Kind, Signature<Function>)>;
+
+static CANDIDATES: LazyLock<BTreeMap<&'static str, Candidates>> = LazyLock::new(|| {
+    let numbered = NUMBERED.iter().map(|(listing, signature)| (listing.kind, *signature));
+    let others = entries().map(|found| (found.0.kind, found.signature(Function::Registered(found))));
+    let mut by_name = BTreeMap::<_, Candidates>::new();
+    for (kind, signature) in numbered.chain(others) {
+        by_name.entry(signature.name).or_default().push((kind, signature));
+    }
+    by_name
+});
+
+static NUMBERED: LazyLock<Vec<(Listing, Signature<Function>)>> = LazyLock::new(|| {
+    let mut all = Vec::new();
+    for &function in BY_WIRE_NAME.values() {
+        all.extend(function.implementation().overloads.iter().map(|it| (it.function, with_function(it, function))));
+    }
+    all.sort_by_key(|(listing, _): &(Listing, _)| listing.number);
+    all
+});
+
 static BY_NAME: LazyLock<BTreeMap<&'static str, Vec<Registered>>> = LazyLock::new(|| {
     let mut by_name = BTreeMap::<_, Vec<_>>::new();
-    for entry in MODULES.iter().copied().flatten() {
+    for entry in listed().filter(|entry| entry.kind != Kind::Overloaded) {
         by_name.entry(entry.signature.name).or_default().push(Registered(entry));
     }
     by_name
 });
 
-/// All entries, by name.
+/// The function of an [`overloaded`] entry.
+pub(crate) fn by_wire_name(name: &str) -> Option<Function> {
+    BY_WIRE_NAME.get(name).copied()
+}
+
+/// The signatures of one kind that the [`overloaded`] entries have, by number.
+pub(crate) fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
+    NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature)
+}
+
+/// All entries with a single signature, by name.
 pub(crate) fn entries() -> impl Iterator<Item = Registered> {
     BY_NAME.values().flatten().copied()
 }
 
-/// The overloads of a name, of all kinds.
+/// Those of one name, of all kinds.
 pub(crate) fn named(name: &str) -> impl Iterator<Item = Registered> + use<> {
     BY_NAME.get(name).map_or(&[][..], Vec::as_slice).iter().copied()
 }
 
 /// The overloads of a name that are of one kind.
 pub(crate) fn candidates(name: &str, kind: Kind) -> impl Iterator<Item = Signature<Function>> + use<> {
-    named(name).filter(move |found| found.0.kind == kind).map(|found| found.signature(Function::Registered(found)))
+    let all = CANDIDATES.get(name).map_or(&[][..], Vec::as_slice);
+    all.iter().filter(move |found| found.0 == kind).map(|found| found.1)
 }
 
 /// The entry that was made with [`internal`].
@@ -344,15 +479,30 @@ pub(crate) fn definitions() -> impl Iterator<Item = Definition> {
         columns: entry.columns,
         extension: entry.extension,
     });
-    let scalars =
-        function::all().filter(|older| !function::is_replaced(older)).map(|signature| plain(signature, Kind::Scalar));
+    let scalars = numbered(Kind::Scalar).map(|signature| plain(signature, Kind::Scalar));
     let aggregates = aggregate::SIGNATURES.iter().map(|signature| plain(signature, Kind::Aggregate));
-    let operators = operator::SIGNATURES.iter().map(|signature| plain(signature, Kind::Operator));
+    let operators = numbered(Kind::Operator).map(|signature| plain(signature, Kind::Operator));
     let windows = crate::sql::plan::window::SIGNATURES.iter().map(|signature| plain(signature, Kind::Window));
     scalars.chain(aggregates).chain(windows).chain(operators).chain(registered)
 }
 
-fn with_function<F, G>(signature: &Signature<F>, function: G) -> Signature<G> {
+pub(super) fn with_function<F, G>(signature: &Signature<F>, function: G) -> Signature<G> {
     let Signature { name, function: _, arguments, result, optional, variadic, strict, volatility } = *signature;
     Signature { name, function, arguments, result, optional, variadic, strict, volatility }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A duplicate wire name, or an entry that its module does not list, leaves a gap.
+    #[test]
+    fn numbers_have_no_gaps_or_duplicates() {
+        for kind in [Kind::Scalar, Kind::Operator] {
+            let of_kind = NUMBERED.iter().filter(|(listing, _)| listing.kind == kind);
+            for (place, (listing, signature)) in of_kind.enumerate() {
+                assert_eq!(usize::from(listing.number), place, "{}", signature.name);
+            }
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Overload resolution: which function, operator or aggregate a call means, by PostgreSQL's rules.
 //!
 //! It works on argument types alone and knows nothing of names in a catalog. The tables stand with the functions
-//! ([`super::functions`], [`super::operator`], [`super::aggregate`]); the binder starts at [`super::function::resolve`],
+//! ([`super::functions`], [`super::aggregate`]); the binder starts at [`super::function::resolve`],
 //! [`super::operator::resolve`] or [`super::aggregate::resolve`] and casts each argument to the type it is told.
 
 use super::cast;

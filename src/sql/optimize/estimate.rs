@@ -3,6 +3,7 @@
 use super::{
     equality::{Classes, operands, sides, with_constant},
     selectivity::{self, Facts, column_under_casts},
+    system_estimates,
     tree::{Id, Operator, Plan, Scan},
 };
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
             logical::Logical,
             statistics::{self, Statistics},
         },
-        system::estimates,
     },
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -163,10 +163,11 @@ impl<'a> Estimator<'a> {
 
     fn source(&mut self, source: &Logical, ids: &[Id]) -> f64 {
         let rows = match source {
-            Logical::Virtual { relation, columns, .. } => {
-                let distinct = |&column: &usize| Origin::counted(estimates::distinct(relation, Some(column)));
+            Logical::Virtual { relation, declared, columns, .. } => {
+                let distinct =
+                    |&column: &usize| Origin::counted(system_estimates::distinct(relation, declared.get(column)));
                 self.origins.extend(ids.iter().copied().zip(columns.iter().map(distinct)));
-                return estimates::rows(relation);
+                return system_estimates::rows(relation);
             }
             Logical::Values { rows, .. } => rows.len() as f64,
             Logical::Generate { generator, .. } => match generator {

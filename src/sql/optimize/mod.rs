@@ -51,6 +51,7 @@ mod selectivity;
 mod semi_to_inner;
 mod subquery_uses;
 mod substitution;
+mod system_estimates;
 mod tree;
 mod unnest;
 mod unnest_lateral;

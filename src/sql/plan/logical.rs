@@ -39,6 +39,8 @@ pub enum Logical {
     /// A relation made from the catalog.
     Virtual {
         relation: String,
+        /// The names and types of all its visible columns, for the optimizer's estimates.
+        declared: &'static [(&'static str, DataType)],
         columns: Vec<usize>,
         types: Vec<DataType>,
     },

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// What of a relation a size is asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The relation alone.
     Own,

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The kind of object that a privilege is asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Securable {
     Table,
     Column,

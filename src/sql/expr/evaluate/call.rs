@@ -136,8 +136,7 @@ impl<'a> Evaluator<'a, '_> {
 
 /// Functions that must be called for each row even if their arguments are the same.
 pub(super) fn changes_by_row(function: Function) -> bool {
-    matches!(function, Function::Random | Function::GenUuid | Function::ClockTimestamp | Function::SetConfig)
-        || function.entry().is_some_and(|entry| entry.signature.volatility == Volatility::Volatile)
+    function.entry().is_some_and(|entry| entry.signature.volatility == Volatility::Volatile && !entry.once_per_batch)
 }
 
 fn concatenate<'a>(left: &Operand<'_>, right: &Operand<'_>, rows: usize, meter: &Meter) -> Option<Result<Operand<'a>>> {

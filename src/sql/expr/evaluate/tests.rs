@@ -15,9 +15,9 @@ use crate::{
         Comparison, Context, Expr,
         cast::cast_context,
         convert::convert,
-        function::{self, Function as F},
+        function::Function as F,
         functions::{self, Call, Scratch},
-        operator,
+        registry::{Kind, numbered},
         resolve::Slot,
         testing,
     },
@@ -169,7 +169,7 @@ impl Maker {
         };
         let is_made = |data_type: &DataType| KINDS.contains(&data_type.kind) || data_type.kind == K::Interval;
         let mut calls = Vec::new();
-        for signature in function::all().chain(operator::SIGNATURES) {
+        for signature in numbered(Kind::Scalar).chain(numbered(Kind::Operator)) {
             let arguments: Option<Vec<DataType>> = signature.arguments.iter().map(exact).collect();
             let (Some(arguments), Some(result)) = (arguments, exact(&signature.result)) else { continue };
             if FUNCTIONS.contains(&signature.function) && arguments.iter().all(is_made) {

@@ -1,6 +1,6 @@
-//! Operators on single numbers: what the typed loops of [`mod@crate::sql::expr::evaluate`] do not cover.
+//! Arithmetic and bitwise operators on single values. Their vector kernels are in [`mod@crate::sql::expr::evaluate`].
 
-use super::{Call, integer};
+use super::{Call, datetime_operators, integer, mismatch};
 use crate::{
     base::{
         numeric::Numeric,
@@ -13,27 +13,259 @@ use crate::{
         convert::to_numeric,
         evaluate::{check_float, out_of_range, whole_values},
         function::Function as F,
+        kinds::{DATE, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NUMERIC, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ},
+        registry::{Entry, overload, overloaded, symbol},
     },
 };
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    match (call.function, arguments) {
-        (F::Identity, [value]) => Ok(Some(value.clone())),
-        (F::Negate, [value]) => negate(value, call.result),
-        (F::Absolute, [value]) => absolute(value, call.result),
-        (F::Add | F::Subtract | F::Multiply | F::Divide | F::Remainder | F::Modulo, [left, right]) => {
-            binary(call, left, right)
-        }
-        (F::BitAnd | F::BitOr | F::BitXor | F::ShiftLeft | F::ShiftRight, [left, right]) => {
-            bits(call.function, left, right)
-        }
-        (F::BitNot, [value]) => Ok(Some(match value {
-            Value::Int2(number) => Value::Int2(!number),
-            Value::Int4(number) => Value::Int4(!number),
-            _ => Value::Int8(!integer(arguments, 0)?),
-        })),
-        _ => Ok(None),
+pub(crate) static ADD: Entry = overloaded(
+    "Add",
+    &[
+        symbol(0, "+", &[INT2, INT2], INT2),
+        symbol(1, "+", &[INT4, INT4], INT4),
+        symbol(2, "+", &[INT8, INT8], INT8),
+        symbol(3, "+", &[INT2, INT4], INT4),
+        symbol(4, "+", &[INT4, INT2], INT4),
+        symbol(5, "+", &[INT2, INT8], INT8),
+        symbol(6, "+", &[INT8, INT2], INT8),
+        symbol(7, "+", &[INT4, INT8], INT8),
+        symbol(8, "+", &[INT8, INT4], INT8),
+        symbol(9, "+", &[FLOAT4, FLOAT4], FLOAT4),
+        symbol(10, "+", &[FLOAT8, FLOAT8], FLOAT8),
+        symbol(11, "+", &[FLOAT4, FLOAT8], FLOAT8),
+        symbol(12, "+", &[FLOAT8, FLOAT4], FLOAT8),
+        symbol(13, "+", &[NUMERIC, NUMERIC], NUMERIC),
+        symbol(14, "+", &[DATE, INT4], DATE),
+        symbol(15, "+", &[INT4, DATE], DATE),
+        symbol(16, "+", &[DATE, INTERVAL], TIMESTAMP),
+        symbol(17, "+", &[INTERVAL, DATE], TIMESTAMP),
+        symbol(18, "+", &[DATE, TIME], TIMESTAMP),
+        symbol(19, "+", &[TIME, DATE], TIMESTAMP),
+        symbol(20, "+", &[DATE, TIMETZ], TIMESTAMPTZ),
+        symbol(21, "+", &[TIMETZ, DATE], TIMESTAMPTZ),
+        symbol(22, "+", &[TIME, INTERVAL], TIME),
+        symbol(23, "+", &[INTERVAL, TIME], TIME),
+        symbol(24, "+", &[TIMETZ, INTERVAL], TIMETZ),
+        symbol(25, "+", &[INTERVAL, TIMETZ], TIMETZ),
+        symbol(26, "+", &[TIMESTAMP, INTERVAL], TIMESTAMP),
+        symbol(27, "+", &[INTERVAL, TIMESTAMP], TIMESTAMP),
+        symbol(28, "+", &[TIMESTAMPTZ, INTERVAL], TIMESTAMPTZ).stable(),
+        symbol(29, "+", &[INTERVAL, TIMESTAMPTZ], TIMESTAMPTZ).stable(),
+        symbol(30, "+", &[INTERVAL, INTERVAL], INTERVAL),
+    ],
+    operate,
+);
+
+pub(crate) static SUBTRACT: Entry = overloaded(
+    "Subtract",
+    &[
+        symbol(37, "-", &[INT2, INT2], INT2),
+        symbol(38, "-", &[INT4, INT4], INT4),
+        symbol(39, "-", &[INT8, INT8], INT8),
+        symbol(40, "-", &[INT2, INT4], INT4),
+        symbol(41, "-", &[INT4, INT2], INT4),
+        symbol(42, "-", &[INT2, INT8], INT8),
+        symbol(43, "-", &[INT8, INT2], INT8),
+        symbol(44, "-", &[INT4, INT8], INT8),
+        symbol(45, "-", &[INT8, INT4], INT8),
+        symbol(46, "-", &[FLOAT4, FLOAT4], FLOAT4),
+        symbol(47, "-", &[FLOAT8, FLOAT8], FLOAT8),
+        symbol(48, "-", &[FLOAT4, FLOAT8], FLOAT8),
+        symbol(49, "-", &[FLOAT8, FLOAT4], FLOAT8),
+        symbol(50, "-", &[NUMERIC, NUMERIC], NUMERIC),
+        symbol(51, "-", &[DATE, INT4], DATE),
+        symbol(52, "-", &[DATE, DATE], INT4),
+        symbol(53, "-", &[DATE, INTERVAL], TIMESTAMP),
+        symbol(54, "-", &[TIME, TIME], INTERVAL),
+        symbol(55, "-", &[TIME, INTERVAL], TIME),
+        symbol(56, "-", &[TIMETZ, INTERVAL], TIMETZ),
+        symbol(57, "-", &[TIMESTAMP, TIMESTAMP], INTERVAL),
+        symbol(58, "-", &[TIMESTAMP, INTERVAL], TIMESTAMP),
+        symbol(59, "-", &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL),
+        symbol(60, "-", &[TIMESTAMPTZ, INTERVAL], TIMESTAMPTZ).stable(),
+        symbol(61, "-", &[INTERVAL, INTERVAL], INTERVAL),
+    ],
+    operate,
+);
+
+pub(crate) static MULTIPLY: Entry = overloaded(
+    "Multiply",
+    &[
+        symbol(69, "*", &[INT2, INT2], INT2),
+        symbol(70, "*", &[INT4, INT4], INT4),
+        symbol(71, "*", &[INT8, INT8], INT8),
+        symbol(72, "*", &[INT2, INT4], INT4),
+        symbol(73, "*", &[INT4, INT2], INT4),
+        symbol(74, "*", &[INT2, INT8], INT8),
+        symbol(75, "*", &[INT8, INT2], INT8),
+        symbol(76, "*", &[INT4, INT8], INT8),
+        symbol(77, "*", &[INT8, INT4], INT8),
+        symbol(78, "*", &[FLOAT4, FLOAT4], FLOAT4),
+        symbol(79, "*", &[FLOAT8, FLOAT8], FLOAT8),
+        symbol(80, "*", &[FLOAT4, FLOAT8], FLOAT8),
+        symbol(81, "*", &[FLOAT8, FLOAT4], FLOAT8),
+        symbol(82, "*", &[NUMERIC, NUMERIC], NUMERIC),
+        symbol(83, "*", &[INTERVAL, FLOAT8], INTERVAL),
+        symbol(84, "*", &[FLOAT8, INTERVAL], INTERVAL),
+    ],
+    operate,
+);
+
+pub(crate) static DIVIDE: Entry = overloaded(
+    "Divide",
+    &[
+        symbol(85, "/", &[INT2, INT2], INT2),
+        symbol(86, "/", &[INT4, INT4], INT4),
+        symbol(87, "/", &[INT8, INT8], INT8),
+        symbol(88, "/", &[INT2, INT4], INT4),
+        symbol(89, "/", &[INT4, INT2], INT4),
+        symbol(90, "/", &[INT2, INT8], INT8),
+        symbol(91, "/", &[INT8, INT2], INT8),
+        symbol(92, "/", &[INT4, INT8], INT8),
+        symbol(93, "/", &[INT8, INT4], INT8),
+        symbol(94, "/", &[FLOAT4, FLOAT4], FLOAT4),
+        symbol(95, "/", &[FLOAT8, FLOAT8], FLOAT8),
+        symbol(96, "/", &[FLOAT4, FLOAT8], FLOAT8),
+        symbol(97, "/", &[FLOAT8, FLOAT4], FLOAT8),
+        symbol(98, "/", &[NUMERIC, NUMERIC], NUMERIC),
+        symbol(99, "/", &[INTERVAL, FLOAT8], INTERVAL),
+    ],
+    operate,
+);
+
+pub(crate) static REMAINDER: Entry = overloaded(
+    "Remainder",
+    &[
+        symbol(100, "%", &[INT2, INT2], INT2),
+        symbol(101, "%", &[INT4, INT4], INT4),
+        symbol(102, "%", &[INT8, INT8], INT8),
+        symbol(103, "%", &[NUMERIC, NUMERIC], NUMERIC),
+    ],
+    operate,
+);
+
+pub(crate) static MODULO: Entry = overloaded(
+    "Modulo",
+    &[
+        overload(18, "mod", &[INT2, INT2], INT2),
+        overload(19, "mod", &[INT4, INT4], INT4),
+        overload(20, "mod", &[INT8, INT8], INT8),
+        overload(21, "mod", &[NUMERIC, NUMERIC], NUMERIC),
+    ],
+    operate,
+);
+
+pub(crate) static NEGATE: Entry = overloaded(
+    "Negate",
+    &[
+        symbol(62, "-", &[INT2], INT2),
+        symbol(63, "-", &[INT4], INT4),
+        symbol(64, "-", &[INT8], INT8),
+        symbol(65, "-", &[FLOAT4], FLOAT4),
+        symbol(66, "-", &[FLOAT8], FLOAT8),
+        symbol(67, "-", &[NUMERIC], NUMERIC),
+        symbol(68, "-", &[INTERVAL], INTERVAL),
+    ],
+    operate,
+);
+
+pub(crate) static ABSOLUTE: Entry = overloaded(
+    "Absolute",
+    &[
+        overload(0, "abs", &[INT2], INT2),
+        overload(1, "abs", &[INT4], INT4),
+        overload(2, "abs", &[INT8], INT8),
+        overload(3, "abs", &[FLOAT4], FLOAT4),
+        overload(4, "abs", &[FLOAT8], FLOAT8),
+        overload(5, "abs", &[NUMERIC], NUMERIC),
+        symbol(108, "@", &[INT2], INT2),
+        symbol(109, "@", &[INT4], INT4),
+        symbol(110, "@", &[INT8], INT8),
+        symbol(111, "@", &[FLOAT4], FLOAT4),
+        symbol(112, "@", &[FLOAT8], FLOAT8),
+        symbol(113, "@", &[NUMERIC], NUMERIC),
+    ],
+    |call, arguments| absolute(&arguments[0], call.result)?.ok_or_else(|| mismatch(call)),
+);
+
+pub(crate) static BIT_AND: Entry = overloaded(
+    "BitAnd",
+    &[
+        symbol(114, "&", &[INT2, INT2], INT2),
+        symbol(115, "&", &[INT4, INT4], INT4),
+        symbol(116, "&", &[INT8, INT8], INT8),
+    ],
+    |call, arguments| narrow(integer(arguments, 0)? & integer(arguments, 1)?, call.result),
+);
+
+pub(crate) static BIT_OR: Entry = overloaded(
+    "BitOr",
+    &[
+        symbol(117, "|", &[INT2, INT2], INT2),
+        symbol(118, "|", &[INT4, INT4], INT4),
+        symbol(119, "|", &[INT8, INT8], INT8),
+    ],
+    |call, arguments| narrow(integer(arguments, 0)? | integer(arguments, 1)?, call.result),
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    // Unary plus.
+    overloaded(
+        "Identity",
+        &[
+            symbol(31, "+", &[INT2], INT2),
+            symbol(32, "+", &[INT4], INT4),
+            symbol(33, "+", &[INT8], INT8),
+            symbol(34, "+", &[FLOAT4], FLOAT4),
+            symbol(35, "+", &[FLOAT8], FLOAT8),
+            symbol(36, "+", &[NUMERIC], NUMERIC),
+        ],
+        |call, arguments| arguments.first().cloned().ok_or_else(|| mismatch(call)),
+    ),
+    overloaded(
+        "BitXor",
+        &[
+            symbol(120, "#", &[INT2, INT2], INT2),
+            symbol(121, "#", &[INT4, INT4], INT4),
+            symbol(122, "#", &[INT8, INT8], INT8),
+        ],
+        |call, arguments| narrow(integer(arguments, 0)? ^ integer(arguments, 1)?, call.result),
+    ),
+    overloaded(
+        "BitNot",
+        &[symbol(123, "~", &[INT2], INT2), symbol(124, "~", &[INT4], INT4), symbol(125, "~", &[INT8], INT8)],
+        |call, arguments| narrow(!integer(arguments, 0)?, call.result),
+    ),
+    overloaded(
+        "ShiftLeft",
+        &[
+            symbol(126, "<<", &[INT2, INT4], INT2),
+            symbol(127, "<<", &[INT4, INT4], INT4),
+            symbol(128, "<<", &[INT8, INT4], INT8),
+        ],
+        |_, arguments| shift(arguments, i32::wrapping_shl, i64::wrapping_shl),
+    ),
+    overloaded(
+        "ShiftRight",
+        &[
+            symbol(129, ">>", &[INT2, INT4], INT2),
+            symbol(130, ">>", &[INT4, INT4], INT4),
+            symbol(131, ">>", &[INT8, INT4], INT8),
+        ],
+        |_, arguments| shift(arguments, i32::wrapping_shr, i64::wrapping_shr),
+    ),
+];
+
+/// An arithmetic operator on numbers, or else on dates, times and intervals.
+fn operate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let number = match arguments {
+        [left, right] => binary(call, left, right)?,
+        [value] => negate(value, call.result)?,
+        _ => None,
+    };
+    match number {
+        Some(number) => Ok(number),
+        None => datetime_operators::operate(call, arguments)?.ok_or_else(|| mismatch(call)),
     }
 }
 
@@ -148,43 +380,15 @@ fn absolute(value: &Value, result: DataType) -> Result<Option<Value>> {
     }
 }
 
-fn bits(function: F, left: &Value, right: &Value) -> Result<Option<Value>> {
-    macro_rules! shift {
-        ($number:expr, $distance:expr, $variant:ident) => {{
-            // As the processor does it: the distance counts modulo the width.
-            let distance = *$distance as u32;
-            Value::$variant(match function {
-                F::ShiftLeft => $number.wrapping_shl(distance),
-                _ => $number.wrapping_shr(distance),
-            })
-        }};
-    }
-    macro_rules! logic {
-        ($a:expr, $b:expr, $variant:ident) => {
-            Value::$variant(match function {
-                F::BitAnd => $a & $b,
-                F::BitOr => $a | $b,
-                _ => $a ^ $b,
-            })
-        };
-    }
-    let shifts = matches!(function, F::ShiftLeft | F::ShiftRight);
-    Ok(Some(match (left, right) {
+/// The distance counts modulo the width, as in the processor.
+fn shift(arguments: &[Value], of_int4: impl Fn(i32, u32) -> i32, of_int8: impl Fn(i64, u32) -> i64) -> Result<Value> {
+    let distance = integer(arguments, 1)? as u32;
+    Ok(match arguments[0] {
         // PostgreSQL computes shifts of smallint in 32 bits and cuts the result.
-        (Value::Int2(number), Value::Int4(distance)) if shifts => {
-            let wide = i32::from(*number);
-            let distance = *distance as u32;
-            let shifted =
-                if function == F::ShiftLeft { wide.wrapping_shl(distance) } else { wide.wrapping_shr(distance) };
-            Value::Int2(shifted as i16)
-        }
-        (Value::Int4(number), Value::Int4(distance)) if shifts => shift!(number, distance, Int4),
-        (Value::Int8(number), Value::Int4(distance)) if shifts => shift!(number, distance, Int8),
-        (Value::Int2(a), Value::Int2(b)) => logic!(a, b, Int2),
-        (Value::Int4(a), Value::Int4(b)) => logic!(a, b, Int4),
-        (Value::Int8(a), Value::Int8(b)) => logic!(a, b, Int8),
-        _ => return Ok(None),
-    }))
+        Value::Int2(number) => Value::Int2(of_int4(i32::from(number), distance) as i16),
+        Value::Int4(number) => Value::Int4(of_int4(number, distance)),
+        _ => Value::Int8(of_int8(integer(arguments, 0)?, distance)),
+    })
 }
 
 /// A finite numeric's integer part in 64 bits, for counts and scales.

@@ -1,6 +1,6 @@
 //! Functions on arrays, and those on any type.
 
-use super::{Call, append, charged, integer, members};
+use super::{Call, append, charged, integer, members, mismatch};
 use crate::{
     base::{
         fiber,
@@ -13,77 +13,160 @@ use crate::{
         Comparison,
         convert::to_text,
         function::Function as F,
-        kinds::{ANY, ARRAY, COMPATIBLE, ELEMENT, INT4, INT4_ARRAY, TEXT, TEXT_ARRAY},
-        resolve::{Signature, signature},
+        kinds::{ANY, ARRAY, BOOL, COMPATIBLE, ELEMENT, INT4, INT4_ARRAY, TEXT, TEXT_ARRAY},
+        registry::{Entry, overload, overloaded, symbol},
     },
 };
 use std::{cmp::Ordering, iter, ops::Range, sync::Arc};
 
-/// Functions of this file.
-pub const SIGNATURES: &[Signature<F>] = &[
-    signature("nullif", F::NullIf, &[COMPATIBLE, COMPATIBLE], COMPATIBLE).nullable(),
-    signature("num_nulls", F::NumNulls, &[ANY], INT4).variadic().nullable(),
-    signature("num_nonnulls", F::NumNonNulls, &[ANY], INT4).variadic().nullable(),
-    signature("array_position", F::ArrayPosition, &[ARRAY, ELEMENT, INT4], INT4).optional(1).nullable(),
-    signature("array_positions", F::ArrayPositions, &[ARRAY, ELEMENT], INT4_ARRAY).nullable(),
-    signature("array_length", F::ArrayLength, &[ARRAY, INT4], INT4),
-    signature("array_upper", F::ArrayUpper, &[ARRAY, INT4], INT4),
-    signature("array_lower", F::ArrayLower, &[ARRAY, INT4], INT4),
-    signature("array_ndims", F::ArrayNdims, &[ARRAY], INT4),
-    signature("array_dims", F::ArrayDims, &[ARRAY], TEXT),
-    signature("cardinality", F::Cardinality, &[ARRAY], INT4),
-    signature("array_append", F::ArrayAppend, &[ARRAY, ELEMENT], ARRAY).nullable(),
-    signature("array_prepend", F::ArrayPrepend, &[ELEMENT, ARRAY], ARRAY).nullable(),
-    signature("array_cat", F::ArrayConcatenate, &[ARRAY, ARRAY], ARRAY).nullable(),
-    signature("array_remove", F::ArrayRemove, &[ARRAY, ELEMENT], ARRAY).nullable(),
-    signature("array_replace", F::ArrayReplace, &[ARRAY, ELEMENT, ELEMENT], ARRAY).nullable(),
-    signature("array_to_string", F::ArrayToString, &[ARRAY, TEXT, TEXT], TEXT).optional(1).nullable().stable(),
-    signature("string_to_array", F::StringToArray, &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1).nullable(),
-    signature("array_fill", F::ArrayFill, &[ELEMENT, INT4_ARRAY, INT4_ARRAY], ARRAY).optional(1).nullable(),
-    signature("trim_array", F::TrimArray, &[ARRAY, INT4], ARRAY),
-];
+/// `a[i]`: array, then one index per dimension.
+pub(crate) const SUBSCRIPT: Entry = overloaded("Subscript", &[], |_, arguments| subscript(arguments));
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let order = Order::uncollated(call.types.first().copied().unwrap_or(call.result));
-    let value = match call.function {
-        F::NullIf => {
+/// `a[low:high]`: array, low, high; NULL means the array's own limit.
+pub(crate) const SLICE: Entry = overloaded("Slice", &[], |_, arguments| slice(arguments));
+
+pub(crate) const ARRAY_APPEND: Entry = overloaded(
+    "ArrayAppend",
+    &[
+        overload(284, "array_append", &[ARRAY, ELEMENT], ARRAY).nullable(),
+        symbol(137, "||", &[ARRAY, ELEMENT], ARRAY).nullable(),
+    ],
+    |_, arguments| add_element(&arguments[0], &arguments[1], false),
+);
+
+pub(crate) const ARRAY_CONCATENATE: Entry = overloaded(
+    "ArrayConcatenate",
+    &[
+        overload(286, "array_cat", &[ARRAY, ARRAY], ARRAY).nullable(),
+        symbol(136, "||", &[ARRAY, ARRAY], ARRAY).nullable(),
+    ],
+    |_, arguments| concatenate(&arguments[0], &arguments[1]),
+);
+
+pub(crate) static QUANTIFIED: Entry = overloaded("Quantified", &[], |call, arguments| match call.function {
+    F::Quantified { comparison, all } => quantified(comparison, all, arguments, order_of(call)),
+    _ => Err(mismatch(call)),
+})
+.nullable();
+
+pub(crate) static AMONG_ROWS: Entry = overloaded("AmongRows", &[], |call, arguments| match call.function {
+    F::AmongRows { negated } => among_rows(negated, arguments, order_of(call)),
+    _ => Err(mismatch(call)),
+})
+.nullable();
+
+/// The evaluator computes it for whole batches, also of constants.
+pub(crate) static QUANTIFIED_ROWS: Entry = overloaded("QuantifiedRows", &[], |call, _| Err(mismatch(call)));
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    SUBSCRIPT,
+    SLICE,
+    ARRAY_APPEND,
+    ARRAY_CONCATENATE,
+    overloaded(
+        "NullIf",
+        &[overload(273, "nullif", &[COMPATIBLE, COMPATIBLE], COMPATIBLE).nullable()],
+        |call, arguments| {
             let [left, right] = arguments else { return Err(Error::internal("nullif wants two arguments")) };
-            let same = !left.is_null() && !right.is_null() && compare(left, right, order).is_eq();
-            if same { Value::Null } else { left.clone() }
-        }
-        F::NumNulls => Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32),
-        F::NumNonNulls => Value::Int4(arguments.iter().filter(|value| !value.is_null()).count() as i32),
-        F::Quantified { comparison, all } => quantified(comparison, all, arguments, order)?,
-        F::AmongRows { negated } => among_rows(negated, arguments, order)?,
-        F::Subscript => subscript(arguments)?,
-        F::Slice => slice(arguments)?,
-        F::ArrayContains => Value::Bool(contains(array(arguments, 0)?, array(arguments, 1)?, order)),
-        F::ArrayContainedBy => Value::Bool(contains(array(arguments, 1)?, array(arguments, 0)?, order)),
-        F::ArrayOverlaps => Value::Bool(overlaps(array(arguments, 0)?, array(arguments, 1)?, order)),
-        F::ArrayPosition | F::ArrayPositions => positions(call.function, arguments, order)?,
-        F::ArrayLength => dimension(arguments)?.map_or(Value::Null, |(length, _)| Value::Int4(length as i32)),
-        F::ArrayLower => dimension(arguments)?.map_or(Value::Null, |(_, low)| Value::Int4(low)),
-        F::ArrayUpper => dimension(arguments)?
-            .map_or(Value::Null, |(length, low)| Value::Int4(low.wrapping_add(length as i32).wrapping_sub(1))),
-        F::ArrayNdims => match array(arguments, 0)?.dimensions.len() {
+            let same = !left.is_null() && !right.is_null() && compare(left, right, order_of(call)).is_eq();
+            Ok(if same { Value::Null } else { left.clone() })
+        },
+    ),
+    overloaded("NumNulls", &[overload(274, "num_nulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
+        Ok(Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32))
+    }),
+    overloaded("NumNonNulls", &[overload(275, "num_nonnulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
+        Ok(Value::Int4(arguments.iter().filter(|value| !value.is_null()).count() as i32))
+    }),
+    overloaded("ArrayContains", &[symbol(166, "@>", &[ARRAY, ARRAY], BOOL)], |call, arguments| {
+        Ok(Value::Bool(contains(array(arguments, 0)?, array(arguments, 1)?, order_of(call))))
+    }),
+    overloaded("ArrayContainedBy", &[symbol(167, "<@", &[ARRAY, ARRAY], BOOL)], |call, arguments| {
+        Ok(Value::Bool(contains(array(arguments, 1)?, array(arguments, 0)?, order_of(call))))
+    }),
+    overloaded("ArrayOverlaps", &[symbol(168, "&&", &[ARRAY, ARRAY], BOOL)], |call, arguments| {
+        Ok(Value::Bool(overlaps(array(arguments, 0)?, array(arguments, 1)?, order_of(call))))
+    }),
+    overloaded(
+        "ArrayPosition",
+        &[overload(276, "array_position", &[ARRAY, ELEMENT, INT4], INT4).optional(1).nullable()],
+        |call, arguments| positions(arguments, order_of(call), false),
+    ),
+    overloaded(
+        "ArrayPositions",
+        &[overload(277, "array_positions", &[ARRAY, ELEMENT], INT4_ARRAY).nullable()],
+        |call, arguments| positions(arguments, order_of(call), true),
+    ),
+    overloaded("ArrayLength", &[overload(278, "array_length", &[ARRAY, INT4], INT4)], |_, arguments| {
+        Ok(dimension(arguments)?.map_or(Value::Null, |(length, _)| Value::Int4(length as i32)))
+    })
+    .needs_array_type(),
+    overloaded("ArrayLower", &[overload(280, "array_lower", &[ARRAY, INT4], INT4)], |_, arguments| {
+        Ok(dimension(arguments)?.map_or(Value::Null, |(_, low)| Value::Int4(low)))
+    })
+    .needs_array_type(),
+    overloaded("ArrayUpper", &[overload(279, "array_upper", &[ARRAY, INT4], INT4)], |_, arguments| {
+        Ok(dimension(arguments)?
+            .map_or(Value::Null, |(length, low)| Value::Int4(low.wrapping_add(length as i32).wrapping_sub(1))))
+    })
+    .needs_array_type(),
+    overloaded("ArrayNdims", &[overload(281, "array_ndims", &[ARRAY], INT4)], |_, arguments| {
+        Ok(match array(arguments, 0)?.dimensions.len() {
             0 => Value::Null,
             count => Value::Int4(count as i32),
-        },
-        F::ArrayDims => dimensions_text(array(arguments, 0)?),
-        F::Cardinality => Value::Int4(array(arguments, 0)?.values.len() as i32),
-        F::ArrayAppend => add_element(&arguments[0], &arguments[1], false)?,
-        F::ArrayPrepend => add_element(&arguments[1], &arguments[0], true)?,
-        F::ArrayConcatenate => concatenate(&arguments[0], &arguments[1])?,
-        F::ArrayRemove => remove(arguments, order)?,
-        F::ArrayReplace => replace(arguments, order)?,
-        F::ArrayToString => array_to_string(call, arguments)?,
-        F::StringToArray => string_to_array(arguments)?,
-        F::ArrayFill => fill(arguments)?,
-        F::TrimArray => trim(arguments)?,
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
+        })
+    })
+    .needs_array_type(),
+    overloaded("ArrayDims", &[overload(282, "array_dims", &[ARRAY], TEXT)], |_, arguments| {
+        Ok(dimensions_text(array(arguments, 0)?))
+    })
+    .needs_array_type(),
+    overloaded("Cardinality", &[overload(283, "cardinality", &[ARRAY], INT4)], |_, arguments| {
+        Ok(Value::Int4(array(arguments, 0)?.values.len() as i32))
+    })
+    .needs_array_type(),
+    overloaded(
+        "ArrayPrepend",
+        &[
+            overload(285, "array_prepend", &[ELEMENT, ARRAY], ARRAY).nullable(),
+            symbol(138, "||", &[ELEMENT, ARRAY], ARRAY).nullable(),
+        ],
+        |_, arguments| add_element(&arguments[1], &arguments[0], true),
+    ),
+    overloaded(
+        "ArrayRemove",
+        &[overload(287, "array_remove", &[ARRAY, ELEMENT], ARRAY).nullable()],
+        |call, arguments| remove(arguments, order_of(call)),
+    ),
+    overloaded(
+        "ArrayReplace",
+        &[overload(288, "array_replace", &[ARRAY, ELEMENT, ELEMENT], ARRAY).nullable()],
+        |call, arguments| replace(arguments, order_of(call)),
+    ),
+    overloaded(
+        "ArrayToString",
+        &[overload(289, "array_to_string", &[ARRAY, TEXT, TEXT], TEXT).optional(1).nullable().stable()],
+        array_to_string,
+    )
+    .needs_array_type(),
+    overloaded(
+        "StringToArray",
+        &[overload(290, "string_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1).nullable()],
+        |_, arguments| string_to_array(arguments),
+    ),
+    overloaded(
+        "ArrayFill",
+        &[overload(291, "array_fill", &[ELEMENT, INT4_ARRAY, INT4_ARRAY], ARRAY).optional(1).nullable()],
+        |_, arguments| fill(arguments),
+    )
+    .needs_array_type(),
+    overloaded("TrimArray", &[overload(292, "trim_array", &[ARRAY, INT4], ARRAY)], |_, arguments| trim(arguments))
+        .needs_array_type(),
+];
+
+/// How the elements of the first argument compare.
+fn order_of(call: &Call<'_>) -> Order {
+    Order::uncollated(call.types.first().copied().unwrap_or(call.result))
 }
 
 fn array(arguments: &[Value], position: usize) -> Result<&Array> {
@@ -232,7 +315,7 @@ fn overlaps(left: &Array, right: &Array, order: Order) -> bool {
     charged(right.values.iter(), 2).any(|value| present.have(value))
 }
 
-fn positions(function: F, arguments: &[Value], order: Order) -> Result<Value> {
+fn positions(arguments: &[Value], order: Order, all: bool) -> Result<Value> {
     if arguments[0].is_null() {
         return Ok(Value::Null);
     }
@@ -243,7 +326,7 @@ fn positions(function: F, arguments: &[Value], order: Order) -> Result<Value> {
     let low = array.dimensions.first().map_or(1, |dimension| dimension.1);
     let found = array.values.iter().enumerate().filter(|(_, value)| compare(value, wanted, order).is_eq());
     let mut numbers = found.map(|(at, _)| low.wrapping_add(at as i32));
-    if function == F::ArrayPositions {
+    if all {
         return one_dimension(numbers.map(Value::Int4), 1);
     }
     let start = match arguments.get(2) {

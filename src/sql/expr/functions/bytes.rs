@@ -1,59 +1,86 @@
-//! Digests and encodings. Their signatures stand with the other string functions.
+//! Digests and encodings.
 
-use super::{Call, append, bytea, charged, check_length, hash::hash, integer, text};
+use super::{append, bytea, charged, check_length, hash::hash, integer, text};
 use crate::{
     base::{fiber, json_field, sqlstate::SqlState, text::shorten, value::Value},
     error::{Error, Result},
-    sql::expr::function::Function as F,
+    sql::expr::{
+        kinds::{BYTEA, INT4, INT8, NAME, TEXT},
+        registry::{Entry, overload, overloaded},
+    },
 };
 use base64::{Engine, alphabet::STANDARD, engine::GeneralPurpose, engine::general_purpose::PAD};
 use sha2::Digest;
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let value = match call.function {
-        F::HashText => Value::Int4(hash(text(arguments, 0)?.as_bytes(), 0) as i32),
-        F::HashTextExtended => Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64),
-        F::Md5 => Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))),
-        F::JsonField => json_field::field(raw(arguments)?, text(arguments, 1)?).map_or(Value::Null, Value::text),
-        F::Sha224 => Value::bytea(digest::<sha2::Sha224>(bytea(arguments, 0)?)),
-        F::Sha256 => Value::bytea(digest::<sha2::Sha256>(bytea(arguments, 0)?)),
-        F::Sha384 => Value::bytea(digest::<sha2::Sha384>(bytea(arguments, 0)?)),
-        F::Sha512 => Value::bytea(digest::<sha2::Sha512>(bytea(arguments, 0)?)),
-        F::ToHex => Value::text(match &arguments[0] {
-            Value::Int4(number) => format!("{:x}", *number as u32),
-            _ => format!("{:x}", integer(arguments, 0)? as u64),
-        }),
-        F::Encode => encode(bytea(arguments, 0)?, text(arguments, 1)?)?,
-        F::Decode => decode(text(arguments, 0)?, text(arguments, 1)?)?,
-        F::ConvertFrom => {
-            utf8_only(text(arguments, 1)?)?;
-            match std::str::from_utf8(bytea(arguments, 0)?) {
-                Ok(text) if !text.contains('\0') => Value::text(text),
-                _ => {
-                    let message = "invalid byte sequence for encoding \"UTF8\"";
-                    return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message));
-                }
+pub(crate) static JSON_FIELD: Entry = overloaded(
+    "JsonField",
+    &[overload(118, "distdb_field", &[TEXT, TEXT], TEXT), overload(119, "distdb_field", &[BYTEA, TEXT], TEXT)],
+    |_, arguments| Ok(json_field::field(raw(arguments)?, text(arguments, 1)?).map_or(Value::Null, Value::text)),
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    overloaded("HashText", &[overload(114, "hashtext", &[TEXT], INT4)], |_, arguments| {
+        Ok(Value::Int4(hash(text(arguments, 0)?.as_bytes(), 0) as i32))
+    }),
+    overloaded("HashTextExtended", &[overload(115, "hashtextextended", &[TEXT, INT8], INT8)], |_, arguments| {
+        Ok(Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64))
+    }),
+    overloaded("Md5", &[overload(116, "md5", &[TEXT], TEXT), overload(117, "md5", &[BYTEA], TEXT)], |_, arguments| {
+        Ok(Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))))
+    }),
+    overloaded("Sha224", &[overload(120, "sha224", &[BYTEA], BYTEA)], |_, arguments| {
+        Ok(Value::bytea(digest::<sha2::Sha224>(bytea(arguments, 0)?)))
+    }),
+    overloaded("Sha256", &[overload(121, "sha256", &[BYTEA], BYTEA)], |_, arguments| {
+        Ok(Value::bytea(digest::<sha2::Sha256>(bytea(arguments, 0)?)))
+    }),
+    overloaded("Sha384", &[overload(122, "sha384", &[BYTEA], BYTEA)], |_, arguments| {
+        Ok(Value::bytea(digest::<sha2::Sha384>(bytea(arguments, 0)?)))
+    }),
+    overloaded("Sha512", &[overload(123, "sha512", &[BYTEA], BYTEA)], |_, arguments| {
+        Ok(Value::bytea(digest::<sha2::Sha512>(bytea(arguments, 0)?)))
+    }),
+    overloaded(
+        "ToHex",
+        &[overload(124, "to_hex", &[INT4], TEXT), overload(125, "to_hex", &[INT8], TEXT)],
+        |_, arguments| {
+            Ok(Value::text(match &arguments[0] {
+                Value::Int4(number) => format!("{:x}", *number as u32),
+                _ => format!("{:x}", integer(arguments, 0)? as u64),
+            }))
+        },
+    ),
+    overloaded("Encode", &[overload(126, "encode", &[BYTEA, TEXT], TEXT)], |_, arguments| {
+        encode(bytea(arguments, 0)?, text(arguments, 1)?)
+    }),
+    overloaded("Decode", &[overload(127, "decode", &[TEXT, TEXT], BYTEA)], |_, arguments| {
+        decode(text(arguments, 0)?, text(arguments, 1)?)
+    }),
+    overloaded("ConvertFrom", &[overload(128, "convert_from", &[BYTEA, NAME], TEXT).stable()], |_, arguments| {
+        utf8_only(text(arguments, 1)?)?;
+        Ok(match std::str::from_utf8(bytea(arguments, 0)?) {
+            Ok(text) if !text.contains('\0') => Value::text(text),
+            _ => {
+                let message = "invalid byte sequence for encoding \"UTF8\"";
+                return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message));
             }
-        }
-        F::ConvertTo => {
-            utf8_only(text(arguments, 1)?)?;
-            Value::bytea(text(arguments, 0)?)
-        }
-        F::GetByte => {
-            let (bytes, at) = (bytea(arguments, 0)?, integer(arguments, 1)?);
-            Value::Int4(i32::from(bytes[index(bytes, at)?]))
-        }
-        F::SetByte => {
-            let mut bytes = bytea(arguments, 0)?.to_vec();
-            let at = index(&bytes, integer(arguments, 1)?)?;
-            bytes[at] = integer(arguments, 2)? as u8;
-            Value::bytea(bytes)
-        }
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
-}
+        })
+    }),
+    overloaded("ConvertTo", &[overload(129, "convert_to", &[TEXT, NAME], BYTEA).stable()], |_, arguments| {
+        utf8_only(text(arguments, 1)?)?;
+        Ok(Value::bytea(text(arguments, 0)?))
+    }),
+    overloaded("GetByte", &[overload(130, "get_byte", &[BYTEA, INT4], INT4)], |_, arguments| {
+        let (bytes, at) = (bytea(arguments, 0)?, integer(arguments, 1)?);
+        Ok(Value::Int4(i32::from(bytes[index(bytes, at)?])))
+    }),
+    overloaded("SetByte", &[overload(131, "set_byte", &[BYTEA, INT4, INT4], BYTEA)], |_, arguments| {
+        let mut bytes = bytea(arguments, 0)?.to_vec();
+        let at = index(&bytes, integer(arguments, 1)?)?;
+        bytes[at] = integer(arguments, 2)? as u8;
+        Ok(Value::bytea(bytes))
+    }),
+];
 
 fn digest<D: Digest>(bytes: &[u8]) -> sha2::digest::Output<D> {
     let mut state = D::new();

@@ -1,6 +1,6 @@
 //! The pattern matching and the aggregates of `citext`.
 
-use super::Call;
+use super::{Call, regexp};
 use crate::{
     base::{types::Order, value::Value},
     error::Result,
@@ -19,10 +19,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
         .of_extension(EXTENSION),
     operator("!~~", &[CITEXT, TEXT], BOOL, |call, values| apply(call, Function::NotInsensitiveLike, values))
         .of_extension(EXTENSION),
-    operator("~", &[CITEXT, TEXT], BOOL, |call, values| apply(call, Function::InsensitiveMatches, values))
-        .of_extension(EXTENSION),
-    operator("!~", &[CITEXT, TEXT], BOOL, |call, values| apply(call, Function::NotInsensitiveMatches, values))
-        .of_extension(EXTENSION),
+    operator("~", &[CITEXT, TEXT], BOOL, |call, values| {
+        apply(call, Function::of(&regexp::INSENSITIVE_MATCHES), values)
+    })
+    .of_extension(EXTENSION),
+    operator("!~", &[CITEXT, TEXT], BOOL, |call, values| {
+        apply(call, Function::of(&regexp::NOT_INSENSITIVE_MATCHES), values)
+    })
+    .of_extension(EXTENSION),
     aggregate("min", &[CITEXT], CITEXT, extreme(|state, row| keep(state, row, Ordering::Less))).of_extension(EXTENSION),
     aggregate("max", &[CITEXT], CITEXT, extreme(|state, row| keep(state, row, Ordering::Greater)))
         .of_extension(EXTENSION),

@@ -2,7 +2,7 @@
 //!
 //! `CURRENT_TIMESTAMP` and its kin are functions here too; the binder gives their precision, if any, as an argument.
 
-use super::{Call, integer, text};
+use super::{Call, float8, integer, mismatch, mistyped, text};
 use crate::{
     base::{
         datetime::{
@@ -17,136 +17,255 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         convert::to_numeric,
-        function::Function as F,
         kinds::{
             BOOL, DATE, FLOAT4, FLOAT8, INT4, INT8, INTERVAL, NUMERIC, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
         },
-        resolve::{Signature, signature},
+        registry::{Entry, overload, overloaded},
     },
 };
 
-/// Functions of this file.
-pub const SIGNATURES: &[Signature<F>] = &[
-    signature("now", F::Now, &[], TIMESTAMPTZ).stable(),
-    signature("transaction_timestamp", F::Now, &[], TIMESTAMPTZ).stable(),
-    signature("current_timestamp", F::Now, &[INT4], TIMESTAMPTZ).optional(1).stable(),
-    signature("statement_timestamp", F::StatementTimestamp, &[], TIMESTAMPTZ).stable(),
-    signature("clock_timestamp", F::ClockTimestamp, &[], TIMESTAMPTZ).volatile(),
-    signature("timeofday", F::TimeOfDay, &[], TEXT).volatile(),
-    signature("current_date", F::CurrentDate, &[], DATE).stable(),
-    signature("current_time", F::CurrentTime, &[INT4], TIMETZ).optional(1).stable(),
-    signature("localtime", F::LocalTime, &[INT4], TIME).optional(1).stable(),
-    signature("localtimestamp", F::LocalTimestamp, &[INT4], TIMESTAMP).optional(1).stable(),
-    signature("extract", F::Extract, &[TEXT, DATE], NUMERIC),
-    signature("extract", F::Extract, &[TEXT, TIME], NUMERIC),
-    signature("extract", F::Extract, &[TEXT, TIMETZ], NUMERIC),
-    signature("extract", F::Extract, &[TEXT, TIMESTAMP], NUMERIC),
-    signature("extract", F::Extract, &[TEXT, TIMESTAMPTZ], NUMERIC).stable(),
-    signature("extract", F::Extract, &[TEXT, INTERVAL], NUMERIC),
-    signature("date_part", F::DatePart, &[TEXT, DATE], FLOAT8),
-    signature("date_part", F::DatePart, &[TEXT, TIME], FLOAT8),
-    signature("date_part", F::DatePart, &[TEXT, TIMETZ], FLOAT8),
-    signature("date_part", F::DatePart, &[TEXT, TIMESTAMP], FLOAT8),
-    signature("date_part", F::DatePart, &[TEXT, TIMESTAMPTZ], FLOAT8).stable(),
-    signature("date_part", F::DatePart, &[TEXT, INTERVAL], FLOAT8),
-    signature("date_trunc", F::DateTrunc, &[TEXT, TIMESTAMP], TIMESTAMP),
-    signature("date_trunc", F::DateTrunc, &[TEXT, TIMESTAMPTZ], TIMESTAMPTZ).stable(),
-    signature("date_trunc", F::DateTrunc, &[TEXT, TIMESTAMPTZ, TEXT], TIMESTAMPTZ).stable(),
-    signature("date_trunc", F::DateTrunc, &[TEXT, INTERVAL], INTERVAL),
-    signature("date_bin", F::DateBin, &[INTERVAL, TIMESTAMP, TIMESTAMP], TIMESTAMP),
-    signature("date_bin", F::DateBin, &[INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ], TIMESTAMPTZ),
-    signature("age", F::Age, &[TIMESTAMP, TIMESTAMP], INTERVAL),
-    signature("age", F::Age, &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL).stable(),
-    signature("age", F::Age, &[TIMESTAMP], INTERVAL).stable(),
-    signature("age", F::Age, &[TIMESTAMPTZ], INTERVAL).stable(),
-    signature("make_date", F::MakeDate, &[INT4, INT4, INT4], DATE),
-    signature("make_time", F::MakeTime, &[INT4, INT4, FLOAT8], TIME),
-    signature("make_timestamp", F::MakeTimestamp, &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMP),
-    signature("make_timestamptz", F::MakeTimestamptz, &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT], TIMESTAMPTZ)
-        .optional(1)
-        .stable(),
-    signature("make_interval", F::MakeInterval, &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL).optional(7),
-    signature("to_char", F::ToChar, &[TIMESTAMP, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[TIMESTAMPTZ, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[INTERVAL, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[INT4, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[INT8, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[FLOAT4, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[FLOAT8, TEXT], TEXT).stable(),
-    signature("to_char", F::ToChar, &[NUMERIC, TEXT], TEXT).stable(),
-    signature("to_timestamp", F::ToTimestamp, &[FLOAT8], TIMESTAMPTZ),
-    signature("to_timestamp", F::ToTimestamp, &[TEXT, TEXT], TIMESTAMPTZ).stable(),
-    signature("to_date", F::ToDate, &[TEXT, TEXT], DATE).stable(),
-    signature("to_number", F::ToNumber, &[TEXT, TEXT], NUMERIC).stable(),
-    signature("justify_days", F::JustifyDays, &[INTERVAL], INTERVAL),
-    signature("justify_hours", F::JustifyHours, &[INTERVAL], INTERVAL),
-    signature("justify_interval", F::JustifyInterval, &[INTERVAL], INTERVAL),
-    signature("isfinite", F::IsFinite, &[DATE], BOOL),
-    signature("isfinite", F::IsFinite, &[TIMESTAMP], BOOL),
-    signature("isfinite", F::IsFinite, &[TIMESTAMPTZ], BOOL),
-    signature("isfinite", F::IsFinite, &[INTERVAL], BOOL),
-    signature("timezone", F::AtTimeZone, &[TEXT, TIMESTAMP], TIMESTAMPTZ),
-    signature("timezone", F::AtTimeZone, &[TEXT, TIMESTAMPTZ], TIMESTAMP),
-    signature("timezone", F::AtTimeZone, &[TEXT, TIMETZ], TIMETZ).stable(),
-    signature("timezone", F::AtTimeZone, &[INTERVAL, TIMESTAMP], TIMESTAMPTZ),
-    signature("timezone", F::AtTimeZone, &[INTERVAL, TIMESTAMPTZ], TIMESTAMP),
-    signature("timezone", F::AtTimeZone, &[INTERVAL, TIMETZ], TIMETZ),
-    signature("overlaps", F::Overlaps, &[TIMESTAMP, TIMESTAMP, TIMESTAMP, TIMESTAMP], BOOL).nullable(),
-    signature("overlaps", F::Overlaps, &[TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ], BOOL).nullable(),
+/// extract(field FROM x): numeric.
+pub(crate) static EXTRACT: Entry = overloaded(
+    "Extract",
+    &[
+        overload(165, "extract", &[TEXT, DATE], NUMERIC),
+        overload(166, "extract", &[TEXT, TIME], NUMERIC),
+        overload(167, "extract", &[TEXT, TIMETZ], NUMERIC),
+        overload(168, "extract", &[TEXT, TIMESTAMP], NUMERIC),
+        overload(169, "extract", &[TEXT, TIMESTAMPTZ], NUMERIC).stable(),
+        overload(170, "extract", &[TEXT, INTERVAL], NUMERIC),
+    ],
+    |call, arguments| {
+        let part = extract::extract(text(arguments, 0)?, &arguments[1], call.context.zone())?;
+        Ok(part.map_or(Value::Null, Value::Numeric))
+    },
+);
+
+/// date_part(field, x): float8.
+pub(crate) static DATE_PART: Entry = overloaded(
+    "DatePart",
+    &[
+        overload(171, "date_part", &[TEXT, DATE], FLOAT8),
+        overload(172, "date_part", &[TEXT, TIME], FLOAT8),
+        overload(173, "date_part", &[TEXT, TIMETZ], FLOAT8),
+        overload(174, "date_part", &[TEXT, TIMESTAMP], FLOAT8),
+        overload(175, "date_part", &[TEXT, TIMESTAMPTZ], FLOAT8).stable(),
+        overload(176, "date_part", &[TEXT, INTERVAL], FLOAT8),
+    ],
+    date_part,
+);
+
+pub(crate) static DATE_TRUNC: Entry = overloaded(
+    "DateTrunc",
+    &[
+        overload(177, "date_trunc", &[TEXT, TIMESTAMP], TIMESTAMP),
+        overload(178, "date_trunc", &[TEXT, TIMESTAMPTZ], TIMESTAMPTZ).stable(),
+        overload(179, "date_trunc", &[TEXT, TIMESTAMPTZ, TEXT], TIMESTAMPTZ).stable(),
+        overload(180, "date_trunc", &[TEXT, INTERVAL], INTERVAL),
+    ],
+    date_trunc,
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    overloaded(
+        "Now",
+        &[
+            overload(155, "now", &[], TIMESTAMPTZ).stable(),
+            overload(156, "transaction_timestamp", &[], TIMESTAMPTZ).stable(),
+            overload(157, "current_timestamp", &[INT4], TIMESTAMPTZ).optional(1).stable(),
+        ],
+        |call, arguments| rounded(Value::Timestamptz(call.context.transaction_timestamp()), arguments),
+    ),
+    overloaded("StatementTimestamp", &[overload(158, "statement_timestamp", &[], TIMESTAMPTZ).stable()], |call, _| {
+        Ok(Value::Timestamptz(call.context.statement_timestamp()))
+    }),
+    overloaded("ClockTimestamp", &[overload(159, "clock_timestamp", &[], TIMESTAMPTZ).volatile()], |call, _| {
+        Ok(Value::Timestamptz(call.context.clock_timestamp()))
+    }),
+    overloaded("TimeOfDay", &[overload(160, "timeofday", &[], TEXT).volatile()], |call, _| {
+        let now = Value::Timestamptz(call.context.clock_timestamp());
+        to_char(&now, "Dy Mon DD HH24:MI:SS.US YYYY TZ", call.context.zone())
+    })
+    .once_per_batch(),
+    overloaded("CurrentDate", &[overload(161, "current_date", &[], DATE).stable()], |call, _| {
+        Ok(Value::Date(range::timestamp_to_date(local_now(call)?)))
+    }),
+    overloaded(
+        "CurrentTime",
+        &[overload(162, "current_time", &[INT4], TIMETZ).optional(1).stable()],
+        |call, arguments| {
+            let east = call.context.zone().offset_at(call.context.transaction_timestamp());
+            rounded(Value::Timetz(local_now(call)?.rem_euclid(MICROS_PER_DAY), -east), arguments)
+        },
+    ),
+    overloaded("LocalTime", &[overload(163, "localtime", &[INT4], TIME).optional(1).stable()], |call, arguments| {
+        rounded(Value::Time(local_now(call)?.rem_euclid(MICROS_PER_DAY)), arguments)
+    }),
+    overloaded(
+        "LocalTimestamp",
+        &[overload(164, "localtimestamp", &[INT4], TIMESTAMP).optional(1).stable()],
+        |call, arguments| rounded(Value::Timestamp(local_now(call)?), arguments),
+    ),
+    overloaded(
+        "DateBin",
+        &[
+            overload(181, "date_bin", &[INTERVAL, TIMESTAMP, TIMESTAMP], TIMESTAMP),
+            overload(182, "date_bin", &[INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ], TIMESTAMPTZ),
+        ],
+        date_bin,
+    ),
+    overloaded(
+        "Age",
+        &[
+            overload(183, "age", &[TIMESTAMP, TIMESTAMP], INTERVAL),
+            overload(184, "age", &[TIMESTAMPTZ, TIMESTAMPTZ], INTERVAL).stable(),
+            overload(185, "age", &[TIMESTAMP], INTERVAL).stable(),
+            overload(186, "age", &[TIMESTAMPTZ], INTERVAL).stable(),
+        ],
+        |call, arguments| age(call, arguments).map(Value::Interval),
+    ),
+    overloaded("MakeDate", &[overload(187, "make_date", &[INT4, INT4, INT4], DATE)], |_, arguments| {
+        parse::make_date(field(arguments, 0)?, field(arguments, 1)?, field(arguments, 2)?).map(Value::Date)
+    }),
+    overloaded("MakeTime", &[overload(188, "make_time", &[INT4, INT4, FLOAT8], TIME)], |_, arguments| {
+        parse::make_time(field(arguments, 0)?, field(arguments, 1)?, float8(arguments, 2)?).map(Value::Time)
+    }),
+    overloaded(
+        "MakeTimestamp",
+        &[overload(189, "make_timestamp", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMP)],
+        |_, arguments| make_timestamp(arguments).map(Value::Timestamp),
+    ),
+    overloaded(
+        "MakeTimestamptz",
+        &[overload(190, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8, TEXT], TIMESTAMPTZ)
+            .optional(1)
+            .stable()],
+        make_timestamptz,
+    ),
+    overloaded(
+        "MakeInterval",
+        &[overload(191, "make_interval", &[INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8], INTERVAL).optional(7)],
+        |_, arguments| make_interval(arguments).map(Value::Interval),
+    ),
+    overloaded(
+        "ToChar",
+        &[
+            overload(192, "to_char", &[TIMESTAMP, TEXT], TEXT).stable(),
+            overload(193, "to_char", &[TIMESTAMPTZ, TEXT], TEXT).stable(),
+            overload(194, "to_char", &[INTERVAL, TEXT], TEXT).stable(),
+            overload(195, "to_char", &[INT4, TEXT], TEXT).stable(),
+            overload(196, "to_char", &[INT8, TEXT], TEXT).stable(),
+            overload(197, "to_char", &[FLOAT4, TEXT], TEXT).stable(),
+            overload(198, "to_char", &[FLOAT8, TEXT], TEXT).stable(),
+            overload(199, "to_char", &[NUMERIC, TEXT], TEXT).stable(),
+        ],
+        |call, arguments| to_char(&arguments[0], format_pattern(arguments)?, call.context.zone()),
+    ),
+    overloaded(
+        "ToTimestamp",
+        &[
+            overload(200, "to_timestamp", &[FLOAT8], TIMESTAMPTZ),
+            overload(201, "to_timestamp", &[TEXT, TEXT], TIMESTAMPTZ).stable(),
+        ],
+        |call, arguments| {
+            Ok(Value::Timestamptz(match arguments {
+                [Value::Float8(seconds)] => extract::timestamptz_from_epoch(*seconds)?,
+                _ => pattern::to_timestamp(text(arguments, 0)?, format_pattern(arguments)?, call.context.zone())?,
+            }))
+        },
+    ),
+    overloaded("ToDate", &[overload(202, "to_date", &[TEXT, TEXT], DATE).stable()], |_, arguments| {
+        Ok(Value::Date(pattern::to_date(text(arguments, 0)?, format_pattern(arguments)?)?))
+    }),
+    overloaded("ToNumber", &[overload(203, "to_number", &[TEXT, TEXT], NUMERIC).stable()], |_, arguments| {
+        match format_pattern(arguments)? {
+            "" => Ok(Value::Null),
+            format => Ok(Value::Numeric(numeric::pattern::to_number(text(arguments, 0)?, format)?)),
+        }
+    }),
+    overloaded("JustifyDays", &[overload(204, "justify_days", &[INTERVAL], INTERVAL)], |_, arguments| {
+        Ok(Value::Interval(interval(arguments, 0)?.justify_days()?))
+    }),
+    overloaded("JustifyHours", &[overload(205, "justify_hours", &[INTERVAL], INTERVAL)], |_, arguments| {
+        Ok(Value::Interval(interval(arguments, 0)?.justify_hours()?))
+    }),
+    overloaded("JustifyInterval", &[overload(206, "justify_interval", &[INTERVAL], INTERVAL)], |_, arguments| {
+        Ok(Value::Interval(interval(arguments, 0)?.justify()?))
+    }),
+    overloaded(
+        "IsFinite",
+        &[
+            overload(207, "isfinite", &[DATE], BOOL),
+            overload(208, "isfinite", &[TIMESTAMP], BOOL),
+            overload(209, "isfinite", &[TIMESTAMPTZ], BOOL),
+            overload(210, "isfinite", &[INTERVAL], BOOL),
+        ],
+        |_, arguments| Ok(Value::Bool(extract::is_finite(&arguments[0]))),
+    ),
+    // `x AT TIME ZONE zone` as timezone(zone, x).
+    overloaded(
+        "AtTimeZone",
+        &[
+            overload(211, "timezone", &[TEXT, TIMESTAMP], TIMESTAMPTZ),
+            overload(212, "timezone", &[TEXT, TIMESTAMPTZ], TIMESTAMP),
+            overload(213, "timezone", &[TEXT, TIMETZ], TIMETZ).stable(),
+            overload(214, "timezone", &[INTERVAL, TIMESTAMP], TIMESTAMPTZ),
+            overload(215, "timezone", &[INTERVAL, TIMESTAMPTZ], TIMESTAMP),
+            overload(216, "timezone", &[INTERVAL, TIMETZ], TIMETZ),
+        ],
+        |call, arguments| at_time_zone(call, &arguments[0], &arguments[1]),
+    ),
+    overloaded(
+        "Overlaps",
+        &[
+            overload(217, "overlaps", &[TIMESTAMP, TIMESTAMP, TIMESTAMP, TIMESTAMP], BOOL).nullable(),
+            overload(218, "overlaps", &[TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ], BOOL).nullable(),
+        ],
+        |call, arguments| match arguments {
+            [a, b, c, d] => Ok(overlaps([a, b], [c, d])),
+            _ => Err(mismatch(call)),
+        },
+    ),
 ];
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let zone = call.context.zone();
-    let value = match (call.function, arguments) {
-        (F::ToChar | F::ToDate | F::ToTimestamp | F::ToNumber, [_, Value::Text(format)])
-            if format.len() > FORMAT_PATTERN_BYTES_MAX =>
-        {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "format pattern is too long")
-                .with_hint(format!("A pattern may have at most {FORMAT_PATTERN_BYTES_MAX} bytes.")));
-        }
-        (F::Extract, [field, value]) => {
-            let field = field.as_text().unwrap_or("");
-            extract::extract(field, value, zone)?.map_or(Value::Null, Value::Numeric)
-        }
-        (F::DatePart, [field, value]) => {
-            let field = field.as_text().unwrap_or("");
-            // Unlike `extract`, it takes a date for its midnight.
-            let value = match value {
-                Value::Date(days) => &Value::Timestamp(range::date_to_timestamp(*days)?),
-                other => other,
-            };
-            extract::extract(field, value, zone)?.map_or(Value::Null, |part| Value::Float8(part.to_f64()))
-        }
-        (F::DateTrunc, _) => date_trunc(call, arguments)?,
-        (F::DateBin, [Value::Interval(stride), Value::Timestamp(micros), Value::Timestamp(origin)]) => {
+fn interval(arguments: &[Value], position: usize) -> Result<&Interval> {
+    match arguments.get(position) {
+        Some(Value::Interval(value)) => Ok(value),
+        other => Err(mistyped("interval", position, other)),
+    }
+}
+
+/// The second argument, unless it is too long.
+fn format_pattern(arguments: &[Value]) -> Result<&str> {
+    let format = text(arguments, 1)?;
+    if format.len() > FORMAT_PATTERN_BYTES_MAX {
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "format pattern is too long")
+            .with_hint(format!("A pattern may have at most {FORMAT_PATTERN_BYTES_MAX} bytes.")));
+    }
+    Ok(format)
+}
+
+fn date_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    // Unlike `extract`, it takes a date for its midnight.
+    let value = match &arguments[1] {
+        Value::Date(days) => &Value::Timestamp(range::date_to_timestamp(*days)?),
+        other => other,
+    };
+    let part = extract::extract(text(arguments, 0)?, value, call.context.zone())?;
+    Ok(part.map_or(Value::Null, |part| Value::Float8(part.to_f64())))
+}
+
+fn date_bin(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let stride = interval(arguments, 0)?;
+    Ok(match arguments {
+        [_, Value::Timestamp(micros), Value::Timestamp(origin)] => {
             Value::Timestamp(arithmetic::bin(stride, *micros, *origin)?)
         }
-        (F::DateBin, [Value::Interval(stride), Value::Timestamptz(micros), Value::Timestamptz(origin)]) => {
+        [_, Value::Timestamptz(micros), Value::Timestamptz(origin)] => {
             Value::Timestamptz(arithmetic::bin(stride, *micros, *origin)?)
         }
-        (F::Age, _) => Value::Interval(age(call, arguments)?),
-        (F::MakeDate | F::MakeTime | F::MakeTimestamp | F::MakeTimestamptz, _) => make(call, arguments)?,
-        (F::MakeInterval, _) => Value::Interval(make_interval(arguments)?),
-        (F::ToTimestamp, [Value::Float8(seconds)]) => Value::Timestamptz(extract::timestamptz_from_epoch(*seconds)?),
-        (F::JustifyDays, [Value::Interval(interval)]) => Value::Interval(interval.justify_days()?),
-        (F::JustifyHours, [Value::Interval(interval)]) => Value::Interval(interval.justify_hours()?),
-        (F::JustifyInterval, [Value::Interval(interval)]) => Value::Interval(interval.justify()?),
-        (F::IsFinite, [value]) => Value::Bool(extract::is_finite(value)),
-        (F::AtTimeZone, [to, value]) => at_time_zone(call, to, value)?,
-        (F::Overlaps, [a, b, c, d]) => overlaps([a, b], [c, d]),
-        (F::ToTimestamp, [Value::Text(text), Value::Text(format)]) => {
-            Value::Timestamptz(pattern::to_timestamp(text, format, zone)?)
-        }
-        (F::ToDate, [Value::Text(text), Value::Text(format)]) => Value::Date(pattern::to_date(text, format)?),
-        (F::ToChar, [value, Value::Text(format)]) => to_char(value, format, zone)?,
-        (F::ToNumber, [_, Value::Text(format)]) if format.is_empty() => Value::Null,
-        (F::ToNumber, [Value::Text(text), Value::Text(format)]) => {
-            Value::Numeric(numeric::pattern::to_number(text, format)?)
-        }
-        _ => return now(call, arguments),
-    };
-    Ok(Some(value))
+        _ => return Err(mismatch(call)),
+    })
 }
 
 /// `to_char`. The infinities of time have no fields and give NULL.
@@ -162,30 +281,17 @@ fn to_char(value: &Value, format: &str, zone: &Zone) -> Result<Value> {
     Ok(written.map_or(Value::Null, Value::text))
 }
 
-/// The functions that tell the time.
-fn now(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let context = call.context;
-    let now = context.transaction_timestamp();
-    let local = || range::timestamptz_to_timestamp(now, context.zone());
-    let value = match call.function {
-        F::Now => Value::Timestamptz(now),
-        F::StatementTimestamp => Value::Timestamptz(context.statement_timestamp()),
-        F::ClockTimestamp => Value::Timestamptz(context.clock_timestamp()),
-        F::TimeOfDay => {
-            let value = Value::Timestamptz(context.clock_timestamp());
-            to_char(&value, "Dy Mon DD HH24:MI:SS.US YYYY TZ", context.zone())?
-        }
-        F::CurrentDate => Value::Date(range::timestamp_to_date(local()?)),
-        F::CurrentTime => Value::Timetz(local()?.rem_euclid(MICROS_PER_DAY), -context.zone().offset_at(now)),
-        F::LocalTime => Value::Time(local()?.rem_euclid(MICROS_PER_DAY)),
-        F::LocalTimestamp => Value::Timestamp(local()?),
-        _ => return Ok(None),
-    };
-    let digits = match arguments {
-        [] => return Ok(Some(value)),
-        _ => integer(arguments, 0)?,
-    };
-    range::round_fraction(value, digits.clamp(0, 6) as u32).map(Some)
+/// The start of the transaction in the session's zone.
+fn local_now(call: &Call<'_>) -> Result<i64> {
+    range::timestamptz_to_timestamp(call.context.transaction_timestamp(), call.context.zone())
+}
+
+/// A time with the precision that the only argument asks for, if there is one.
+fn rounded(value: Value, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [] => Ok(value),
+        _ => range::round_fraction(value, integer(arguments, 0)?.clamp(0, 6) as u32),
+    }
 }
 
 fn date_trunc(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -216,30 +322,24 @@ fn age(call: &Call<'_>, arguments: &[Value]) -> Result<Interval> {
     match arguments {
         [later, earlier] => arithmetic::age(local(later)?, local(earlier)?),
         _ => {
-            let now = range::timestamptz_to_timestamp(call.context.transaction_timestamp(), zone)?;
+            let now = local_now(call)?;
             arithmetic::age(now - now.rem_euclid(MICROS_PER_DAY), local(&arguments[0])?)
         }
     }
 }
 
-/// make_date and its kin; the number of fields is the signature's.
-fn make(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let number = |position: usize| integer(arguments, position).map(|number| number as i32);
-    let seconds = |position: usize| match arguments.get(position) {
-        Some(Value::Float8(seconds)) => Ok(*seconds),
-        other => Err(Error::internal(format!("seconds are {other:?}"))),
-    };
-    if call.function == F::MakeTime {
-        return parse::make_time(number(0)?, number(1)?, seconds(2)?).map(Value::Time);
-    }
-    let date = (number(0)?, number(1)?, number(2)?);
-    if call.function == F::MakeDate {
-        return parse::make_date(date.0, date.1, date.2).map(Value::Date);
-    }
-    let local = parse::make_timestamp(date, number(3)?, number(4)?, seconds(5)?)?;
-    if call.function == F::MakeTimestamp {
-        return Ok(Value::Timestamp(local));
-    }
+/// A year, month, day, hour or minute.
+fn field(arguments: &[Value], position: usize) -> Result<i32> {
+    Ok(integer(arguments, position)? as i32)
+}
+
+fn make_timestamp(arguments: &[Value]) -> Result<i64> {
+    let date = (field(arguments, 0)?, field(arguments, 1)?, field(arguments, 2)?);
+    parse::make_timestamp(date, field(arguments, 3)?, field(arguments, 4)?, float8(arguments, 5)?)
+}
+
+fn make_timestamptz(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let local = make_timestamp(arguments)?;
     let zone = match arguments.get(6) {
         Some(_) => parse::zone_or_offset(text(arguments, 6)?)?,
         None => *call.context.zone(),

@@ -18,8 +18,8 @@ use crate::{
     sql::expr::function::Function as F,
 };
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
+/// `None` if the operator does not take these values.
+pub(super) fn operate(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
     match (call.function, arguments) {
         (F::Add, [left, right]) => match add(call, left, right)? {
             Some(sum) => Ok(Some(sum)),

@@ -2,13 +2,12 @@
 //!
 //! The first argument names the operator or function, which the binder has already found for these types.
 
-use super::{Call, boolean, text};
+use super::{Call, boolean, strings, text};
 use crate::{
     base::{types::DataType, value::Value},
     error::{Error, Result},
     sql::expr::{
-        function::{self, Function},
-        functions, operator,
+        function, functions, operator,
         registry::{Entry, internal},
     },
 };
@@ -46,7 +45,7 @@ fn variadic(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let resolved = function::resolve(text(arguments, 0)?, &types)?;
     let elements = match array {
         Value::Array(array) => &array.values[..],
-        _ if resolved.function == Function::Format => &[],
+        _ if resolved.function.is(&strings::FORMAT) => &[],
         _ => return Ok(Value::Null),
     };
     let values = [fixed, elements].concat();

@@ -3,7 +3,7 @@
 use super::{
     Call,
     arithmetic::{float, narrow, small_whole},
-    integer,
+    float8, integer, mistyped,
 };
 use crate::{
     base::{
@@ -15,207 +15,273 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         evaluate::{float_overflow, float_underflow, out_of_range},
-        function::Function as F,
-        kinds::{COMPATIBLE, FLOAT4, FLOAT8, INT2, INT4, INT8, NUMERIC},
-        resolve::{Signature, signature},
+        kinds::{COMPATIBLE, FLOAT8, INT4, INT8, NUMERIC},
+        registry::{Entry, overload, overloaded, symbol},
     },
 };
+use std::{cmp::Ordering, ops::RangeInclusive};
 
-/// Functions of this file.
-pub const SIGNATURES: &[Signature<F>] = &[
-    signature("abs", F::Absolute, &[INT2], INT2),
-    signature("abs", F::Absolute, &[INT4], INT4),
-    signature("abs", F::Absolute, &[INT8], INT8),
-    signature("abs", F::Absolute, &[FLOAT4], FLOAT4),
-    signature("abs", F::Absolute, &[FLOAT8], FLOAT8),
-    signature("abs", F::Absolute, &[NUMERIC], NUMERIC),
-    signature("ceil", F::Ceiling, &[FLOAT8], FLOAT8),
-    signature("ceil", F::Ceiling, &[NUMERIC], NUMERIC),
-    signature("ceiling", F::Ceiling, &[FLOAT8], FLOAT8),
-    signature("ceiling", F::Ceiling, &[NUMERIC], NUMERIC),
-    signature("floor", F::Floor, &[FLOAT8], FLOAT8),
-    signature("floor", F::Floor, &[NUMERIC], NUMERIC),
-    signature("round", F::Round, &[FLOAT8], FLOAT8),
-    signature("round", F::Round, &[NUMERIC], NUMERIC),
-    signature("round", F::Round, &[NUMERIC, INT4], NUMERIC),
-    signature("trunc", F::Truncate, &[FLOAT8], FLOAT8),
-    signature("trunc", F::Truncate, &[NUMERIC], NUMERIC),
-    signature("trunc", F::Truncate, &[NUMERIC, INT4], NUMERIC),
-    signature("mod", F::Modulo, &[INT2, INT2], INT2),
-    signature("mod", F::Modulo, &[INT4, INT4], INT4),
-    signature("mod", F::Modulo, &[INT8, INT8], INT8),
-    signature("mod", F::Modulo, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("div", F::IntegerDivide, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("power", F::Power, &[FLOAT8, FLOAT8], FLOAT8),
-    signature("power", F::Power, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("pow", F::Power, &[FLOAT8, FLOAT8], FLOAT8),
-    signature("pow", F::Power, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("sqrt", F::SquareRoot, &[FLOAT8], FLOAT8),
-    signature("sqrt", F::SquareRoot, &[NUMERIC], NUMERIC),
-    signature("cbrt", F::CubeRoot, &[FLOAT8], FLOAT8),
-    signature("exp", F::Exponential, &[FLOAT8], FLOAT8),
-    signature("exp", F::Exponential, &[NUMERIC], NUMERIC),
-    signature("ln", F::NaturalLogarithm, &[FLOAT8], FLOAT8),
-    signature("ln", F::NaturalLogarithm, &[NUMERIC], NUMERIC),
-    signature("log", F::Logarithm, &[FLOAT8], FLOAT8),
-    signature("log", F::Logarithm, &[NUMERIC], NUMERIC),
-    signature("log", F::Logarithm, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("log10", F::Logarithm, &[FLOAT8], FLOAT8),
-    signature("log10", F::Logarithm, &[NUMERIC], NUMERIC),
-    signature("sign", F::Sign, &[FLOAT8], FLOAT8),
-    signature("sign", F::Sign, &[NUMERIC], NUMERIC),
-    signature("pi", F::Pi, &[], FLOAT8),
-    signature("degrees", F::Degrees, &[FLOAT8], FLOAT8),
-    signature("radians", F::Radians, &[FLOAT8], FLOAT8),
-    signature("sin", F::Sine, &[FLOAT8], FLOAT8),
-    signature("cos", F::Cosine, &[FLOAT8], FLOAT8),
-    signature("tan", F::Tangent, &[FLOAT8], FLOAT8),
-    signature("cot", F::Cotangent, &[FLOAT8], FLOAT8),
-    signature("asin", F::ArcSine, &[FLOAT8], FLOAT8),
-    signature("acos", F::ArcCosine, &[FLOAT8], FLOAT8),
-    signature("atan", F::ArcTangent, &[FLOAT8], FLOAT8),
-    signature("atan2", F::ArcTangent2, &[FLOAT8, FLOAT8], FLOAT8),
-    signature("sinh", F::HyperbolicSine, &[FLOAT8], FLOAT8),
-    signature("cosh", F::HyperbolicCosine, &[FLOAT8], FLOAT8),
-    signature("tanh", F::HyperbolicTangent, &[FLOAT8], FLOAT8),
-    signature("asinh", F::HyperbolicArcSine, &[FLOAT8], FLOAT8),
-    signature("acosh", F::HyperbolicArcCosine, &[FLOAT8], FLOAT8),
-    signature("atanh", F::HyperbolicArcTangent, &[FLOAT8], FLOAT8),
-    signature("random", F::Random, &[], FLOAT8).volatile(),
-    signature("gcd", F::GreatestCommonDivisor, &[INT4, INT4], INT4),
-    signature("gcd", F::GreatestCommonDivisor, &[INT8, INT8], INT8),
-    signature("gcd", F::GreatestCommonDivisor, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("lcm", F::LeastCommonMultiple, &[INT4, INT4], INT4),
-    signature("lcm", F::LeastCommonMultiple, &[INT8, INT8], INT8),
-    signature("lcm", F::LeastCommonMultiple, &[NUMERIC, NUMERIC], NUMERIC),
-    signature("factorial", F::Factorial, &[INT8], NUMERIC),
-    signature("width_bucket", F::WidthBucket, &[FLOAT8, FLOAT8, FLOAT8, INT4], INT4),
-    signature("width_bucket", F::WidthBucket, &[NUMERIC, NUMERIC, NUMERIC, INT4], INT4),
-    signature("scale", F::Scale, &[NUMERIC], INT4),
-    signature("min_scale", F::MinimalScale, &[NUMERIC], INT4),
-    signature("trim_scale", F::TrimScale, &[NUMERIC], NUMERIC),
-    signature("greatest", F::Greatest, &[COMPATIBLE], COMPATIBLE).variadic().nullable(),
-    signature("least", F::Least, &[COMPATIBLE], COMPATIBLE).variadic().nullable(),
+pub(crate) static CEILING: Entry = overloaded(
+    "Ceiling",
+    &[
+        overload(6, "ceil", &[FLOAT8], FLOAT8),
+        overload(7, "ceil", &[NUMERIC], NUMERIC),
+        overload(8, "ceiling", &[FLOAT8], FLOAT8),
+        overload(9, "ceiling", &[NUMERIC], NUMERIC),
+    ],
+    |_, arguments| on_number(arguments, Numeric::ceiling, |x| Ok(x.ceil())),
+);
+
+pub(crate) static FLOOR: Entry = overloaded(
+    "Floor",
+    &[overload(10, "floor", &[FLOAT8], FLOAT8), overload(11, "floor", &[NUMERIC], NUMERIC)],
+    |_, arguments| on_number(arguments, Numeric::floor, |x| Ok(x.floor())),
+);
+
+pub(crate) static ROUND: Entry = overloaded(
+    "Round",
+    &[
+        overload(12, "round", &[FLOAT8], FLOAT8),
+        overload(13, "round", &[NUMERIC], NUMERIC),
+        overload(14, "round", &[NUMERIC, INT4], NUMERIC),
+    ],
+    |_, arguments| on_number(arguments, |number| number.round(wanted_scale(arguments)), |x| Ok(x.round_ties_even())),
+);
+
+pub(crate) static TRUNCATE: Entry = overloaded(
+    "Truncate",
+    &[
+        overload(15, "trunc", &[FLOAT8], FLOAT8),
+        overload(16, "trunc", &[NUMERIC], NUMERIC),
+        overload(17, "trunc", &[NUMERIC, INT4], NUMERIC),
+    ],
+    |_, arguments| on_number(arguments, |number| number.truncate(wanted_scale(arguments)), |x| Ok(x.trunc())),
+);
+
+pub(crate) static SQUARE_ROOT: Entry = overloaded(
+    "SquareRoot",
+    &[
+        overload(27, "sqrt", &[FLOAT8], FLOAT8),
+        overload(28, "sqrt", &[NUMERIC], NUMERIC),
+        symbol(106, "|/", &[FLOAT8], FLOAT8),
+    ],
+    |_, arguments| on_number(arguments, Numeric::square_root, square_root),
+);
+
+pub(crate) const GREATEST: Entry = overloaded(
+    "Greatest",
+    &[overload(71, "greatest", &[COMPATIBLE], COMPATIBLE).variadic().nullable()],
+    |call, arguments| Ok(extreme(call, arguments, Ordering::Greater)),
+);
+
+pub(crate) const LEAST: Entry = overloaded(
+    "Least",
+    &[overload(72, "least", &[COMPATIBLE], COMPATIBLE).variadic().nullable()],
+    |call, arguments| Ok(extreme(call, arguments, Ordering::Less)),
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    GREATEST,
+    LEAST,
+    overloaded("IntegerDivide", &[overload(22, "div", &[NUMERIC, NUMERIC], NUMERIC)], |_, arguments| {
+        numeric(arguments, 0)?.divide_whole(numeric(arguments, 1)?).map(Value::Numeric)
+    }),
+    overloaded(
+        "Power",
+        &[
+            overload(23, "power", &[FLOAT8, FLOAT8], FLOAT8),
+            overload(24, "power", &[NUMERIC, NUMERIC], NUMERIC),
+            overload(25, "pow", &[FLOAT8, FLOAT8], FLOAT8),
+            overload(26, "pow", &[NUMERIC, NUMERIC], NUMERIC),
+            symbol(104, "^", &[FLOAT8, FLOAT8], FLOAT8),
+            symbol(105, "^", &[NUMERIC, NUMERIC], NUMERIC),
+        ],
+        |_, arguments| {
+            on_number(arguments, |number| number.power(numeric(arguments, 1)?), |x| power(x, float8(arguments, 1)?))
+        },
+    ),
+    overloaded(
+        "CubeRoot",
+        &[overload(29, "cbrt", &[FLOAT8], FLOAT8), symbol(107, "||/", &[FLOAT8], FLOAT8)],
+        |_, arguments| on_float(arguments, f64::cbrt),
+    ),
+    overloaded(
+        "Exponential",
+        &[overload(30, "exp", &[FLOAT8], FLOAT8), overload(31, "exp", &[NUMERIC], NUMERIC)],
+        |_, arguments| on_number(arguments, Numeric::exponential, exponential),
+    ),
+    overloaded(
+        "NaturalLogarithm",
+        &[overload(32, "ln", &[FLOAT8], FLOAT8), overload(33, "ln", &[NUMERIC], NUMERIC)],
+        |_, arguments| on_number(arguments, Numeric::natural_logarithm, |x| Ok(logarithm(x)?.ln())),
+    ),
+    // log(x) base 10, or log(b, x).
+    overloaded(
+        "Logarithm",
+        &[
+            overload(34, "log", &[FLOAT8], FLOAT8),
+            overload(35, "log", &[NUMERIC], NUMERIC),
+            overload(36, "log", &[NUMERIC, NUMERIC], NUMERIC),
+            overload(37, "log10", &[FLOAT8], FLOAT8),
+            overload(38, "log10", &[NUMERIC], NUMERIC),
+        ],
+        |_, arguments| match arguments {
+            [Value::Numeric(base), Value::Numeric(number)] => number.logarithm(base).map(Value::Numeric),
+            _ => on_number(arguments, |number| number.logarithm(&Numeric::from(10)), |x| Ok(logarithm(x)?.log10())),
+        },
+    ),
+    overloaded(
+        "Sign",
+        &[overload(39, "sign", &[FLOAT8], FLOAT8), overload(40, "sign", &[NUMERIC], NUMERIC)],
+        |_, arguments| {
+            on_number(
+                arguments,
+                |number| Ok(if number.is_nan() { Numeric::NaN } else { Numeric::from(i64::from(number.sign())) }),
+                |x| Ok(f64::from(i8::from(x > 0.0) - i8::from(x < 0.0))),
+            )
+        },
+    ),
+    overloaded("Pi", &[overload(41, "pi", &[], FLOAT8)], |_, _| Ok(Value::Float8(std::f64::consts::PI))),
+    overloaded("Degrees", &[overload(42, "degrees", &[FLOAT8], FLOAT8)], |_, arguments| {
+        float8(arguments, 0).and_then(|x| checked(x.to_degrees(), x)).map(Value::Float8)
+    }),
+    overloaded("Radians", &[overload(43, "radians", &[FLOAT8], FLOAT8)], |_, arguments| {
+        let x = float8(arguments, 0)?;
+        if x != 0.0 && x.to_radians() == 0.0 { Err(float_underflow()) } else { Ok(Value::Float8(x.to_radians())) }
+    }),
+    overloaded("Sine", &[overload(44, "sin", &[FLOAT8], FLOAT8)], |_, arguments| within(arguments, FINITE, f64::sin)),
+    overloaded("Cosine", &[overload(45, "cos", &[FLOAT8], FLOAT8)], |_, arguments| within(arguments, FINITE, f64::cos)),
+    overloaded("Tangent", &[overload(46, "tan", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, FINITE, f64::tan)
+    }),
+    overloaded("Cotangent", &[overload(47, "cot", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, FINITE, |x| 1.0 / x.tan())
+    }),
+    overloaded("ArcSine", &[overload(48, "asin", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, -1.0..=1.0, f64::asin)
+    }),
+    overloaded("ArcCosine", &[overload(49, "acos", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, -1.0..=1.0, f64::acos)
+    }),
+    overloaded("ArcTangent", &[overload(50, "atan", &[FLOAT8], FLOAT8)], |_, arguments| on_float(arguments, f64::atan)),
+    overloaded("ArcTangent2", &[overload(51, "atan2", &[FLOAT8, FLOAT8], FLOAT8)], |_, arguments| {
+        Ok(Value::Float8(float8(arguments, 0)?.atan2(float8(arguments, 1)?)))
+    }),
+    overloaded("HyperbolicSine", &[overload(52, "sinh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        on_float(arguments, f64::sinh)
+    }),
+    overloaded("HyperbolicCosine", &[overload(53, "cosh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        on_float(arguments, f64::cosh)
+    }),
+    overloaded("HyperbolicTangent", &[overload(54, "tanh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        on_float(arguments, f64::tanh)
+    }),
+    overloaded("HyperbolicArcSine", &[overload(55, "asinh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        on_float(arguments, |x| inverse_hyperbolic(x, f64::asinh))
+    }),
+    overloaded("HyperbolicArcCosine", &[overload(56, "acosh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, 1.0..=f64::INFINITY, |x| inverse_hyperbolic(x, f64::acosh))
+    }),
+    overloaded("HyperbolicArcTangent", &[overload(57, "atanh", &[FLOAT8], FLOAT8)], |_, arguments| {
+        within(arguments, -1.0..=1.0, f64::atanh)
+    }),
+    overloaded("Random", &[overload(58, "random", &[], FLOAT8).volatile()], |call, _| {
+        Ok(Value::Float8((call.context.draw() as u64 >> 11) as f64 / (1_u64 << 53) as f64))
+    }),
+    overloaded(
+        "GreatestCommonDivisor",
+        &[
+            overload(59, "gcd", &[INT4, INT4], INT4),
+            overload(60, "gcd", &[INT8, INT8], INT8),
+            overload(61, "gcd", &[NUMERIC, NUMERIC], NUMERIC),
+        ],
+        |call, arguments| divisor(call, arguments, false),
+    ),
+    overloaded(
+        "LeastCommonMultiple",
+        &[
+            overload(62, "lcm", &[INT4, INT4], INT4),
+            overload(63, "lcm", &[INT8, INT8], INT8),
+            overload(64, "lcm", &[NUMERIC, NUMERIC], NUMERIC),
+        ],
+        |call, arguments| divisor(call, arguments, true),
+    ),
+    overloaded("Factorial", &[overload(65, "factorial", &[INT8], NUMERIC)], |_, arguments| {
+        Ok(Value::Numeric(factorial(integer(arguments, 0)?)?))
+    }),
+    overloaded(
+        "WidthBucket",
+        &[
+            overload(66, "width_bucket", &[FLOAT8, FLOAT8, FLOAT8, INT4], INT4),
+            overload(67, "width_bucket", &[NUMERIC, NUMERIC, NUMERIC, INT4], INT4),
+        ],
+        |_, arguments| width_bucket(arguments),
+    ),
+    overloaded("Scale", &[overload(68, "scale", &[NUMERIC], INT4)], |_, arguments| {
+        numeric(arguments, 0).map(|number| finite_or_null(number, number.scale()))
+    }),
+    overloaded("MinimalScale", &[overload(69, "min_scale", &[NUMERIC], INT4)], |_, arguments| {
+        numeric(arguments, 0).map(|number| finite_or_null(number, number.minimum_scale()))
+    }),
+    overloaded("TrimScale", &[overload(70, "trim_scale", &[NUMERIC], NUMERIC)], |_, arguments| {
+        Ok(Value::Numeric(numeric(arguments, 0)?.trim_scale()))
+    }),
 ];
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let value = match (call.function, arguments) {
-        (F::Pi, _) => Value::Float8(std::f64::consts::PI),
-        (F::Random, _) => Value::Float8((call.context.draw() as u64 >> 11) as f64 / (1_u64 << 53) as f64),
-        (F::Factorial, _) => Value::Numeric(factorial(integer(arguments, 0)?)?),
-        (F::Greatest | F::Least, _) => extreme(call, arguments),
-        (F::WidthBucket, _) => width_bucket(arguments)?,
-        (F::GreatestCommonDivisor | F::LeastCommonMultiple, [left, right]) => divisor(call, left, right)?,
-        (_, [Value::Numeric(number), rest @ ..]) => match on_numeric(call.function, number, rest)? {
-            Some(value) => value,
-            None => return Ok(None),
-        },
-        (_, [Value::Float8(number), rest @ ..]) => match on_float(call.function, *number, rest)? {
-            Some(value) => value,
-            None => return Ok(None),
-        },
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
+const FINITE: RangeInclusive<f64> = f64::MIN..=f64::MAX;
+
+fn numeric(arguments: &[Value], position: usize) -> Result<&Numeric> {
+    match arguments.get(position) {
+        Some(Value::Numeric(value)) => Ok(value),
+        other => Err(mistyped("numeric", position, other)),
+    }
 }
 
-fn on_numeric(function: F, number: &Numeric, rest: &[Value]) -> Result<Option<Value>> {
-    let second = match rest.first() {
-        Some(Value::Numeric(second)) => Some(second),
-        _ => None,
-    };
-    // Far beyond the format nothing changes any more.
-    let scale = rest.first().and_then(Value::as_integer).unwrap_or(0).clamp(-200_000, 20_000);
-    let result = match (function, second) {
-        (F::Ceiling, None) => number.ceiling()?,
-        (F::Floor, None) => number.floor()?,
-        (F::Round, None) => number.round(scale)?,
-        (F::Truncate, None) => number.truncate(scale)?,
-        (F::IntegerDivide, Some(other)) => number.divide_whole(other)?,
-        (F::Power, Some(exponent)) => number.power(exponent)?,
-        (F::SquareRoot, None) => number.square_root()?,
-        (F::Exponential, None) => number.exponential()?,
-        (F::NaturalLogarithm, None) => number.natural_logarithm()?,
-        (F::Logarithm, None) => number.logarithm(&Numeric::from(10))?,
-        (F::Logarithm, Some(argument)) => argument.logarithm(number)?,
-        (F::Sign, None) if number.is_nan() => Numeric::NaN,
-        (F::Sign, None) => Numeric::from(i64::from(number.sign())),
-        (F::TrimScale, None) => number.trim_scale(),
-        (F::Scale, None) => return Ok(Some(finite_or_null(number, number.scale()))),
-        (F::MinimalScale, None) => return Ok(Some(finite_or_null(number, number.minimum_scale()))),
-        _ => return Ok(None),
-    };
-    Ok(Some(Value::Numeric(result)))
+/// A function whose result has the type of its first argument, numeric or float8.
+fn on_number(
+    arguments: &[Value],
+    of_numeric: impl FnOnce(&Numeric) -> Result<Numeric>,
+    of_float: impl FnOnce(f64) -> Result<f64>,
+) -> Result<Value> {
+    match arguments.first() {
+        Some(Value::Numeric(number)) => of_numeric(number).map(Value::Numeric),
+        _ => of_float(float8(arguments, 0)?).map(Value::Float8),
+    }
+}
+
+fn on_float(arguments: &[Value], compute: impl FnOnce(f64) -> f64) -> Result<Value> {
+    Ok(Value::Float8(compute(float8(arguments, 0)?)))
+}
+
+/// A function that is defined only within a range, and for NaN.
+fn within(arguments: &[Value], domain: RangeInclusive<f64>, compute: impl FnOnce(f64) -> f64) -> Result<Value> {
+    let x = float8(arguments, 0)?;
+    if !domain.contains(&x) && !x.is_nan() {
+        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range"));
+    }
+    Ok(Value::Float8(compute(x)))
+}
+
+/// The standard library's asinh and acosh overflow for large arguments, where both equal ln(2x).
+fn inverse_hyperbolic(x: f64, standard: impl FnOnce(f64) -> f64) -> f64 {
+    if x.abs() > 1e150 { (x.abs().ln() + std::f64::consts::LN_2).copysign(x) } else { standard(x) }
+}
+
+/// The second argument of round and trunc. Far beyond the format nothing changes any more.
+fn wanted_scale(arguments: &[Value]) -> i64 {
+    arguments.get(1).and_then(Value::as_integer).unwrap_or(0).clamp(-200_000, 20_000)
+}
+
+fn square_root(x: f64) -> Result<f64> {
+    if x < 0.0 {
+        let message = "cannot take square root of a negative number";
+        return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_POWER_FUNCTION, message));
+    }
+    Ok(x.sqrt())
 }
 
 fn finite_or_null(number: &Numeric, scale: i64) -> Value {
     if number.is_nan() || number.is_infinite() { Value::Null } else { Value::Int4(scale as i32) }
-}
-
-fn on_float(function: F, x: f64, rest: &[Value]) -> Result<Option<Value>> {
-    let second = match rest.first() {
-        Some(Value::Float8(second)) => *second,
-        _ => 0.0,
-    };
-    let result = match function {
-        F::Ceiling => x.ceil(),
-        F::Floor => x.floor(),
-        F::Round => x.round_ties_even(),
-        F::Truncate => x.trunc(),
-        F::Sign => f64::from(i8::from(x > 0.0) - i8::from(x < 0.0)),
-        F::Degrees => checked(x.to_degrees(), x)?,
-        F::Radians if x != 0.0 && x.to_radians() == 0.0 => return Err(float_underflow()),
-        F::Radians => x.to_radians(),
-        F::Power => power(x, second)?,
-        F::SquareRoot if x < 0.0 => {
-            let message = "cannot take square root of a negative number";
-            return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_POWER_FUNCTION, message));
-        }
-        F::SquareRoot => x.sqrt(),
-        F::CubeRoot => x.cbrt(),
-        F::Exponential => exponential(x)?,
-        F::NaturalLogarithm => logarithm(x)?.ln(),
-        F::Logarithm => logarithm(x)?.log10(),
-        F::ArcTangent2 => x.atan2(second),
-        _ => match trigonometric(function, x)? {
-            Some(result) => result,
-            None => return Ok(None),
-        },
-    };
-    Ok(Some(Value::Float8(result)))
-}
-
-/// `None` for any other function.
-fn trigonometric(function: F, x: f64) -> Result<Option<f64>> {
-    let periodic = matches!(function, F::Sine | F::Cosine | F::Tangent | F::Cotangent);
-    let bounded = matches!(function, F::ArcSine | F::ArcCosine | F::HyperbolicArcTangent);
-    let outside = (periodic && x.is_infinite())
-        || (bounded && !(-1.0..=1.0).contains(&x) && !x.is_nan())
-        || (function == F::HyperbolicArcCosine && x < 1.0);
-    if outside {
-        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range"));
-    }
-    Ok(Some(match function {
-        F::Sine => x.sin(),
-        F::Cosine => x.cos(),
-        F::Tangent => x.tan(),
-        F::Cotangent => 1.0 / x.tan(),
-        F::ArcSine => x.asin(),
-        F::ArcCosine => x.acos(),
-        F::ArcTangent => x.atan(),
-        F::HyperbolicSine => x.sinh(),
-        F::HyperbolicCosine => x.cosh(),
-        F::HyperbolicTangent => x.tanh(),
-        // The standard library's formulas overflow for large arguments, where both equal ln(2x).
-        F::HyperbolicArcSine | F::HyperbolicArcCosine if x.abs() > 1e150 => {
-            (x.abs().ln() + std::f64::consts::LN_2).copysign(x)
-        }
-        F::HyperbolicArcSine => x.asinh(),
-        F::HyperbolicArcCosine => x.acosh(),
-        F::HyperbolicArcTangent => x.atanh(),
-        _ => return Ok(None),
-    }))
 }
 
 fn checked(result: f64, input: f64) -> Result<f64> {
@@ -255,27 +321,20 @@ fn power(x: f64, exponent: f64) -> Result<f64> {
 }
 
 /// GREATEST and LEAST: NULLs do not take part.
-fn extreme(call: &Call<'_>, arguments: &[Value]) -> Value {
+fn extreme(call: &Call<'_>, arguments: &[Value], wanted: Ordering) -> Value {
     let known = arguments.iter().filter(|value| !value.is_null());
-    let by = |a: &&Value, b: &&Value| a.compare_as(b, call.result);
-    let found = if call.function == F::Greatest {
-        known.reduce(|best, value| if by(&value, &best).is_gt() { value } else { best })
-    } else {
-        known.reduce(|best, value| if by(&value, &best).is_lt() { value } else { best })
-    };
+    let found = known.reduce(|best, value| if value.compare_as(best, call.result) == wanted { value } else { best });
     found.cloned().unwrap_or(Value::Null)
 }
 
-fn divisor(call: &Call<'_>, left: &Value, right: &Value) -> Result<Value> {
-    let least_multiple = call.function == F::LeastCommonMultiple;
-    if let (Value::Numeric(a), Value::Numeric(b)) = (left, right) {
+fn divisor(call: &Call<'_>, arguments: &[Value], least_multiple: bool) -> Result<Value> {
+    if let [Value::Numeric(a), Value::Numeric(b)] = arguments {
         return Ok(Value::Numeric(match least_multiple {
             true => a.least_common_multiple(b)?,
             false => a.greatest_common_divisor(b),
         }));
     }
-    let (a, b) =
-        (i128::from(integer(std::slice::from_ref(left), 0)?), i128::from(integer(std::slice::from_ref(right), 0)?));
+    let (a, b) = (i128::from(integer(arguments, 0)?), i128::from(integer(arguments, 1)?));
     let (mut larger, mut smaller) = (a.abs(), b.abs());
     while smaller != 0 {
         (larger, smaller) = (smaller, larger % smaller);

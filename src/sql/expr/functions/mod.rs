@@ -1,4 +1,4 @@
-//! Scalar functions by theme. Each file has a table of signatures for the binder and the code that computes them.
+//! Scalar functions by theme. Each file has entries of the [`registry`](super::registry), and the code that they share.
 //!
 //! Functions here work on single values; those worth a typed loop over a column have one in [`mod@super::evaluate`].
 //! Arguments have the types of the signature that the binder chose; a value of another type is a bug of the server and
@@ -11,7 +11,6 @@ pub(crate) mod backend;
 pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
-pub mod catalog;
 pub(crate) mod citext;
 pub(crate) mod crypto;
 pub(crate) mod current_of;
@@ -27,7 +26,6 @@ pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub mod quote;
-pub(crate) mod reflection;
 pub mod regexp;
 pub(crate) mod routines;
 pub(crate) mod row_identity;
@@ -40,7 +38,6 @@ pub mod strings;
 pub(crate) mod subquery;
 pub(crate) mod text_search;
 pub(crate) mod transactions;
-pub(crate) mod type_facts;
 pub(crate) mod unicode;
 pub(crate) mod user_types;
 
@@ -77,33 +74,13 @@ pub(crate) struct Scratch {
 
 /// Computes a function. Strict functions do not get NULLs.
 pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let themes = [
-        arithmetic::call,
-        strings::call,
-        math::call,
-        datetime::call,
-        datetime_operators::call,
-        session::call,
-        catalog::call,
-        arrays::call,
-        quote::call,
-        bytes::call,
-        regexp::call,
-    ];
     // One pass over the arguments and the result. A function that does more, or goes through an array, charges that itself.
     fiber::charge(100 + arguments.iter().map(flat_bytes).sum::<usize>());
-    if let Some(entry) = call.function.entry() {
-        let Kernel::Scalar(run) = entry.kernel else {
-            return Err(Error::unsupported(format_args!("{} in this clause", entry.signature.name)));
-        };
-        return run(call, arguments).and_then(checked);
-    }
-    for theme in themes {
-        if let Some(value) = theme(call, arguments)? {
-            return checked(value);
-        }
-    }
-    Err(Error::internal(format!("{:?} cannot be computed on {:?}", call.function, call.types)))
+    let entry = call.function.implementation();
+    let Kernel::Scalar(run) = entry.kernel else {
+        return Err(Error::unsupported(format_args!("{} in this clause", entry.signature.name)));
+    };
+    run(call, arguments).and_then(checked)
 }
 
 fn checked(value: Value) -> Result<Value> {
@@ -166,6 +143,19 @@ pub(crate) fn boolean(arguments: &[Value], position: usize) -> Result<bool> {
         Some(Value::Bool(value)) => Ok(*value),
         other => Err(mistyped("bool", position, other)),
     }
+}
+
+/// An argument that the signature says is float8.
+fn float8(arguments: &[Value], position: usize) -> Result<f64> {
+    match arguments.get(position) {
+        Some(Value::Float8(value)) => Ok(*value),
+        other => Err(mistyped("float8", position, other)),
+    }
+}
+
+/// The error for arguments that fit no signature of the function.
+fn mismatch(call: &Call<'_>) -> Error {
+    Error::internal(format!("{:?} cannot be computed on {:?}", call.function, call.types))
 }
 
 fn mistyped(expected: &str, position: usize, found: Option<&Value>) -> Error {

@@ -1,4 +1,4 @@
-//! Quoting for SQL text. Their signatures stand with the other string functions.
+//! Quoting for SQL text.
 
 use super::{Call, boolean, check_length, text};
 use crate::{
@@ -9,26 +9,49 @@ use crate::{
         value::{ArrayBuilder, Value},
     },
     error::{Error, Result},
-    sql::expr::{convert::convert, function::Function as F},
+    sql::expr::{
+        convert::convert,
+        kinds::{ANY, BOOL, TEXT, TEXT_ARRAY},
+        registry::{Entry, overload, overloaded},
+    },
 };
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let value = match call.function {
-        F::QuoteIdentifier => Value::text(identifier(checked(text(arguments, 0)?)?)),
-        F::QuoteLiteral | F::QuoteNullable => {
-            match convert(&arguments[0], call.types[0], DataType::of(TypeKind::Text), true, call.context)? {
-                Value::Text(text) => Value::text(literal(checked(&text)?)),
-                _ => Value::text("NULL"),
-            }
-        }
-        F::ParseIdentifier => {
+pub(crate) const QUOTE_LITERAL: Entry = overloaded(
+    "QuoteLiteral",
+    &[overload(133, "quote_literal", &[TEXT], TEXT), overload(134, "quote_literal", &[ANY], TEXT).stable()],
+    quote_value,
+);
+
+pub(crate) const QUOTE_NULLABLE: Entry = overloaded(
+    "QuoteNullable",
+    &[
+        overload(135, "quote_nullable", &[TEXT], TEXT).nullable(),
+        overload(136, "quote_nullable", &[ANY], TEXT).nullable().stable(),
+    ],
+    quote_value,
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    QUOTE_LITERAL,
+    QUOTE_NULLABLE,
+    overloaded("QuoteIdentifier", &[overload(132, "quote_ident", &[TEXT], TEXT)], |_, arguments| {
+        Ok(Value::text(identifier(checked(text(arguments, 0)?)?)))
+    }),
+    overloaded(
+        "ParseIdentifier",
+        &[overload(154, "parse_ident", &[TEXT, BOOL], TEXT_ARRAY).optional(1)],
+        |_, arguments| {
             let strict = if arguments.len() > 1 { boolean(arguments, 1)? } else { true };
-            Value::array(parse_identifier(text(arguments, 0)?, strict)?)
-        }
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
+            Ok(Value::array(parse_identifier(text(arguments, 0)?, strict)?))
+        },
+    ),
+];
+
+fn quote_value(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    Ok(match convert(&arguments[0], call.types[0], DataType::of(TypeKind::Text), true, call.context)? {
+        Value::Text(text) => Value::text(literal(checked(&text)?)),
+        _ => Value::text("NULL"),
+    })
 }
 
 /// The text, unless it would be too long with its quotes and backslashes doubled.

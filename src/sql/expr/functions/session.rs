@@ -1,6 +1,6 @@
 //! Functions about the session, and those that tools ask the catalog with.
 //!
-//! Those that describe objects are in `catalog.rs`.
+//! Those that describe objects are in `sql::system::entries`.
 
 use super::{Call, boolean, integer, text};
 use crate::{
@@ -8,101 +8,139 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         context::SettingChange,
-        function::Function as F,
         kinds::{ANY, BOOL, FLOAT8, INET, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
-        resolve::{Signature, signature},
+        registry::{Entry, overload, overloaded},
     },
     sql::settings,
 };
 
-/// Functions of this file.
-pub const SIGNATURES: &[Signature<F>] = &[
-    signature("gen_random_uuid", F::GenUuid, &[], UUID).volatile(),
-    signature("uuid_generate_v4", F::GenUuid, &[], UUID).volatile(),
-    signature("current_database", F::CurrentDatabase, &[], NAME).stable(),
-    signature("current_catalog", F::CurrentDatabase, &[], NAME).stable(),
-    signature("current_user", F::CurrentUser, &[], NAME).stable(),
-    signature("current_role", F::CurrentUser, &[], NAME).stable(),
-    signature("session_user", F::CurrentUser, &[], NAME).stable(),
-    signature("user", F::CurrentUser, &[], NAME).stable(),
-    signature("version", F::Version, &[], TEXT).stable(),
-    signature("current_schema", F::CurrentSchema, &[], NAME).stable(),
-    signature("current_schemas", F::CurrentSchemas, &[BOOL], NAME_ARRAY).stable(),
-    signature("pg_typeof", F::TypeOf, &[ANY], REGTYPE).nullable().stable(),
-    signature("current_setting", F::CurrentSetting, &[TEXT, BOOL], TEXT).optional(1).stable(),
-    signature("set_config", F::SetConfig, &[TEXT, TEXT, BOOL], TEXT).nullable().volatile(),
-    signature("pg_sleep", F::Sleep, &[FLOAT8], TEXT).volatile(),
-    signature("pg_backend_pid", F::BackendPid, &[], INT4).stable(),
-    signature("pg_statistics_obj_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_conversion_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_ts_config_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_relation_is_publishable", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_encoding_to_char", F::EncodingName, &[INT4], NAME).stable(),
-    signature("pg_char_to_encoding", F::EncodingNumber, &[NAME], INT4).stable(),
-    signature("getdatabaseencoding", F::ClientEncoding, &[], NAME).stable(),
-    signature("pg_client_encoding", F::ClientEncoding, &[], NAME).stable(),
-    signature("pg_is_in_recovery", F::IsInRecovery, &[], BOOL).stable(),
-    signature("pg_size_pretty", F::SizePretty, &[INT8], TEXT),
-    signature("pg_size_pretty", F::SizePretty, &[NUMERIC], TEXT),
-    signature("inet_server_addr", F::AlwaysNull, &[], INET).stable(),
-    signature("inet_client_addr", F::AlwaysNull, &[], TEXT).stable(),
-    signature("inet_server_port", F::AlwaysNull, &[], INT4).stable(),
-    signature("inet_client_port", F::AlwaysNull, &[], INT4).stable(),
-];
-
 /// What `version()` and `server_version` say: the PostgreSQL release whose behaviour is followed.
 pub const SERVER_VERSION: &str = "15.0";
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let context = call.context;
-    let session = &context.session;
-    let value = match call.function {
-        F::GenUuid => Value::Uuid(random_uuid(context.draw())),
-        F::CurrentDatabase => Value::text(&session.database),
-        F::CurrentUser => Value::text(&session.user),
-        F::Version => Value::text(format!(
+pub(crate) const CURRENT_USER: Entry = overloaded(
+    "CurrentUser",
+    &[
+        overload(222, "current_user", &[], NAME).stable(),
+        overload(223, "current_role", &[], NAME).stable(),
+        overload(224, "session_user", &[], NAME).stable(),
+        overload(225, "user", &[], NAME).stable(),
+    ],
+    |call, _| Ok(Value::text(&call.context.session.user)),
+);
+
+pub(crate) const TYPE_OF: Entry =
+    overloaded("TypeOf", &[overload(229, "pg_typeof", &[ANY], REGTYPE).nullable().stable()], |call, _| {
+        Ok(Value::Oid(call.types.first().map_or(0, DataType::oid)))
+    });
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    CURRENT_USER,
+    TYPE_OF,
+    overloaded("GenUuid", &[overload(219, "gen_random_uuid", &[], UUID).volatile()], |call, _| {
+        Ok(Value::Uuid(random_uuid(call.context.draw())))
+    }),
+    overloaded(
+        "CurrentDatabase",
+        &[overload(220, "current_database", &[], NAME).stable(), overload(221, "current_catalog", &[], NAME).stable()],
+        |call, _| Ok(Value::text(&call.context.session.database)),
+    ),
+    overloaded("Version", &[overload(226, "version", &[], TEXT).stable()], |_, _| {
+        Ok(Value::text(format!(
             "PostgreSQL {SERVER_VERSION} (distdb {}) on {}-{}, 64-bit",
             env!("CARGO_PKG_VERSION"),
             std::env::consts::ARCH,
             std::env::consts::OS
-        )),
-        F::CurrentSchema => session.search_path.iter().find(is_listed).map_or(Value::Null, Value::text),
-        F::CurrentSchemas => {
-            let (listed, temporary): (Vec<&String>, Vec<&String>) = session.search_path.iter().partition(is_listed);
+        )))
+    }),
+    overloaded("CurrentSchema", &[overload(227, "current_schema", &[], NAME).stable()], |call, _| {
+        Ok(call.context.session.search_path.iter().find(is_listed).map_or(Value::Null, Value::text))
+    }),
+    overloaded(
+        "CurrentSchemas",
+        &[overload(228, "current_schemas", &[BOOL], NAME_ARRAY).stable()],
+        |call, arguments| {
+            let (listed, temporary): (Vec<&String>, Vec<&String>) =
+                call.context.session.search_path.iter().partition(is_listed);
             let implicit = temporary.into_iter().map(Value::text).chain([Value::text("pg_catalog")]);
             let implicit = boolean(arguments, 0)?.then_some(implicit).into_iter().flatten();
-            Value::array(implicit.chain(listed.into_iter().map(Value::text)).collect())
+            Ok(Value::array(implicit.chain(listed.into_iter().map(Value::text)).collect()))
+        },
+    ),
+    overloaded(
+        "CurrentSetting",
+        &[overload(230, "current_setting", &[TEXT, BOOL], TEXT).optional(1).stable()],
+        current_setting,
+    )
+    .reads_settings(),
+    overloaded(
+        "SetConfig",
+        &[overload(231, "set_config", &[TEXT, TEXT, BOOL], TEXT).nullable().volatile()],
+        set_config,
+    )
+    .reads_settings(),
+    overloaded("Sleep", &[overload(232, "pg_sleep", &[FLOAT8], TEXT).volatile()], |call, arguments| {
+        if let [Value::Float8(seconds)] = arguments {
+            call.context.sleep(*seconds);
         }
-        F::TypeOf => Value::Oid(call.types.first().map_or(0, DataType::oid)),
-        F::CurrentSetting => current_setting(call, arguments)?,
-        F::SetConfig => set_config(call, arguments)?,
-        F::Sleep => {
-            if let [Value::Float8(seconds)] = arguments {
-                context.sleep(*seconds);
-            }
-            Value::text("")
-        }
-        F::BackendPid => Value::Int4(session.process_id),
-        F::CurrentTransactionId => Value::Int8(context.transaction_id as i64),
-        F::FormatType => format_type(arguments)?,
-        F::Description | F::AlwaysNull => Value::Null,
-        F::IsVisible => Value::Bool(true),
-        F::EncodingName => Value::text(if integer(arguments, 0)? == UTF8_ENCODING { "UTF8" } else { "" }),
-        F::EncodingNumber => {
-            Value::Int4(if text(arguments, 0)?.eq_ignore_ascii_case("UTF8") { UTF8_ENCODING as i32 } else { -1 })
-        }
-        F::ClientEncoding => Value::text("UTF8"),
-        F::IsInRecovery => Value::Bool(false),
-        F::SizePretty => size_pretty(&arguments[0])?,
-        F::StoredExpression => arguments[0].clone(),
-        F::ToRegtype => {
-            DataType::from_name(text(arguments, 0)?.trim()).map_or(Value::Null, |found| Value::Oid(found.oid()))
-        }
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
-}
+        Ok(Value::text(""))
+    })
+    .once_per_batch(),
+    overloaded("BackendPid", &[overload(233, "pg_backend_pid", &[], INT4).stable()], |call, _| {
+        Ok(Value::Int4(call.context.session.process_id))
+    }),
+    overloaded(
+        "AlwaysNull",
+        &[
+            overload(245, "inet_server_addr", &[], INET).stable(),
+            overload(246, "inet_server_port", &[], INT4).stable(),
+            overload(254, "pg_get_partkeydef", &[OID], TEXT).stable(),
+            overload(255, "pg_get_statisticsobjdef_columns", &[OID], TEXT).stable(),
+            overload(256, "pg_tablespace_location", &[OID], TEXT).stable(),
+        ],
+        |_, _| Ok(Value::Null),
+    ),
+    // All objects of these kinds are in `pg_catalog`.
+    overloaded(
+        "IsVisible",
+        &[
+            overload(234, "pg_statistics_obj_is_visible", &[OID], BOOL).stable(),
+            overload(235, "pg_conversion_is_visible", &[OID], BOOL).stable(),
+            overload(236, "pg_ts_config_is_visible", &[OID], BOOL).stable(),
+            overload(237, "pg_relation_is_publishable", &[OID], BOOL).stable(),
+        ],
+        |_, _| Ok(Value::Bool(true)),
+    ),
+    overloaded("EncodingName", &[overload(238, "pg_encoding_to_char", &[INT4], NAME).stable()], |_, arguments| {
+        Ok(Value::text(if integer(arguments, 0)? == UTF8_ENCODING { "UTF8" } else { "" }))
+    }),
+    overloaded("EncodingNumber", &[overload(239, "pg_char_to_encoding", &[NAME], INT4).stable()], |_, arguments| {
+        Ok(Value::Int4(if text(arguments, 0)?.eq_ignore_ascii_case("UTF8") { UTF8_ENCODING as i32 } else { -1 }))
+    }),
+    overloaded(
+        "ClientEncoding",
+        &[
+            overload(240, "getdatabaseencoding", &[], NAME).stable(),
+            overload(241, "pg_client_encoding", &[], NAME).stable(),
+        ],
+        |_, _| Ok(Value::text("UTF8")),
+    ),
+    overloaded("IsInRecovery", &[overload(242, "pg_is_in_recovery", &[], BOOL).stable()], |_, _| {
+        Ok(Value::Bool(false))
+    }),
+    overloaded(
+        "SizePretty",
+        &[overload(243, "pg_size_pretty", &[INT8], TEXT), overload(244, "pg_size_pretty", &[NUMERIC], TEXT)],
+        |_, arguments| size_pretty(&arguments[0]),
+    ),
+    // The binder makes no calls of the following. They are for the plans of earlier releases.
+    overloaded("CurrentTransactionId", &[], |call, _| Ok(Value::Int8(call.context.transaction_id as i64))),
+    overloaded("FormatType", &[], |_, arguments| format_type(arguments)).nullable(),
+    overloaded("Description", &[], |_, _| Ok(Value::Null)),
+    overloaded("StoredExpression", &[], |_, arguments| Ok(arguments[0].clone())),
+    overloaded("ToRegtype", &[], |_, arguments| {
+        Ok(DataType::from_name(text(arguments, 0)?.trim()).map_or(Value::Null, |found| Value::Oid(found.oid())))
+    }),
+];
 
 /// The session's temporary schema is searched without being listed in `search_path`.
 fn is_listed(schema: &&String) -> bool {
@@ -162,7 +200,7 @@ fn format_type(arguments: &[Value]) -> Result<Value> {
     }))
 }
 
-pub(super) const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+pub(crate) const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
 fn size_pretty(size: &Value) -> Result<Value> {
     let mut bytes = match size {

@@ -8,8 +8,9 @@ use crate::{
         convert::to_text,
         evaluate::like,
         function::Function as F,
-        kinds::{ANY, BOOL, BPCHAR, BYTEA, INT4, INT8, NAME, TEXT, TEXT_ARRAY},
-        resolve::{Signature, signature},
+        kinds::{ANY, BOOL, BPCHAR, BYTEA, INT4, NAME, TEXT},
+        registry::{Entry, overload, overloaded, symbol},
+        resolve::Slot,
     },
 };
 use std::{
@@ -17,134 +18,219 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// Functions of this file.
-pub const SIGNATURES: &[Signature<F>] = &[
-    signature("length", F::Length, &[TEXT], INT4),
-    signature("length", F::Length, &[BPCHAR], INT4),
-    signature("length", F::OctetLength, &[BYTEA], INT4),
-    signature("char_length", F::Length, &[TEXT], INT4),
-    signature("char_length", F::Length, &[BPCHAR], INT4),
-    signature("character_length", F::Length, &[TEXT], INT4),
-    signature("character_length", F::Length, &[BPCHAR], INT4),
-    signature("octet_length", F::OctetLength, &[TEXT], INT4),
-    signature("octet_length", F::OctetLength, &[BPCHAR], INT4),
-    signature("octet_length", F::OctetLength, &[BYTEA], INT4),
-    signature("bit_length", F::BitLength, &[TEXT], INT4),
-    signature("bit_length", F::BitLength, &[BYTEA], INT4),
-    signature("lower", F::Lower, &[TEXT], TEXT),
-    signature("upper", F::Upper, &[TEXT], TEXT),
-    signature("initcap", F::InitialCapitals, &[TEXT], TEXT),
-    signature("substr", F::Substring, &[TEXT, INT4, INT4], TEXT).optional(1),
-    signature("substr", F::Substring, &[BYTEA, INT4, INT4], BYTEA).optional(1),
-    signature("substring", F::Substring, &[TEXT, INT4, INT4], TEXT).optional(1),
-    signature("substring", F::Substring, &[BYTEA, INT4, INT4], BYTEA).optional(1),
-    signature("substring", F::SubstringPattern, &[TEXT, TEXT, TEXT], TEXT).optional(1),
-    signature("btrim", F::TrimBoth, &[TEXT, TEXT], TEXT).optional(1),
-    signature("btrim", F::TrimBoth, &[BYTEA, BYTEA], BYTEA),
-    signature("ltrim", F::TrimLeft, &[TEXT, TEXT], TEXT).optional(1),
-    signature("ltrim", F::TrimLeft, &[BYTEA, BYTEA], BYTEA),
-    signature("rtrim", F::TrimRight, &[TEXT, TEXT], TEXT).optional(1),
-    signature("rtrim", F::TrimRight, &[BYTEA, BYTEA], BYTEA),
-    signature("replace", F::Replace, &[TEXT, TEXT, TEXT], TEXT),
-    signature("position", F::Position, &[TEXT, TEXT], INT4),
-    signature("position", F::Position, &[BYTEA, BYTEA], INT4),
-    signature("strpos", F::Position, &[TEXT, TEXT], INT4),
-    signature("concat", F::Concat, &[ANY], TEXT).variadic().nullable().stable(),
-    signature("concat_ws", F::ConcatWithSeparator, &[TEXT, ANY], TEXT).variadic().nullable().stable(),
-    signature("left", F::Left, &[TEXT, INT4], TEXT),
-    signature("right", F::Right, &[TEXT, INT4], TEXT),
-    signature("lpad", F::PadLeft, &[TEXT, INT4, TEXT], TEXT).optional(1),
-    signature("rpad", F::PadRight, &[TEXT, INT4, TEXT], TEXT).optional(1),
-    signature("repeat", F::Repeat, &[TEXT, INT4], TEXT),
-    signature("reverse", F::Reverse, &[TEXT], TEXT),
-    signature("split_part", F::SplitPart, &[TEXT, TEXT, INT4], TEXT),
-    signature("chr", F::Character, &[INT4], TEXT),
-    signature("ascii", F::CodePoint, &[TEXT], INT4),
-    signature("hashtext", F::HashText, &[TEXT], INT4),
-    signature("hashtextextended", F::HashTextExtended, &[TEXT, INT8], INT8),
-    signature("md5", F::Md5, &[TEXT], TEXT),
-    signature("md5", F::Md5, &[BYTEA], TEXT),
-    signature("distdb_field", F::JsonField, &[TEXT, TEXT], TEXT),
-    signature("distdb_field", F::JsonField, &[BYTEA, TEXT], TEXT),
-    signature("sha224", F::Sha224, &[BYTEA], BYTEA),
-    signature("sha256", F::Sha256, &[BYTEA], BYTEA),
-    signature("sha384", F::Sha384, &[BYTEA], BYTEA),
-    signature("sha512", F::Sha512, &[BYTEA], BYTEA),
-    signature("to_hex", F::ToHex, &[INT4], TEXT),
-    signature("to_hex", F::ToHex, &[INT8], TEXT),
-    signature("encode", F::Encode, &[BYTEA, TEXT], TEXT),
-    signature("decode", F::Decode, &[TEXT, TEXT], BYTEA),
-    signature("convert_from", F::ConvertFrom, &[BYTEA, NAME], TEXT).stable(),
-    signature("convert_to", F::ConvertTo, &[TEXT, NAME], BYTEA).stable(),
-    signature("get_byte", F::GetByte, &[BYTEA, INT4], INT4),
-    signature("set_byte", F::SetByte, &[BYTEA, INT4, INT4], BYTEA),
-    signature("quote_ident", F::QuoteIdentifier, &[TEXT], TEXT),
-    signature("quote_literal", F::QuoteLiteral, &[TEXT], TEXT),
-    signature("quote_literal", F::QuoteLiteral, &[ANY], TEXT).stable(),
-    signature("quote_nullable", F::QuoteNullable, &[TEXT], TEXT).nullable(),
-    signature("quote_nullable", F::QuoteNullable, &[ANY], TEXT).nullable().stable(),
-    signature("starts_with", F::StartsWith, &[TEXT, TEXT], BOOL),
-    signature("translate", F::Translate, &[TEXT, TEXT, TEXT], TEXT),
-    signature("format", F::Format, &[TEXT], TEXT).nullable().stable(),
-    signature("format", F::Format, &[TEXT, ANY], TEXT).variadic().nullable().stable(),
-    signature("overlay", F::Overlay, &[TEXT, TEXT, INT4, INT4], TEXT).optional(1),
-    signature("overlay", F::Overlay, &[BYTEA, BYTEA, INT4, INT4], BYTEA).optional(1),
-    signature("like", F::Like, &[TEXT, TEXT], BOOL),
-    signature("notlike", F::NotLike, &[TEXT, TEXT], BOOL),
-    signature("regexp_replace", F::RegexpReplace, &[TEXT, TEXT, TEXT, TEXT], TEXT).optional(1),
-    signature("regexp_match", F::RegexpMatch, &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1),
-    signature("regexp_like", F::RegexpLike, &[TEXT, TEXT, TEXT], BOOL).optional(1),
-    signature("regexp_count", F::RegexpCount, &[TEXT, TEXT, INT4, TEXT], INT4).optional(2),
-    signature("regexp_instr", F::RegexpInstr, &[TEXT, TEXT, INT4, INT4], INT4).optional(2),
-    signature("regexp_substr", F::RegexpSubstr, &[TEXT, TEXT, INT4, INT4], TEXT).optional(2),
-    signature("regexp_split_to_array", F::RegexpSplitToArray, &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1),
-    signature("similar_to_escape", F::SimilarToEscape, &[TEXT, TEXT], TEXT).optional(1),
-    signature("like_escape", F::LikeEscape, &[TEXT, TEXT], TEXT),
-    signature("parse_ident", F::ParseIdentifier, &[TEXT, BOOL], TEXT_ARRAY).optional(1),
-];
+pub(crate) static LENGTH: Entry = overloaded(
+    "Length",
+    &[
+        overload(73, "length", &[TEXT], INT4),
+        overload(74, "length", &[BPCHAR], INT4),
+        overload(76, "char_length", &[TEXT], INT4),
+        overload(77, "char_length", &[BPCHAR], INT4),
+        overload(78, "character_length", &[TEXT], INT4),
+        overload(79, "character_length", &[BPCHAR], INT4),
+    ],
+    |call, arguments| Ok(Value::Int4(length(call, arguments)?)),
+);
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let value = match call.function {
-        F::Length => Value::Int4(length(call, arguments)?),
-        F::OctetLength => Value::Int4(octets(arguments)?),
-        F::BitLength => Value::Int4(octets(arguments)?.saturating_mul(8)),
-        F::Lower if has_locale(call.result) => Value::text(text(arguments, 0)?.to_lowercase()),
-        F::Upper if has_locale(call.result) => Value::text(text(arguments, 0)?.to_uppercase()),
-        F::Lower => Value::text(text(arguments, 0)?.to_ascii_lowercase()),
-        F::Upper => Value::text(text(arguments, 0)?.to_ascii_uppercase()),
-        F::InitialCapitals => Value::text(initial_capitals(text(arguments, 0)?)),
-        F::Substring => substring(arguments)?,
-        F::TrimBoth => trim(arguments, true, true)?,
-        F::TrimLeft => trim(arguments, true, false)?,
-        F::TrimRight => trim(arguments, false, true)?,
-        F::Replace => replace(arguments)?,
-        F::Position => position(arguments)?,
-        F::Concatenate => concatenate(arguments)?,
-        F::Concat => concat(call, arguments, None, 0)?,
-        F::ConcatWithSeparator => match &arguments[0] {
-            Value::Null => Value::Null,
-            _ => concat(call, arguments, Some(text(arguments, 0)?), 1)?,
+pub(crate) static OCTET_LENGTH: Entry = overloaded(
+    "OctetLength",
+    &[
+        overload(75, "length", &[BYTEA], INT4),
+        overload(80, "octet_length", &[TEXT], INT4),
+        overload(81, "octet_length", &[BPCHAR], INT4),
+        overload(82, "octet_length", &[BYTEA], INT4),
+    ],
+    |_, arguments| Ok(Value::Int4(octets(arguments)?)),
+);
+
+pub(crate) static LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
+    let text = text(arguments, 0)?;
+    Ok(Value::text(if has_locale(call.result) { text.to_lowercase() } else { text.to_ascii_lowercase() }))
+});
+
+pub(crate) static UPPER: Entry = overloaded("Upper", &[overload(86, "upper", &[TEXT], TEXT)], |call, arguments| {
+    let text = text(arguments, 0)?;
+    Ok(Value::text(if has_locale(call.result) { text.to_uppercase() } else { text.to_ascii_uppercase() }))
+});
+
+/// substring(text, from [, count]).
+pub(crate) static SUBSTRING: Entry = overloaded(
+    "Substring",
+    &[
+        overload(88, "substr", &[TEXT, INT4, INT4], TEXT).optional(1),
+        overload(89, "substr", &[BYTEA, INT4, INT4], BYTEA).optional(1),
+        overload(90, "substring", &[TEXT, INT4, INT4], TEXT).optional(1),
+        overload(91, "substring", &[BYTEA, INT4, INT4], BYTEA).optional(1),
+    ],
+    |_, arguments| substring(arguments),
+);
+
+pub(crate) static TRIM_BOTH: Entry = overloaded(
+    "TrimBoth",
+    &[overload(93, "btrim", &[TEXT, TEXT], TEXT).optional(1), overload(94, "btrim", &[BYTEA, BYTEA], BYTEA)],
+    |_, arguments| trim(arguments, true, true),
+);
+
+pub(crate) static TRIM_LEFT: Entry = overloaded(
+    "TrimLeft",
+    &[overload(95, "ltrim", &[TEXT, TEXT], TEXT).optional(1), overload(96, "ltrim", &[BYTEA, BYTEA], BYTEA)],
+    |_, arguments| trim(arguments, true, false),
+);
+
+pub(crate) static TRIM_RIGHT: Entry = overloaded(
+    "TrimRight",
+    &[overload(97, "rtrim", &[TEXT, TEXT], TEXT).optional(1), overload(98, "rtrim", &[BYTEA, BYTEA], BYTEA)],
+    |_, arguments| trim(arguments, false, true),
+);
+
+/// position(string, part).
+pub(crate) static POSITION: Entry = overloaded(
+    "Position",
+    &[
+        overload(100, "position", &[TEXT, TEXT], INT4),
+        overload(101, "position", &[BYTEA, BYTEA], INT4),
+        overload(102, "strpos", &[TEXT, TEXT], INT4),
+    ],
+    |_, arguments| position(arguments),
+);
+
+/// `||` on strings and bytea, and text with anything.
+pub(crate) static CONCATENATE: Entry = overloaded(
+    "Concatenate",
+    &[
+        symbol(132, "||", &[TEXT, TEXT], TEXT),
+        symbol(133, "||", &[TEXT, Slot::AsText], TEXT).stable(),
+        symbol(134, "||", &[Slot::AsText, TEXT], TEXT).stable(),
+        symbol(135, "||", &[BYTEA, BYTEA], BYTEA),
+    ],
+    |_, arguments| concatenate(arguments),
+);
+
+pub(crate) static LEFT: Entry = overloaded("Left", &[overload(105, "left", &[TEXT, INT4], TEXT)], |_, arguments| {
+    Ok(Value::text(left(text(arguments, 0)?, integer(arguments, 1)?)))
+});
+
+pub(crate) static RIGHT: Entry = overloaded("Right", &[overload(106, "right", &[TEXT, INT4], TEXT)], |_, arguments| {
+    Ok(Value::text(right(text(arguments, 0)?, integer(arguments, 1)?)))
+});
+
+pub(crate) static STARTS_WITH: Entry = overloaded(
+    "StartsWith",
+    &[overload(137, "starts_with", &[TEXT, TEXT], BOOL), symbol(165, "^@", &[TEXT, TEXT], BOOL)],
+    |_, arguments| Ok(Value::Bool(text(arguments, 0)?.starts_with(text(arguments, 1)?))),
+);
+
+pub(crate) const FORMAT: Entry = overloaded(
+    "Format",
+    &[
+        overload(139, "format", &[TEXT], TEXT).nullable().stable(),
+        overload(140, "format", &[TEXT, ANY], TEXT).variadic().nullable().stable(),
+    ],
+    format::format,
+);
+
+/// The third argument, if any, is the ESCAPE character.
+pub(crate) static LIKE: Entry = overloaded(
+    "Like",
+    &[
+        overload(143, "like", &[TEXT, TEXT], BOOL),
+        symbol(139, "~~", &[TEXT, TEXT], BOOL),
+        symbol(140, "~~", &[BPCHAR, TEXT], BOOL),
+        symbol(141, "~~", &[NAME, TEXT], BOOL),
+        symbol(142, "~~", &[BYTEA, BYTEA], BOOL),
+    ],
+    |call, arguments| like(call.function, arguments),
+);
+
+pub(crate) static NOT_LIKE: Entry = overloaded(
+    "NotLike",
+    &[
+        overload(144, "notlike", &[TEXT, TEXT], BOOL),
+        symbol(143, "!~~", &[TEXT, TEXT], BOOL),
+        symbol(144, "!~~", &[BPCHAR, TEXT], BOOL),
+        symbol(145, "!~~", &[NAME, TEXT], BOOL),
+        symbol(146, "!~~", &[BYTEA, BYTEA], BOOL),
+    ],
+    |call, arguments| like(call.function, arguments),
+);
+
+pub(crate) static INSENSITIVE_LIKE: Entry = overloaded(
+    "InsensitiveLike",
+    &[
+        symbol(147, "~~*", &[TEXT, TEXT], BOOL),
+        symbol(148, "~~*", &[BPCHAR, TEXT], BOOL),
+        symbol(149, "~~*", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| like(call.function, arguments),
+);
+
+pub(crate) static NOT_INSENSITIVE_LIKE: Entry = overloaded(
+    "NotInsensitiveLike",
+    &[
+        symbol(150, "!~~*", &[TEXT, TEXT], BOOL),
+        symbol(151, "!~~*", &[BPCHAR, TEXT], BOOL),
+        symbol(152, "!~~*", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| like(call.function, arguments),
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    FORMAT,
+    overloaded(
+        "BitLength",
+        &[overload(83, "bit_length", &[TEXT], INT4), overload(84, "bit_length", &[BYTEA], INT4)],
+        |_, arguments| Ok(Value::Int4(octets(arguments)?.saturating_mul(8))),
+    ),
+    overloaded("InitialCapitals", &[overload(87, "initcap", &[TEXT], TEXT)], |_, arguments| {
+        Ok(Value::text(initial_capitals(text(arguments, 0)?)))
+    }),
+    overloaded("Replace", &[overload(99, "replace", &[TEXT, TEXT, TEXT], TEXT)], |_, arguments| replace(arguments)),
+    overloaded("Concat", &[overload(103, "concat", &[ANY], TEXT).variadic().nullable().stable()], |call, arguments| {
+        concat(call, arguments, None, 0)
+    }),
+    overloaded(
+        "ConcatWithSeparator",
+        &[overload(104, "concat_ws", &[TEXT, ANY], TEXT).variadic().nullable().stable()],
+        |call, arguments| {
+            Ok(match &arguments[0] {
+                Value::Null => Value::Null,
+                _ => concat(call, arguments, Some(text(arguments, 0)?), 1)?,
+            })
         },
-        F::Left => Value::text(left(text(arguments, 0)?, integer(arguments, 1)?)),
-        F::Right => Value::text(right(text(arguments, 0)?, integer(arguments, 1)?)),
-        F::PadLeft => pad(arguments, true)?,
-        F::PadRight => pad(arguments, false)?,
-        F::Repeat => repeat(text(arguments, 0)?, integer(arguments, 1)?)?,
-        F::Reverse => Value::text(charged(text(arguments, 0)?.chars().rev(), 3).collect::<String>()),
-        F::SplitPart => split_part(arguments)?,
-        F::Character => character(integer(arguments, 0)?)?,
-        F::CodePoint => Value::Int4(text(arguments, 0)?.chars().next().map_or(0, |first| first as i32)),
-        F::StartsWith => Value::Bool(text(arguments, 0)?.starts_with(text(arguments, 1)?)),
-        F::Translate => Value::text(translate(arguments)?),
-        F::Format => format::format(call, arguments)?,
-        F::Overlay => overlay(arguments)?,
-        F::Like | F::NotLike | F::InsensitiveLike | F::NotInsensitiveLike => like(call.function, arguments)?,
-        F::LikeEscape => Value::text(like_escape(text(arguments, 0)?, text(arguments, 1)?)?),
-        _ => return Ok(None),
-    };
-    Ok(Some(value))
-}
+    ),
+    overloaded("PadLeft", &[overload(107, "lpad", &[TEXT, INT4, TEXT], TEXT).optional(1)], |_, arguments| {
+        pad(arguments, true)
+    }),
+    overloaded("PadRight", &[overload(108, "rpad", &[TEXT, INT4, TEXT], TEXT).optional(1)], |_, arguments| {
+        pad(arguments, false)
+    }),
+    overloaded("Repeat", &[overload(109, "repeat", &[TEXT, INT4], TEXT)], |_, arguments| {
+        repeat(text(arguments, 0)?, integer(arguments, 1)?)
+    }),
+    overloaded("Reverse", &[overload(110, "reverse", &[TEXT], TEXT)], |_, arguments| {
+        Ok(Value::text(charged(text(arguments, 0)?.chars().rev(), 3).collect::<String>()))
+    }),
+    overloaded("SplitPart", &[overload(111, "split_part", &[TEXT, TEXT, INT4], TEXT)], |_, arguments| {
+        split_part(arguments)
+    }),
+    overloaded("Character", &[overload(112, "chr", &[INT4], TEXT)], |_, arguments| character(integer(arguments, 0)?)),
+    overloaded("CodePoint", &[overload(113, "ascii", &[TEXT], INT4)], |_, arguments| {
+        Ok(Value::Int4(text(arguments, 0)?.chars().next().map_or(0, |first| first as i32)))
+    }),
+    overloaded("Translate", &[overload(138, "translate", &[TEXT, TEXT, TEXT], TEXT)], |_, arguments| {
+        Ok(Value::text(translate(arguments)?))
+    }),
+    overloaded(
+        "Overlay",
+        &[
+            overload(141, "overlay", &[TEXT, TEXT, INT4, INT4], TEXT).optional(1),
+            overload(142, "overlay", &[BYTEA, BYTEA, INT4, INT4], BYTEA).optional(1),
+        ],
+        |_, arguments| overlay(arguments),
+    ),
+    overloaded("LikeEscape", &[overload(153, "like_escape", &[TEXT, TEXT], TEXT)], |_, arguments| {
+        Ok(Value::text(like_escape(text(arguments, 0)?, text(arguments, 1)?)?))
+    }),
+];
 
 fn characters(text: &str) -> usize {
     text.chars().count()

@@ -126,7 +126,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
     let mut next = || below.next().unwrap_or(Rows { rows: 1.0, inputs: Vec::new() });
     match plan {
         Logical::Scan { table, columns, filter, with_key } => scan::placed(table, columns, filter, with_key, known),
-        Logical::Virtual { relation, columns, types } => {
+        Logical::Virtual { relation, columns, types, .. } => {
             let output = columns.iter().filter_map(|&column| types.get(column).copied()).collect::<Vec<_>>();
             leaf(Node::Virtual { relation, columns, types: output.clone() }, output, rows)
         }

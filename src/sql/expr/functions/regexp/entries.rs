@@ -8,7 +8,6 @@ use crate::{
     },
     error::{Error, Result},
     sql::expr::{
-        function::Function,
         functions::{Call, arrays, integer, members, rows_of, text},
         kinds::{INT4, TEXT, TEXT_ARRAY},
         registry::{Entry, Rows, scalar, set_of},
@@ -48,7 +47,7 @@ fn matches(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
 }
 
 fn split_to_table(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
-    check_global(Function::RegexpSplitToArray, optional_text(arguments, 2)?)?;
+    check_global("regexp_split_to_array", optional_text(arguments, 2)?)?;
     with_regex(call, arguments, 2, |regex| split(regex, text(arguments, 0)?))
         .map(|array| rows_of(arrays::elements(array)))
 }
@@ -59,7 +58,7 @@ fn invalid_value(name: &str, value: i64) -> Error {
 
 /// The selected group of the selected match. The flags are at a position, and the number of the group follows them.
 fn selected(call: &Call<'_>, arguments: &[Value], flags: usize) -> Result<Option<Range<usize>>> {
-    check_global(Function::RegexpInstr, optional_text(arguments, flags)?)?;
+    check_global("regexp_instr", optional_text(arguments, flags)?)?;
     let group = if arguments.len() > flags + 1 { integer(arguments, flags + 1)? } else { 0 };
     let group = usize::try_from(group).map_err(|_| invalid_value("subexpr", group))?;
     with_regex(call, arguments, flags, |regex| {

@@ -1,4 +1,4 @@
-//! The SQL functions and operators on regular expressions. Their signatures stand with the other string functions.
+//! The SQL functions and operators on regular expressions.
 //!
 //! [`parse`] reads PostgreSQL's syntax into a [`tree`], [`automaton`] compiles parts of that tree to lazy DFAs, and [`matcher`]
 //! chooses among the possible matches by PostgreSQL's rules. Back references and look-around, which no DFA can match, go to [`backtrack`].
@@ -22,7 +22,10 @@ use crate::{
         value::{ArrayBuilder, Value},
     },
     error::{Error, Result},
-    sql::expr::function::Function as F,
+    sql::expr::{
+        kinds::{BOOL, BPCHAR, INT4, NAME, TEXT, TEXT_ARRAY},
+        registry::{Entry, overload, overloaded, symbol},
+    },
 };
 use matcher::{Matches, Regex};
 use options::Options;
@@ -64,41 +67,144 @@ fn too_complex() -> Error {
         .with_hint("Use a shorter pattern, fewer levels of groups or smaller counts.")
 }
 
-/// Computes a function of this file.
-pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let function = call.function;
-    let flags = match function {
-        F::SimilarToEscape => return similar_to_escape(arguments).map(Some),
-        F::InsensitiveMatches | F::NotInsensitiveMatches => "i",
-        F::Matches | F::NotMatches | F::SubstringPattern | F::RegexpSubstr | F::RegexpInstr => "",
-        F::RegexpLike | F::RegexpMatch | F::RegexpSplitToArray => optional_text(arguments, 2)?,
-        F::RegexpReplace | F::RegexpCount => optional_text(arguments, 3)?,
-        _ => return Ok(None),
-    };
-    let options = Options::from_flags(flags)?;
-    check_global(function, flags)?;
-    let pattern = match arguments {
-        [_, _, _] if function == F::SubstringPattern => similar_to_escape(&arguments[1..])?,
-        _ => arguments.get(1).cloned().unwrap_or(Value::Null),
-    };
-    let whole = text(arguments, 0)?;
-    let compute = |regex: &mut Regex| match function {
-        F::NotMatches | F::NotInsensitiveMatches => Ok(Value::Bool(!regex.is_match(whole)?)),
-        F::SubstringPattern => Ok(groups(regex, whole)?.and_then(|mut groups| groups.next()).unwrap_or(Value::Null)),
-        F::RegexpMatch => match groups(regex, whole)? {
-            Some(groups) => members(groups).map(Value::array),
-            None => Ok(Value::Null),
+pub(crate) const MATCHES: Entry = overloaded(
+    "Matches",
+    &[
+        symbol(153, "~", &[TEXT, TEXT], BOOL),
+        symbol(154, "~", &[BPCHAR, TEXT], BOOL),
+        symbol(155, "~", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| test_match(call, arguments, "", true),
+);
+
+pub(crate) const NOT_MATCHES: Entry = overloaded(
+    "NotMatches",
+    &[
+        symbol(156, "!~", &[TEXT, TEXT], BOOL),
+        symbol(157, "!~", &[BPCHAR, TEXT], BOOL),
+        symbol(158, "!~", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| test_match(call, arguments, "", false),
+);
+
+pub(crate) const INSENSITIVE_MATCHES: Entry = overloaded(
+    "InsensitiveMatches",
+    &[
+        symbol(159, "~*", &[TEXT, TEXT], BOOL),
+        symbol(160, "~*", &[BPCHAR, TEXT], BOOL),
+        symbol(161, "~*", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| test_match(call, arguments, "i", true),
+);
+
+pub(crate) const NOT_INSENSITIVE_MATCHES: Entry = overloaded(
+    "NotInsensitiveMatches",
+    &[
+        symbol(162, "!~*", &[TEXT, TEXT], BOOL),
+        symbol(163, "!~*", &[BPCHAR, TEXT], BOOL),
+        symbol(164, "!~*", &[NAME, TEXT], BOOL),
+    ],
+    |call, arguments| test_match(call, arguments, "i", false),
+);
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    MATCHES,
+    NOT_MATCHES,
+    INSENSITIVE_MATCHES,
+    NOT_INSENSITIVE_MATCHES,
+    // substring(text from pattern).
+    overloaded(
+        "SubstringPattern",
+        &[overload(92, "substring", &[TEXT, TEXT, TEXT], TEXT).optional(1)],
+        |call, arguments| {
+            let pattern = if arguments.len() == 3 { similar_to_escape(&arguments[1..])? } else { arguments[1].clone() };
+            call.scratch.regexp.with(&pattern, Options::from_flags("")?, |regex| {
+                Ok(groups(regex, text(arguments, 0)?)?.and_then(|mut groups| groups.next()).unwrap_or(Value::Null))
+            })
         },
-        F::RegexpReplace => replace(regex, whole, text(arguments, 2)?, Some(0), (!flags.contains('g')).then_some(0)),
-        F::RegexpCount => count(regex, whole, start(arguments, 2)?),
-        F::RegexpSubstr => Ok(nth(regex, arguments)?.map_or(Value::Null, |found| Value::text(&whole[found]))),
-        F::RegexpInstr => {
-            Ok(Value::Int4(nth(regex, arguments)?.map_or(0, |found| whole[..found.start].chars().count() as i32 + 1)))
-        }
-        F::RegexpSplitToArray => split(regex, whole),
-        _ => regex.is_match(whole).map(Value::Bool),
-    };
-    call.scratch.regexp.with(&pattern, options, compute).map(Some)
+    ),
+    overloaded(
+        "RegexpReplace",
+        &[overload(145, "regexp_replace", &[TEXT, TEXT, TEXT, TEXT], TEXT).optional(1)],
+        |call, arguments| {
+            let (replacement, flags) = (text(arguments, 2)?, optional_text(arguments, 3)?);
+            let only = (!flags.contains('g')).then_some(0);
+            search(call, arguments, flags, |regex, whole| replace(regex, whole, replacement, Some(0), only))
+        },
+    ),
+    overloaded(
+        "RegexpMatch",
+        &[overload(146, "regexp_match", &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1)],
+        |call, arguments| {
+            search(call, arguments, single_flags("regexp_match", arguments, 2)?, |regex, whole| {
+                groups(regex, whole)?.map_or(Ok(Value::Null), |groups| members(groups).map(Value::array))
+            })
+        },
+    ),
+    overloaded(
+        "RegexpLike",
+        &[overload(147, "regexp_like", &[TEXT, TEXT, TEXT], BOOL).optional(1)],
+        |call, arguments| test_match(call, arguments, single_flags("regexp_like", arguments, 2)?, true),
+    ),
+    overloaded(
+        "RegexpCount",
+        &[overload(148, "regexp_count", &[TEXT, TEXT, INT4, TEXT], INT4).optional(2)],
+        |call, arguments| {
+            search(call, arguments, single_flags("regexp_count", arguments, 3)?, |regex, whole| {
+                count(regex, whole, start(arguments, 2)?)
+            })
+        },
+    ),
+    overloaded(
+        "RegexpInstr",
+        &[overload(149, "regexp_instr", &[TEXT, TEXT, INT4, INT4], INT4).optional(2)],
+        |call, arguments| {
+            search(call, arguments, "", |regex, whole| {
+                let found = nth(regex, arguments)?;
+                Ok(Value::Int4(found.map_or(0, |found| whole[..found.start].chars().count() as i32 + 1)))
+            })
+        },
+    ),
+    overloaded(
+        "RegexpSubstr",
+        &[overload(150, "regexp_substr", &[TEXT, TEXT, INT4, INT4], TEXT).optional(2)],
+        |call, arguments| {
+            search(call, arguments, "", |regex, whole| {
+                Ok(nth(regex, arguments)?.map_or(Value::Null, |found| Value::text(&whole[found])))
+            })
+        },
+    ),
+    overloaded(
+        "RegexpSplitToArray",
+        &[overload(151, "regexp_split_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1)],
+        |call, arguments| search(call, arguments, single_flags("regexp_split_to_array", arguments, 2)?, split),
+    ),
+    overloaded(
+        "SimilarToEscape",
+        &[overload(152, "similar_to_escape", &[TEXT, TEXT], TEXT).optional(1)],
+        |_, arguments| similar_to_escape(arguments),
+    ),
+];
+
+/// Runs `work` with the pattern, which is the second argument, and the text, which is the first.
+fn search(
+    call: &Call<'_>,
+    arguments: &[Value],
+    flags: &str,
+    work: impl FnOnce(&mut Regex, &str) -> Result<Value>,
+) -> Result<Value> {
+    call.scratch.regexp.with(&arguments[1], Options::from_flags(flags)?, |regex| work(regex, text(arguments, 0)?))
+}
+
+fn test_match(call: &Call<'_>, arguments: &[Value], flags: &str, wanted: bool) -> Result<Value> {
+    search(call, arguments, flags, |regex, whole| Ok(Value::Bool(regex.is_match(whole)? == wanted)))
+}
+
+/// The flags of a function that does not take `g`. An unknown flag is reported first.
+fn single_flags<'a>(name: &str, arguments: &'a [Value], position: usize) -> Result<&'a str> {
+    let flags = optional_text(arguments, position)?;
+    check_global(name, flags).or_else(|error| Options::from_flags(flags).and(Err(error)))?;
+    Ok(flags)
 }
 
 /// Whether a pattern with some flags matches a text.
@@ -115,16 +221,10 @@ fn similar_to_escape(arguments: &[Value]) -> Result<Value> {
     similar::to_regex(text(arguments, 0)?, escape).map(Value::text)
 }
 
-fn check_global(function: F, flags: &str) -> Result<()> {
-    let name = match function {
-        _ if !flags.contains('g') => return Ok(()),
-        F::RegexpInstr => "regexp_instr",
-        F::RegexpLike => "regexp_like",
-        F::RegexpMatch => "regexp_match",
-        F::RegexpCount => "regexp_count",
-        F::RegexpSplitToArray => "regexp_split_to_array",
-        _ => return Ok(()),
-    };
+fn check_global(name: &str, flags: &str) -> Result<()> {
+    if !flags.contains('g') {
+        return Ok(());
+    }
     let message = format!("{name}() does not support the \"global\" option");
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Leave out the flag \"g\"."))
 }

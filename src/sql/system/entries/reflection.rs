@@ -1,6 +1,5 @@
 //! The functions that clients and pg_dump describe the catalog with: definitions, comments, names, visibility and privileges.
 
-use super::{Call, rows_of, text};
 use crate::{
     base::{
         ids::{ColumnId, RoleId},
@@ -13,6 +12,7 @@ use crate::{
     sql::{
         edit::extension::EXTENSIONS,
         expr::{
+            functions::{Call, rows_of, session::SIZE_UNITS, text},
             kinds::{ANY, ARRAY, BOOL, CHAR, ELEMENT, INT4, INT8, NAME, OID, REGCLASS, REGTYPE, TEXT, TEXT_ARRAY},
             registry::{Entry, Rows, ScalarKernel, scalar, set_of, table},
             resolve::Slot,
@@ -391,7 +391,7 @@ fn method_property(_: &Call<'_>, values: &[Value]) -> Result<Value> {
 fn size_bytes(_: &Call<'_>, values: &[Value]) -> Result<Value> {
     let written = text(values, 0)?.trim();
     let (number, unit) = written.split_at(written.trim_end_matches(char::is_alphabetic).len());
-    let units = super::session::SIZE_UNITS;
+    let units = SIZE_UNITS;
     let power = if unit.is_empty() { Some(0) } else { units.iter().position(|known| known.eq_ignore_ascii_case(unit)) };
     let (Some(power), number) = (power, number.trim()) else { return Err(invalid_size(written)) };
     let bytes = match (number.parse::<i64>(), number.parse::<f64>()) {

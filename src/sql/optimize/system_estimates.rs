@@ -3,18 +3,13 @@
 //! They need only be right in proportion. What matters is that a join on `attnum`, a column's name or a schema is known to
 //! match many rows, and one on an oid few.
 
-use super::{Relation, find};
-use crate::base::types::TypeKind;
+use crate::base::types::{DataType, TypeKind};
 
 const TABLES: f64 = 200.0;
 
 /// Rows of a relation, named `schema.name`.
 pub fn rows(relation: &str) -> f64 {
-    find(relation).map_or(TABLES, rows_of)
-}
-
-fn rows_of(relation: &Relation) -> f64 {
-    match relation.name {
+    match relation.split_once('.').map_or(relation, |(_, name)| name) {
         "pg_attribute" | "columns" | "pg_depend" | "column_privileges" => 20.0 * TABLES,
         "pg_class" | "pg_proc" | "pg_operator" | "table_constraints" | "table_privileges" => 5.0 * TABLES,
         "pg_type" | "pg_index" | "pg_constraint" | "pg_attrdef" | "key_column_usage" | "constraint_column_usage" => {
@@ -26,10 +21,9 @@ fn rows_of(relation: &Relation) -> f64 {
     }
 }
 
-/// Different values in one of its columns; `None` is a position beyond them.
-pub fn distinct(relation: &str, column: Option<usize>) -> f64 {
-    let Ok(relation) = find(relation) else { return TABLES };
-    let Some(&(name, data_type)) = column.and_then(|column| relation.columns.get(column)) else { return 1.0 };
+/// Different values in one of its columns; `None` is a hidden column.
+pub fn distinct(relation: &str, column: Option<&(&str, DataType)>) -> f64 {
+    let Some(&(name, data_type)) = column else { return 1.0 };
     let ends_with = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
     let different = match data_type.kind {
         TypeKind::Bool | TypeKind::Char => 3.0,
@@ -54,5 +48,5 @@ pub fn distinct(relation: &str, column: Option<usize>) -> f64 {
         _ if ends_with(&["indrelid", "conrelid", "confrelid", "adrelid", "table_name", "tablename"]) => TABLES,
         _ => f64::MAX,
     };
-    different.min(rows_of(relation))
+    different.min(rows(relation))
 }

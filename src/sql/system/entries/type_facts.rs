@@ -1,11 +1,11 @@
 //! The helper functions of `information_schema`, which tools call in their own queries of `pg_attribute`.
 
-use super::{Call, integer};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::{
         expr::{
+            functions::{Call, integer},
             kinds::{ANY, INT2, INT4, OID, TEXT},
             registry::{Entry, ScalarKernel, scalar},
             resolve::Slot,
