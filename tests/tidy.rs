@@ -74,7 +74,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sql",
         &[
-            &["keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
+            &["actor", "keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
             &["syntax"],
             &["parse"],
             &["expr", "plan"],

@@ -4,6 +4,7 @@
 //! [`expr::Context`]; rows come in through [`execute`]'s sources.
 
 pub mod access;
+mod actor;
 pub mod bind;
 pub mod bounds;
 pub mod copy;

@@ -25,7 +25,7 @@ pub struct Statement {
     /// What the optimizer expects of the plan in `body`.
     pub estimate: Estimate,
     /// The privileges that it takes to run it.
-    pub needs: Vec<crate::sql::access::Need>,
+    pub needs: Vec<crate::sql::actor::Need>,
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.

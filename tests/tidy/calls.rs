@@ -81,8 +81,8 @@ pub fn check(source: &Source) -> Vec<Finding> {
             let below = named.path.strip_prefix(ban.path).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"));
             // A lone word is a path only when it is imported: `rand` may well be somebody's variable.
             let path = named.imported || named.path.contains("::") || named.path.ends_with('!');
-            let constant = named.path.starts_with("std::env::consts");
-            below && path && !constant && !ban.allowed.contains(&area) && !ban.allowed.contains(&source.path.as_str())
+            let is_pure = named.path.starts_with("std::env::consts") || named.path == "std::thread::panicking";
+            below && path && !is_pure && !ban.allowed.contains(&area) && !ban.allowed.contains(&source.path.as_str())
         });
         if let Some(ban) = refused {
             findings.push(source.finding(named.offset, "call", format!("`{}`: {}", named.path, ban.instead)));

@@ -15,11 +15,11 @@ use crate::{
     coordinator::execution::visibility,
     error::Result,
     sql::{
+        bind::overloads::is_same,
         expr::{
             Expr,
             functions::arrays::{ARRAY_APPEND, ARRAY_CONCATENATE},
         },
-        routines::overloads::is_same,
         syntax::program::{Sql, Target},
     },
 };

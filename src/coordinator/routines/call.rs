@@ -26,9 +26,9 @@ use crate::{
     error::{Error, Result},
     fragment::scratch::RowStore,
     sql::{
+        bind::overloads::{output_fields, resolved},
         expr::host::RoutineCall,
         parse::Parsed,
-        routines::overloads::{output_fields, resolved},
     },
 };
 use std::sync::Arc;

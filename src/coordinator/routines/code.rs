@@ -24,8 +24,7 @@ use crate::{
     sql::{
         self,
         execute::memory::Held,
-        parse::{Parsed, Script},
-        routines::body,
+        parse::{Parsed, Script, body},
         syntax::program::{Program, Sql},
     },
 };

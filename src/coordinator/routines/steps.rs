@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::Need,
-        routines::overloads::call_parameters,
+        bind::overloads::call_parameters,
         syntax::program::{Action, Block, Rows, Sql, Step, Target},
     },
 };

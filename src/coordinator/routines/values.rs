@@ -11,6 +11,7 @@ use crate::{
     catalog::Catalog,
     error::{Error, Result},
     sql::{
+        bind::overloads::is_same,
         expr::{
             Context, Expr,
             cast::is_assignable,
@@ -19,7 +20,6 @@ use crate::{
             registry::find_internal,
         },
         plan::Field,
-        routines::overloads::is_same,
     },
 };
 

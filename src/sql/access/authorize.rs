@@ -3,7 +3,7 @@
 //! The binder notes what a statement needs of each table that it names. What DDL and utility statements need beyond that is
 //! decided here, in matches without a default arm, so a new kind of statement does not compile until it has a rule.
 
-use super::{Scope, apply, denied, lost_role, owners::check_transfer};
+use super::{Need, Scope, apply, denied, lost_role, owners::check_transfer};
 use crate::{
     base::{
         ids::{RoleId, TableId},
@@ -19,21 +19,6 @@ use crate::{
         utility::Utility,
     },
 };
-
-/// Something that a statement requires of the role that runs it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
-    /// These privileges, and USAGE on the table's schema.
-    Table(TableId, Privileges),
-    /// The same for a view or sequence.
-    Named(Object, Privileges),
-    /// These privileges on what a view or a stored body uses, of the view's owner or else of the role itself.
-    ThroughView(Option<RoleId>, Object, Privileges),
-    /// EXECUTE on a routine that the statement calls.
-    Routine { oid: u32, may_write: bool },
-    /// The name of a system catalog that only superusers may read, after the owner of the view that reads it.
-    Superuser(Option<RoleId>, &'static str),
-}
 
 /// Fails with 42501 unless a role, and the owners of the views that it uses, have the privileges.
 pub fn check_needs(needs: &[Need], catalog: &Catalog, role: RoleId) -> Result<()> {

@@ -10,9 +10,8 @@ mod roles;
 
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, TableId},
+        ids::{RoleId, TableId},
         sqlstate::SqlState,
-        text::Style,
     },
     catalog::{Catalog, Object, Role, Verifier},
     error::{Error, Result},
@@ -22,36 +21,10 @@ use crate::{
 #[doc(hidden)]
 pub use super::syntax::access as statement;
 
-pub use authorize::{Need, check, check_needs};
+pub use super::actor::{Actor, Need, Scope};
+pub use authorize::{check, check_needs};
 pub(super) use owners::check_transfer;
 pub use roles::password_verifier;
-
-/// Who runs a statement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Actor<'a> {
-    /// `current_user`, whose privileges count.
-    pub role: RoleId,
-    pub name: &'a str,
-    /// `session_user`.
-    pub session_role: RoleId,
-    pub session_name: &'a str,
-}
-
-impl<'a> Actor<'a> {
-    /// The administrator, known by this name.
-    pub fn administrator(name: &'a str) -> Actor<'a> {
-        Actor { role: RoleId::ADMINISTRATOR, name, session_role: RoleId::ADMINISTRATOR, session_name: name }
-    }
-}
-
-/// The session in which a statement is checked or carried out.
-#[derive(Clone, Copy)]
-pub struct Scope<'a> {
-    pub actor: Actor<'a>,
-    pub database: DatabaseId,
-    pub search_path: &'a [String],
-    pub style: &'a Style,
-}
 
 /// The role that a name means to a session, or 42704.
 pub fn find_role<'c>(catalog: &'c Catalog, name: &str, session_name: &str) -> Result<&'c Role> {

@@ -9,7 +9,7 @@ use crate::{
     catalog::Catalog,
     error::Result,
     sql::{
-        access::{Actor, Need, Scope},
+        actor::{Actor, Need, Scope},
         plan::statistics::Statistics,
     },
 };

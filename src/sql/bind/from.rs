@@ -124,7 +124,7 @@ impl Binder<'_> {
             && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
         {
             if relation.is_for_superusers() {
-                self.context.state.need(crate::sql::access::Need::Superuser(self.lookup.owner, relation.name));
+                self.context.state.need(crate::sql::actor::Need::Superuser(self.lookup.owner, relation.name));
             }
             return self.system_relation(relation, &name, alias);
         }

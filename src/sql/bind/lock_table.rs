@@ -5,7 +5,7 @@ use crate::{
     base::{ids::RoleId, lock_mode::LockMode},
     catalog::{Catalog, Object, Privileges, Relation},
     error::Result,
-    sql::{access::Need, utility::Utility},
+    sql::{actor::Need, utility::Utility},
 };
 use sqlparser::ast;
 

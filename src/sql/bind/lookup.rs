@@ -7,6 +7,7 @@ use super::{
     Binder,
     relation::Name,
     scope::{Namespace, ScopeColumn},
+    trace::Trace,
 };
 use crate::{
     base::{
@@ -14,7 +15,7 @@ use crate::{
         types::{DataType, RowField},
     },
     catalog::{Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
-    sql::{deparse::Trace, expr::Expr, syntax::variables::Resolution},
+    sql::{expr::Expr, syntax::variables::Resolution},
 };
 use sqlparser::{ast, tokenizer::Span};
 use std::{borrow::Cow, cell::RefCell, sync::Arc};

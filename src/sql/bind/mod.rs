@@ -61,6 +61,7 @@ pub(crate) mod new_values;
 mod order;
 pub(crate) mod ordered_set;
 pub(super) mod output_name;
+pub(crate) mod overloads;
 mod position;
 mod power;
 mod query;
@@ -83,6 +84,7 @@ pub(crate) mod stored;
 mod subquery;
 pub(crate) mod table_sample;
 pub(crate) mod target;
+pub(super) mod trace;
 pub(crate) mod transition;
 mod types;
 pub(crate) mod unlisted;
@@ -95,7 +97,7 @@ pub(crate) mod write;
 pub(crate) mod write_rules;
 
 use super::{
-    access::Need,
+    actor::Need,
     expr::{Aggregate, Expr},
     parse::{Parsed, SourceText},
     plan::{

@@ -2,6 +2,7 @@
 
 use super::{
     Binder, Bound, Query,
+    overloads::{self, Arguments, Candidate, call_parameters, resolved},
     position::Start,
     routine_sql::bind_default,
     scope::{Clause, Namespace, Scope},
@@ -17,7 +18,7 @@ use crate::{
     catalog::routine::{Routine, RoutineLanguage, RoutineVolatility},
     error::{Error, Result},
     sql::{
-        access::Need,
+        actor::Need,
         expr::{
             self, Expr,
             cast::is_assignable,
@@ -27,14 +28,10 @@ use crate::{
             resolve::{Failure, is_unknown},
         },
         names,
-        parse::{Parsed, Tree, Visited},
+        parse::{Parsed, Tree, Visited, body},
         plan::{
             Field, SubplanKind, SubplanRuns, expressions,
             logical::{BoundSubplan, Logical},
-        },
-        routines::{
-            body,
-            overloads::{self, Arguments, Candidate, call_parameters, resolved},
         },
         syntax::{routine::RoutineTree, variables::Conflict},
     },

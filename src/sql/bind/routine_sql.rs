@@ -6,13 +6,13 @@ use super::{
     lookup::Lookup,
     scope::{Clause, Namespace, Scope},
     stored::require_schemas,
+    trace::Trace,
 };
 use crate::{
     base::{sqlstate::SqlState, types::DataType},
     catalog::{Meanings, StoredSql},
     error::{Error, Result},
     sql::{
-        deparse::Trace,
         expr::Expr,
         parse::{self, Parsed, SourceText, Tree},
         syntax::variables::Resolution,

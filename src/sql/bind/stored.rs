@@ -5,6 +5,7 @@ use super::{
     compare::unnested,
     lookup::Lookup,
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
+    trace::Trace,
 };
 use crate::{
     base::{
@@ -16,7 +17,6 @@ use crate::{
     catalog::{Column, Meanings, StoredSql, Table},
     error::{Error, Result},
     sql::{
-        deparse::Trace,
         expr::{
             self, Context, Expr,
             function::{self, Function, Volatility, type_name},

@@ -16,7 +16,7 @@ use crate::{
     },
     catalog::{Object, Privileges, Relation, Table, View},
     error::{Error, Result},
-    sql::{access::Need, expr::Expr, parse, plan::logical::Logical},
+    sql::{actor::Need, expr::Expr, parse, plan::logical::Logical},
 };
 use sqlparser::ast;
 use std::sync::Arc;

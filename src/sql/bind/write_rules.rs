@@ -9,7 +9,7 @@ use crate::{
     catalog::{Column, Table},
     error::{Error, Result},
     sql::{
-        access::Need,
+        actor::Need,
         expr::{Expr, functions::sequences::identity_value},
         optimize,
         parse::SourceText,

@@ -1,11 +1,11 @@
 //! FROM, and the names of the columns that it offers.
 
-use super::{Printer, expression::Piece, trace::TracedColumn};
+use super::{Printer, expression::Piece};
 use crate::{
     base::ids::{ColumnId, TableId},
     catalog::TypeDefinition,
     sql::{
-        bind::{lookup::recorded, stored::Row},
+        bind::{lookup::recorded, stored::Row, trace::TracedColumn},
         expr::Expr,
         names::{fold, quote},
     },

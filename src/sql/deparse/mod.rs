@@ -10,12 +10,14 @@ mod from;
 mod names;
 mod query;
 mod routine;
-mod trace;
 
 use super::{
     BindContext,
-    access::Actor,
-    bind::stored::{Row, describe_query, trace_expression, trace_query},
+    actor::Actor,
+    bind::{
+        stored::{Row, describe_query, trace_expression, trace_query},
+        trace::Trace,
+    },
     parse::{self, SourceText},
     plan::statistics::Unknown,
 };
@@ -30,7 +32,6 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
 };
-pub(in crate::sql) use trace::Trace;
 
 /// The state of printing one text.
 struct Printer<'a> {

@@ -7,7 +7,7 @@ use crate::{
         types::{Collation, DataType, DeclaredType},
     },
     catalog::Catalog,
-    sql::{access::Scope, names::quote, types},
+    sql::{actor::Scope, names::quote, types},
 };
 
 /// What printing depends on.

@@ -5,8 +5,10 @@ use crate::{
     catalog::{BodyForm, Routine, StoredSql},
     sql::{
         bind::routine_sql::{record_body, trace_statement},
-        parse::{Parsed, Tree},
-        routines::body::{input_types, statements},
+        parse::{
+            Parsed, Tree,
+            body::{input_types, statements},
+        },
     },
 };
 use sqlparser::ast;

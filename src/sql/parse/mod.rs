@@ -11,6 +11,7 @@
 //!
 //! Start at [`Script`].
 
+pub(crate) mod body;
 mod copy;
 mod cursor;
 mod database;

@@ -1,6 +1,5 @@
 //! CREATE and ALTER of functions and procedures.
 
-use super::{body, overloads};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -13,10 +12,10 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::Need,
-        bind::{self, Bound, routine_sql},
+        bind::{self, Bound, overloads, routine_sql},
         edit::{CatalogEdit, Editor},
         expr::cast::is_assignable,
-        parse,
+        parse::{self, body},
         plan::Field,
         settings,
         syntax::{

@@ -1,8 +1,6 @@
-//! Sequences, users' functions and triggers: what their statements do, and the code of their bodies. The coordinator runs that code.
+//! Sequences, users' functions and triggers: the statements that define them. The coordinator runs their bodies.
 
-pub mod body;
 pub mod definition;
 mod dependent_indexes;
-pub mod overloads;
 pub mod sequence;
 pub mod trigger;

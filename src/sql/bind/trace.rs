@@ -22,7 +22,7 @@ pub(in crate::sql) struct Trace {
 
 /// A column that a name has meant.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct TracedColumn {
+pub(in crate::sql) struct TracedColumn {
     /// Its item of FROM, by the name in the text.
     pub table: Option<String>,
     pub name: String,
@@ -61,15 +61,15 @@ impl Trace {
         self.functions.contains(&(item.to_owned(), row_type))
     }
 
-    pub(super) fn fields_at(&self, start: Location) -> &[TracedColumn] {
+    pub fn fields_at(&self, start: Location) -> &[TracedColumn] {
         self.fields.get(&start).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn bound(&self, tree: &ast::Expr) -> Option<&Expr> {
+    pub fn bound(&self, tree: &ast::Expr) -> Option<&Expr> {
         self.expressions.get(&std::ptr::from_ref(tree).addr())
     }
 
-    pub(super) fn columns_at(&self, start: Location) -> &[TracedColumn] {
+    pub fn columns_at(&self, start: Location) -> &[TracedColumn] {
         self.columns.get(&start).map_or(&[], Vec::as_slice)
     }
 }
