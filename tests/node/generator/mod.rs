@@ -5,6 +5,8 @@
 //! `DISTDB_GENERATOR_FIRST` is the first seed and `DISTDB_GENERATOR_SEEDS` their number; by default each construct is tried once.
 //! The longest wait of the second connection is printed, not asserted, because it depends on the machine.
 
+mod cycles;
+mod parsers;
 mod statements;
 
 use crate::harness::{Folder, Node};
@@ -21,6 +23,9 @@ const MEMORY_MIB: u64 = 512;
 const OVERHEAD_MIB: u64 = 64;
 /// Ends a test that would hang. Nothing is measured by it.
 const HANG_GUARD: Duration = Duration::from_secs(120);
+/// A node that grows beyond this is killed before it takes the machine's memory.
+const RUNAWAY_BYTES: u64 = (2 * MEMORY_MIB) << 20;
+const WATCH_EVERY: Duration = Duration::from_millis(100);
 const PROBE_EVERY: Duration = Duration::from_millis(5);
 
 /// A node and two connections to its only core.
@@ -59,11 +64,18 @@ impl Trial {
         let answer = thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
-                if ended.recv_timeout(hang_guard) == Err(RecvTimeoutError::Timeout) {
-                    node.signal("-KILL");
+                while ended.recv_timeout(WATCH_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    if began.elapsed() > hang_guard || node.resident_bytes_max() > RUNAWAY_BYTES {
+                        return node.signal("-KILL");
+                    }
                 }
             });
-            let statement = scope.spawn(|| client.batch_execute(text));
+            let prober = thread::current();
+            let statement = scope.spawn(move || {
+                let answer = client.batch_execute(text);
+                prober.unpark();
+                answer
+            });
             for answers in 1.. {
                 let asked = Instant::now();
                 probe.batch_execute("SELECT 1").map_err(|error| format!("the second connection failed: {error:?}"))?;
@@ -72,7 +84,7 @@ impl Trial {
                     break;
                 }
                 on_answer(answers);
-                thread::sleep(PROBE_EVERY);
+                thread::park_timeout(PROBE_EVERY);
             }
             Ok::<_, String>(statement.join().unwrap())
         })?;

@@ -1,6 +1,7 @@
 //! Statements from a seed: each construct of the language nested deeply, listed widely, or repeated so that a naive
 //! implementation doubles its work with each level. All are valid in PostgreSQL's grammar. `@` marks where a template nests.
 
+use super::cycles;
 use distdb::testing::random::Random;
 
 /// The table that the statements read and write.
@@ -191,7 +192,8 @@ const WIDTHS: &[u64] = &[60, 300, 1_500, 10_000, 100_000];
 const BYTES: &[u64] = &[3_000, 100_000, 3_000_000, 40_000_000, 1_000_000_000];
 
 /// Templates in all. So many consecutive seeds use each of them.
-pub const CONSTRUCTS: u64 = (EXPRESSIONS.len() + 2 * QUERIES.len() + TWICE.len() + LISTS.len() + SIZES.len()) as u64;
+pub const CONSTRUCTS: u64 =
+    (EXPRESSIONS.len() + 2 * QUERIES.len() + TWICE.len() + LISTS.len() + SIZES.len() + cycles::LINKS.len()) as u64;
 
 pub struct Statement {
     /// What it is made of, in a line.
@@ -227,13 +229,15 @@ pub fn generate(seed: u64) -> Statement {
         let items: Vec<String> = (0..width).map(|number| item.replace('#', &number.to_string())).collect();
         let text = statement.replace('@', &items.join(separator));
         Statement { description: format!("{width} times {item:?} with {separator:?} in {statement:?}"), text }
-    } else {
-        let text = SIZES[construct].replace('#', &pick(&mut random, BYTES).to_string());
+    } else if let Some(at) = next_in(SIZES.len()) {
+        let text = SIZES[at].replace('#', &pick(&mut random, BYTES).to_string());
         Statement { description: text.clone(), text }
+    } else {
+        cycles::generate(&mut random, construct)
     }
 }
 
-fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
+pub fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 
