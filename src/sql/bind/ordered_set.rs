@@ -8,7 +8,6 @@ use super::{
     Binder,
     arguments::literal,
     call::{AGGREGATE_BASE, CallParts},
-    position::Start,
     scope::{Clause, Scope},
     set_calls::has_set_call,
 };
