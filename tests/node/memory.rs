@@ -168,3 +168,34 @@ fn syntax_trees_stay_within_the_memory_of_the_node() {
     let most = node.resident_bytes_max();
     assert!(most < (256 + 64) << 20, "{most} bytes");
 }
+
+#[test]
+fn changes_spill_what_they_keep_and_leave_nothing() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let setup = "CREATE TABLE p (k text PRIMARY KEY, n int);
+        CREATE TABLE c (k text PRIMARY KEY REFERENCES p ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED);
+        INSERT INTO p SELECT lpad(n::text, 200), n FROM generate_series(1, 2500) n; INSERT INTO c SELECT k FROM p;
+        CREATE FUNCTION nop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'";
+    client.batch_execute(setup).unwrap();
+    for change in [
+        "UPDATE p SET n = 0 RETURNING k",
+        "CREATE TRIGGER t AFTER UPDATE ON p FOR EACH ROW EXECUTE FUNCTION nop(); UPDATE p SET n = 0",
+        "CREATE TRIGGER t AFTER UPDATE ON p REFERENCING NEW TABLE n EXECUTE FUNCTION nop(); UPDATE p SET n = 0",
+        "UPDATE p SET n = s FROM generate_series(0, 1) s WHERE n % 2 = s",
+        "INSERT INTO p SELECT * FROM p ON CONFLICT (k) DO UPDATE SET n = 0",
+        "DELETE FROM p",
+        "INSERT INTO c SELECT k || '+' FROM p",
+    ] {
+        let begin = "BEGIN; SET LOCAL work_mem = '64kB'";
+        assert_eq!(
+            state(&mut client, &format!("{begin}; SET LOCAL temp_file_limit = 0; {change}")),
+            "53400",
+            "{change}"
+        );
+        client.batch_execute(&format!("ROLLBACK; {begin}; {change}; ROLLBACK")).unwrap();
+    }
+    drop(client);
+    settle(&node);
+}

@@ -161,9 +161,9 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
                     if is_locking_copy(copy)
                         && let CopyStream::Out(out) = &mut stream
                     {
-                        let mut rows = Kept::counted(execution.connection.core.shard.scratch().budget());
+                        let mut rows = Kept::spilling(execution.connection);
                         while let Some(batch) = execution.next_batch(&mut out.query).await? {
-                            rows.push(batch)?;
+                            rows.push(batch).await?;
                         }
                         out.locked = Some(rows);
                     }
@@ -357,7 +357,7 @@ pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> 
         return Ok(None);
     }
     let next = match &mut copy.locked {
-        Some(rows) => rows.pop(),
+        Some(rows) => rows.pop().await?,
         None => execution.next_batch(&mut copy.query).await?,
     };
     match next {

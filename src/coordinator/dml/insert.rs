@@ -93,7 +93,7 @@ async fn insert_rows(
     let catalog = execution.connection.catalog();
     let table = &insert.table;
     let layout = layout(&catalog, table)?;
-    let (mut rows, mut returned) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
+    let (mut rows, mut returned) = (0, Kept::for_change(execution.connection, insert.returning.is_some()));
     while let Some(batch) = input.next(execution).await? {
         for row in 0..batch.rows {
             let values = stored_values(table, &batch, row);
@@ -117,7 +117,7 @@ async fn insert_rows(
         }
         rows += batch.rows as u64;
         if let Some(project) = &insert.returning {
-            execution.evaluate(|| returned.push_projected(project, &batch, context)).await?;
+            returned.push_projected(execution, project, &batch, context).await?;
         }
     }
     Ok((rows, returned))

@@ -152,7 +152,7 @@ async fn end_rows(
 ) -> Result<(u64, Kept)> {
     // The others are at work by now; this core's own rows are changed only while they are awaited.
     streams.sort_by_key(|(_, stream)| !stream.is_local());
-    let (mut rows, mut returned) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
+    let (mut rows, mut returned) = (0, Kept::spilling(execution.connection));
     let mut pending = batch_for(execution.connection, table);
     let cancel = execution.connection.cancel.clone();
     let (tablets, mut streams): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
@@ -160,7 +160,7 @@ async fn end_rows(
         loop {
             let next = cancel.race(FragmentStream::next_unless_failed(&mut streams, at)).await;
             let Some(batch) = next.map_err(|error| execution.connection.named(error))? else { break };
-            returned.push(batch)?;
+            returned.push(batch).await?;
         }
         let summary = streams[at].summary();
         rows += summary.rows;
@@ -188,8 +188,10 @@ async fn end_row(
     if let Some(watch) = &mut execution.state.watch {
         watch.add_fragment(std::mem::take(&mut summary.measured));
     }
-    let mut returned = Kept::counted(execution.connection.core.shard.scratch().budget());
-    batch.map_or(Ok(()), |batch| returned.push(batch))?;
+    let mut returned = Kept::for_change(execution.connection, batch.is_some());
+    if let Some(batch) = batch {
+        returned.push(batch).await?;
+    }
     if !summary.remote.is_empty() {
         let mut pending = batch_for(execution.connection, table);
         route_writes(execution, &mut pending, summary.remote).await?;

@@ -3,8 +3,8 @@
 //! asks for their values, once for each combination of the values that they name, or for each row if they are volatile.
 
 use super::{
-    Execution, batched::Asked, gather::Query, inner_plan::Parent, nested::with_stack, sample::catalog_with_sizes,
-    with_rows::WithRows,
+    Execution, batched::Asked, gather::Query, inner_plan::Parent, kept::row_store, nested::with_stack,
+    sample::catalog_with_sizes, with_rows::materialize,
 };
 use crate::{
     base::{
@@ -17,6 +17,7 @@ use crate::{
     },
     coordinator::state::{cluster_activity::role_of, shared::Core},
     error::{Error, Result},
+    fragment::scratch::RowStore,
     rpc::Stop,
     sql::{
         execute::SubplanMeasurements,
@@ -122,8 +123,9 @@ async fn run_once_at(
     let mut query = execution.query_at(&subplan.plan, context.clone(), view, clock)?;
     let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
     let value = if subplan.kind == SubplanKind::Rows {
-        let rows = execution.hosted(rows_of(&mut query, &core, context)).await?;
-        rows.finish(number, context).0
+        let mut rows = row_store(execution.connection);
+        execution.hosted(collect_rows(&mut query, &core, &mut rows)).await?;
+        materialize(rows, number, context).await?
     } else {
         execution.hosted(value_of(&mut query, subplan.kind, &core, context)).await?
     };
@@ -142,12 +144,11 @@ fn depends_on_data(error: &Error) -> bool {
         && !error.is_stale_snapshot()
 }
 
-async fn rows_of(query: &mut Query, core: &Rc<Core>, context: &Context) -> Result<WithRows> {
-    let mut rows = WithRows::new(core.shard.scratch(), context);
+async fn collect_rows(query: &mut Query, core: &Rc<Core>, rows: &mut RowStore) -> Result<()> {
     while let Some(records) = query.next(core).await? {
-        rows.push(&records).await?;
+        rows.push(records).await?;
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// What the rows of a subquery add up to.

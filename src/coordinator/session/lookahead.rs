@@ -98,8 +98,8 @@ pub(super) async fn answer(session: &mut Session, prepared: &Prepared, values: &
     activity::note_start(session, prepared, &statement);
     let tag = format!("SELECT {}", batches.iter().map(|batch| batch.rows).sum::<usize>());
     let (mut others, budget) = (batches.into_iter(), session.connection.core.shard.scratch().budget());
-    let mut batches = others.next().map(|first| Kept::for_client(first, budget)).transpose()?.unwrap_or_default();
-    others.try_for_each(|batch| batches.push(batch))?;
+    let first = others.next().map(|first| Kept::for_client(first, budget)).transpose()?.unwrap_or_default();
+    let batches = first.followed_by(others);
     session.run = Run::Rows { batches, tag };
     Ok(Some(Started::Rows(prepared.fields_of(&statement))))
 }

@@ -1,7 +1,8 @@
 //! Temporary files: where a core keeps rows that its statements have no memory for.
 //!
 //! What it is: [`Scratch`], a core's folder for them, and [`ScratchFile`], the file of one executor, which does what the
-//! executor's operators ask for ([`Executor::take_work`]): keeps blocks and gives them back.
+//! executor's operators ask for ([`Executor::take_work`]): keeps blocks and gives them back. The coordinator spills through
+//! [`RowStore`] and [`KeyMap`].
 //!
 //! What it does not do: nothing here is ever synced or recovered.
 //!
@@ -12,12 +13,19 @@
 //!   another block, are an error (XX001) and never rows.
 //! - A file grows to its statement's limit at most (53400). A full disk ends the statement (53100) and nothing else.
 
-pub(crate) mod shared;
+mod key_map;
+mod key_run;
+mod row_store;
+mod shared;
 mod space;
+#[cfg(test)]
+mod store_tests;
 #[cfg(test)]
 mod tests;
 
 pub use crate::rpc::ScratchStatistics as Statistics;
+pub use key_map::KeyMap;
+pub use row_store::{RowStore, SpillLimits};
 
 use super::scans::Scans;
 use crate::{
@@ -190,7 +198,9 @@ impl ScratchFile {
         let before = self.space.end();
         let offset = self.space.take(padded(bytes.len()));
         add(&scratch.0.bytes, self.space.end() - before);
-        if self.space.end() > self.bytes_max {
+        if offset + padded(bytes.len()) > self.bytes_max {
+            // A row store may go on after a rollback to a savepoint.
+            self.space.give_back(offset, padded(bytes.len()));
             let message = format!("temporary file size exceeds temp_file_limit ({}kB)", self.bytes_max >> 10);
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
                 .with_hint("Narrow the query, or raise temp_file_limit if there is room on the disk."));

@@ -53,7 +53,7 @@ async fn sort(scratch: &Scratch, bytes_max: u64, rows_wanted: usize) -> Result<V
 }
 
 /// Runs a test on a core with a scratch folder; afterwards nothing may be left of it.
-fn on_core<F: Future<Output = ()> + 'static>(faults: Faults, test: impl FnOnce(Scratch) -> F + 'static) {
+pub(super) fn on_core<F: Future<Output = ()> + 'static>(faults: Faults, test: impl FnOnce(Scratch) -> F + 'static) {
     let simulation = Simulation::new(1);
     let node = simulation.node(Disk::new());
     let (env, disk) = (node.env(), node.disk().clone());

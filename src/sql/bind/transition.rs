@@ -1,4 +1,5 @@
-//! The transition tables of a trigger. Its function's statements get each as a parameter: an array of the table's rows.
+//! The transition tables of a trigger. Its function's statements get each as a parameter: an array of the table's rows, or the
+//! number of the file to which they have spilled. Only `Generator::Unnest` can read the latter.
 
 use super::{
     Binder,

@@ -1,4 +1,4 @@
-//! Rows that depend on no input: a series, the elements of an array, or the records of a WITH query.
+//! Rows that depend on no input: a series, the elements of an array, or the records of a WITH query or a transition table.
 
 use super::{Step, operator::Environment, spill::Run};
 use crate::{
@@ -28,7 +28,7 @@ pub(crate) struct Generate {
     types: Vec<DataType>,
     /// `None` before the arguments are evaluated.
     rows: Option<Rows>,
-    /// Set after these, while the spilled rows of a WITH query are read.
+    /// Set after these, while spilled rows are read.
     reader: Option<Run>,
     /// How many rows have come out.
     read: usize,
@@ -40,6 +40,9 @@ impl Generate {
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
+        if let Some((file, blocks)) = spilled_table(&self.generator, &environment.context) {
+            return environment.spill.read_shared(self.reader.get_or_insert_default(), file, blocks).map(Step::from);
+        }
         if self.reader.is_some() {
             return self.next_spilled(environment);
         }
@@ -93,6 +96,15 @@ impl Generate {
         }
         Ok(Step::Batch(batch))
     }
+}
+
+/// The shared file of a transition table that has spilled, and how many blocks it has. Its parameter is a record of these numbers
+/// instead of an array.
+fn spilled_table(generator: &Generator, context: &Context) -> Option<(u64, u32)> {
+    let Generator::Unnest(Expr::Parameter { number, .. }) = generator else { return None };
+    let Value::Record(fields) = context.parameters.get(*number)? else { return None };
+    let [Value::Int8(file), Value::Oid(blocks)] = &fields[..] else { return None };
+    Some((*file as u64, *blocks))
 }
 
 /// The subplan whose rows these are, if it is a data-modifying WITH query.

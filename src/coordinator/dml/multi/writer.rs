@@ -86,8 +86,8 @@ impl Writer {
             keys: BTreeSet::new(),
             keys_held: budget.hold(0),
             shown: Batch::new(shown),
+            returned: Kept::for_change(execution.connection, returning.is_some()),
             returning,
-            returned: Kept::counted(budget),
             may_stream: may_stream && !is_deferred,
             is_deferred,
             has_sent: false,
@@ -241,8 +241,7 @@ impl Writer {
 
     async fn project(&mut self, execution: &mut Execution<'_>) -> Result<()> {
         let Some(returning) = &self.returning else { return Ok(()) };
-        let project = || self.returned.push_projected(returning, &self.shown, &self.context);
-        execution.evaluate(project).await?;
+        self.returned.push_projected(execution, returning, &self.shown, &self.context).await?;
         self.shown.clear();
         Ok(())
     }

@@ -9,6 +9,7 @@
 
 use super::{
     Pipeline,
+    changed::{key_map, load_keys},
     lookup::values_of,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true},
@@ -20,6 +21,7 @@ use crate::{
     catalog::{Table, trigger::TriggerEvent},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
+    fragment::scratch::KeyMap,
     sql::{
         execute::memory::Held,
         modify::Layout,
@@ -34,8 +36,6 @@ use std::{
 
 /// Rows whose keys are looked for at the same time.
 const ROWS_AT_ONCE: usize = 64;
-/// What it takes to remember a key, besides its bytes.
-const REMEMBERED_BYTES: usize = 64;
 
 type Values = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -61,8 +61,8 @@ enum Found<'v> {
 pub struct Upsert {
     conflict: Arc<Conflict>,
     update: Option<(Arc<ConflictPrograms>, Stage)>,
-    done: BTreeMap<Vec<u8>, Done>,
-    held: Held,
+    /// The flag of a key is set for [`Done::Written`].
+    done: KeyMap,
 }
 
 impl Upsert {
@@ -71,8 +71,7 @@ impl Upsert {
             Stage::new(execution, pipeline, &insert.rules, TriggerEvent::Update, &update.positions)
         };
         let update = conflict.update.as_ref().map(|update| (update.clone(), stage(update)));
-        let held = execution.connection.core.shard.scratch().budget().hold(0);
-        Upsert { conflict: conflict.clone(), update, done: BTreeMap::new(), held }
+        Upsert { conflict: conflict.clone(), update, done: key_map(execution) }
     }
 
     /// Returns the rows that were inserted or updated. `origin` is that of the view at which the statement began.
@@ -110,15 +109,15 @@ impl Upsert {
         let view = if is_outdated { pipeline.output.current_view(execution).await? } else { scope.view };
         let (view, origin) = (view.of_table(table), pipeline.output.origin(view));
         let keys = proposed.iter().map(|row| self.keys(table, &layout, &row.new)).collect::<Result<Vec<_>>>()?;
+        load_keys(execution, &mut self.done, || Ok(keys.concat())).await?;
         let unknown =
-            keys.iter().flatten().filter(|key| is_outdated || !self.done.contains_key(*key)).cloned().collect();
+            keys.iter().flatten().filter(|key| is_outdated || self.done.get(key).is_none()).cloned().collect();
         let (mut entries, _entries_held) = values_of(execution, unknown, view).await?;
         if is_outdated {
             self.correct(&keys, &mut entries);
         }
-        let behind = entries.iter().filter(|(key, _)| self.update.is_some() && !is_row(key));
-        let behind = behind.map(|(key, value)| row_key(table, &layout, key, value)).collect::<Result<_>>()?;
-        let (stored, _stored_held) = values_of(execution, behind, view).await?;
+        let stored = self.rows_behind(execution, pipeline, (table, &layout), &entries, view);
+        let (stored, _stored_held) = stored.await?;
         let mut written = BTreeSet::new();
         if is_outdated && self.update.is_some() {
             let rows = entries.iter().filter(|(key, _)| is_row(key)).chain(&stored).collect();
@@ -143,7 +142,7 @@ impl Upsert {
                 (Found::Entry(key, value), Some(_)) => (key, value),
             };
             let (is_row, key) = (is_row(key), row_key(table, &layout, key, value)?);
-            if written.contains(&key) || pipeline.changed.contains(&key) {
+            if written.contains(&key) || pipeline.changed.get(&key).is_some() {
                 return Err(affected_twice());
             }
             // Entry and row are written by the same transaction, so one snapshot sees both or none.
@@ -166,15 +165,31 @@ impl Upsert {
         Ok(())
     }
 
+    /// For DO UPDATE, reads the rows that index entries point to, and loads what other parts have done to all existing rows.
+    async fn rows_behind(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, layout): (&Table, &Layout<'_>),
+        entries: &Values,
+        view: ReadView,
+    ) -> Result<(Values, Held)> {
+        let existing = || entries.iter().filter(|_| self.update.is_some());
+        let key_of = |(key, value): (&Vec<u8>, &Vec<u8>)| row_key(table, layout, key, value);
+        load_keys(execution, &mut pipeline.changed, || existing().map(key_of).collect()).await?;
+        let behind = existing().filter(|(key, _)| !is_row(key)).map(key_of).collect::<Result<_>>()?;
+        values_of(execution, behind, view).await
+    }
+
     /// Forgets what a trigger or another part of the statement has undone. `entries` has those of `keys` that exist now, and keeps
     /// those that this change has not written.
     fn correct(&mut self, keys: &[Vec<Vec<u8>>], entries: &mut Values) {
         for key in keys.iter().flatten() {
-            if self.done.get(key) == Some(&Done::Freed) || !entries.contains_key(key) {
+            if self.done_to(key) == Some(Done::Freed) || !entries.contains_key(key) {
                 self.done.remove(key);
             }
         }
-        entries.retain(|key, _| !self.done.contains_key(key));
+        entries.retain(|key, _| self.done.get(key).is_none());
     }
 
     /// Makes sure that no other transaction is changing the existing rows that are about to decide something. `keys` are those of
@@ -256,7 +271,7 @@ impl Upsert {
 
     fn found<'v>(&self, keys: &[Vec<u8>], entries: &'v Values) -> Found<'v> {
         for key in keys {
-            match (self.done.get(key), entries.get_key_value(key)) {
+            match (self.done_to(key), entries.get_key_value(key)) {
                 (Some(Done::Freed), _) | (None, None) => {}
                 (Some(Done::Written), _) => return Found::Own,
                 (None, Some((key, value))) => return Found::Entry(key, value),
@@ -266,11 +281,11 @@ impl Upsert {
     }
 
     fn note(&mut self, keys: Vec<Vec<u8>>, done: Done) -> Result<()> {
-        for key in keys {
-            self.held.grow(key.len() + REMEMBERED_BYTES)?;
-            self.done.insert(key, done);
-        }
-        Ok(())
+        keys.into_iter().try_for_each(|key| self.done.insert(key, done == Done::Written))
+    }
+
+    fn done_to(&self, key: &[u8]) -> Option<Done> {
+        self.done.get(key).map(|is_written| if is_written { Done::Written } else { Done::Freed })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Deferred constraints: SET CONSTRAINTS, and the checks before a commit.
 
-use super::{Pipeline, events};
+use super::{Pipeline, event_queue::EventQueue, events};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Catalog, Table, constraint::Deferral},
@@ -10,8 +10,6 @@ use crate::{
     sql::plan::MultiUse,
 };
 
-/// Events that are run together.
-const EVENTS_AT_ONCE: usize = 4096;
 /// How often they are run while other transactions keep changing the same rows.
 const TRIES_MAX: usize = 100;
 
@@ -61,15 +59,18 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
 }
 
 async fn attempt(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
-    let (mut pipeline, mut next) = (Pipeline::without_statement(execution), 0);
+    let mut pipeline = Pipeline::without_statement(execution);
     loop {
         let statement = pipeline.output.claim(execution);
         let deferred = &mut execution.connection.open_transaction().constraints;
-        let events = deferred.take(&mut next, EVENTS_AT_ONCE, is_commit, statement);
-        if events.is_empty() {
+        let Some(events) = deferred.take(is_commit, statement).await? else {
             return if is_commit { execution.connection.check_reads_after_lock().await } else { Ok(()) };
-        }
-        events::run(execution, &mut pipeline, events).await?;
+        };
+        let mut queue = EventQueue::new(execution.connection.core.shard.scratch().budget());
+        events.into_iter().try_for_each(|event| queue.push(event))?;
+        events::run(execution, &mut pipeline, queue).await?;
+        execution.connection.cancel.check()?;
+        execution.connection.core.shard.env().yield_if_needed().await;
     }
 }
 
@@ -79,6 +80,7 @@ pub async fn set_constraints(
     names: &[(Option<String>, String)],
     is_deferred: bool,
 ) -> Result<()> {
+    execution.connection.check_unrestricted("set constraints")?;
     let mut oids = Vec::from_iter(names.is_empty().then_some(None));
     for (schema, name) in names {
         for (oid, deferral) in constraints_named(execution, schema.as_deref(), name)? {

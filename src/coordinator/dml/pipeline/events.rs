@@ -1,66 +1,21 @@
-//! The events of a statement, and their order.
+//! Runs the events of a statement, or defers them.
 
-use super::{Pipeline, foreign_keys, triggers, unique};
+use super::{
+    Pipeline,
+    event_queue::{EventQueue, Task},
+    foreign_keys, triggers, unique,
+};
 use crate::{
-    base::ids::TableId,
-    catalog::trigger::TriggerEvent,
     coordinator::{
-        execution::Execution,
+        execution::{Execution, kept::spill_limits},
         state::constraints::{Event, EventKind},
     },
     error::Result,
-    sql::execute::memory::{Budget, Held},
 };
-
-/// From this size on, checks that already pass are dropped instead of waiting for the end of the statement or transaction.
-fn early_check_bytes(budget: &Budget) -> usize {
-    (budget.limit() / 8).min(8 << 20)
-}
-
-/// Events in the order of their rows. They count as memory of the statement.
-pub struct EventQueue {
-    events: Vec<Event>,
-    held: Held,
-    early_check_bytes: usize,
-}
-
-impl EventQueue {
-    pub fn new(budget: &Budget) -> EventQueue {
-        EventQueue { events: Vec::new(), held: budget.hold(0), early_check_bytes: early_check_bytes(budget) }
-    }
-
-    /// 53200 when the core has no memory for it.
-    pub fn push(&mut self, event: Event) -> Result<()> {
-        self.held.grow(event.bytes())?;
-        self.events.push(event);
-        Ok(())
-    }
-
-    pub fn has_events_of(&self, table: TableId) -> bool {
-        self.events.iter().any(|event| event.table == table)
-    }
-
-    /// Drops the queued firing of a statement trigger.
-    pub fn cancel_statement_trigger(&mut self, oid: u32, of: TriggerEvent) {
-        self.events.retain(|queued| {
-            queued.oid != oid || !matches!(&queued.kind, EventKind::Trigger { event, .. } if *event == of)
-        });
-    }
-
-    /// Whether [`shrink`] is due.
-    pub fn is_large(&self) -> bool {
-        self.held.bytes() > self.early_check_bytes
-    }
-
-    /// Empties it. The events count as memory for as long as the second result lives.
-    fn take(&mut self, budget: &Budget) -> (Vec<Event>, Held) {
-        (std::mem::take(&mut self.events), std::mem::replace(&mut self.held, budget.hold(0)))
-    }
-}
 
 /// Runs or defers all events, and sends the last writes. With `may_commit` an implicit transaction may end with them.
 pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_commit: bool) -> Result<()> {
-    let is_done = |pipeline: &Pipeline| pipeline.events.events.is_empty() && pipeline.statement_triggers.pending() == 0;
+    let is_done = |pipeline: &Pipeline| pipeline.events.is_empty() && pipeline.statement_triggers.pending() == 0;
     if may_commit && is_done(pipeline) {
         return pipeline.output.deliver(execution).await;
     }
@@ -70,96 +25,116 @@ pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_
         if is_done(pipeline) {
             return Ok(());
         }
-        let budget = execution.connection.core.shard.scratch().budget().clone();
-        if execution.connection.open_transaction().constraints.bytes() > early_check_bytes(&budget) {
-            Box::pin(shrink(execution, pipeline)).await?;
-        }
-        let (events, held) = pipeline.events.take(&budget);
+        let next = EventQueue::new(execution.connection.core.shard.scratch().budget());
+        let mut events = std::mem::replace(&mut pipeline.events, next);
         let statement = pipeline.output.claim(execution);
-        let deferred = &mut execution.connection.open_transaction().constraints;
-        let mut immediate = Vec::with_capacity(events.len());
-        for event in events {
-            match deferred.is_deferred(&event) {
-                true => deferred.defer(event, statement, &budget)?,
-                false => immediate.push(event),
-            }
+        if events.groups.iter().map(|group| &group.cause).chain(&events.triggers).any(|cause| cause.is_deferrable) {
+            Box::pin(take_out_deferred(execution, &mut events, statement)).await?;
         }
         // Those that the actions add belong to the next round.
         let statement_triggers = pipeline.statement_triggers.pending();
-        Box::pin(run(execution, pipeline, immediate)).await?;
-        drop(held);
+        Box::pin(run(execution, pipeline, events)).await?;
         Box::pin(triggers::end_changes(execution, pipeline, statement_triggers)).await?;
     }
 }
 
-/// Runs events: first those of constraints, each constraint's together, and then the triggers in the order of their rows.
-pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events: Vec<Event>) -> Result<()> {
-    let (groups, calls) = by_constraint(events);
-    for group in groups {
-        match group.first().map(|event| &event.kind) {
-            Some(EventKind::Referencing(_)) => foreign_keys::check_referencing(execution, pipeline, group).await?,
-            Some(EventKind::Referenced { .. }) => foreign_keys::run_actions(execution, pipeline, group).await?,
-            _ => unique::check(execution, pipeline, group).await?,
+/// Moves the deferred events to the transaction. That precedes all triggers, which may run SET CONSTRAINTS.
+async fn take_out_deferred(execution: &mut Execution<'_>, queue: &mut EventQueue, statement: u32) -> Result<()> {
+    let checks = &execution.connection.open_transaction().constraints;
+    let groups: Vec<_> = queue.groups.extract_if(.., |group| checks.is_deferred(group.cause)).collect();
+    let triggers: Vec<_> = queue.triggers.iter().copied().filter(|cause| checks.is_deferred(*cause)).collect();
+    for mut group in groups {
+        while let Some(events) = group.events.pop(execution).await? {
+            defer(execution, events, statement).await?;
         }
     }
-    for Event { table, oid, kind, .. } in calls {
-        let EventKind::Trigger { event, old, new } = kind else { continue };
-        // The table or the trigger of a deferred event may have been dropped.
-        if execution.connection.catalog().table(table).is_none() {
-            continue;
-        }
-        let rules = pipeline.rules_of(execution, table).await?;
-        let Some(place) = rules.triggers.iter().position(|(trigger, _)| trigger.oid == oid) else { continue };
-        if rules.triggers[place].0.for_each_row {
-            triggers::call(execution, pipeline, (&rules, place), event, (old, new)).await?;
-        } else {
-            Box::pin(triggers::call_queued(execution, pipeline, (&rules, place), event)).await?;
+    if triggers.is_empty() {
+        return Ok(());
+    }
+    execution.connection.check_unrestricted("fire deferred trigger")?;
+    let mut calls = std::mem::take(&mut queue.calls);
+    while let Some(events) = calls.pop(execution).await? {
+        let (deferred, immediate): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| triggers.contains(&it.cause()));
+        defer(execution, deferred, statement).await?;
+        queue.calls.recent.extend(immediate);
+        if calls.has_stored() {
+            queue.calls.store(execution).await?;
         }
     }
     Ok(())
 }
 
-/// The events of each constraint and side, actions first, otherwise in the order in which they first occur; and those of triggers.
-fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
-    let class = |event: &Event| match &event.kind {
-        EventKind::Referenced { new, .. } => (event.oid, 1 + u8::from(new.is_some())),
-        _ => (event.oid, 0),
-    };
-    let (mut groups, mut calls): (Vec<Vec<Event>>, _) = (Vec::new(), Vec::new());
+async fn defer(execution: &mut Execution<'_>, events: Vec<Event>, statement: u32) -> Result<()> {
+    let (core, limits) = (execution.connection.core.clone(), spill_limits(execution.connection));
     for event in events {
-        if matches!(event.kind, EventKind::Trigger { .. }) {
-            calls.push(event);
-            continue;
-        }
-        // A check that follows a delete must follow its action too.
-        let is_delete = |group: &Vec<Event>| class(&event).1 == 0 && class(&group[0]) == (event.oid, 1);
-        let first = groups.iter().position(is_delete).unwrap_or(0);
-        match groups[first..].iter_mut().find(|group| class(&group[0]) == class(&event)) {
-            Some(group) => group.push(event),
-            None => groups.push(vec![event]),
-        }
+        let checks = &mut execution.connection.open_transaction().constraints;
+        checks.defer(event, statement, (core.shard.scratch(), limits)).await?;
+        core.shard.env().yield_if_needed().await;
     }
-    // An action may create the parent that a check looks for. But a later delete must not cascade to a new child that should fail.
-    let deleted: Vec<u32> = groups.iter().map(|group| class(&group[0])).filter(|it| it.1 == 1).map(|it| it.0).collect();
-    groups.sort_by_key(|group| class(&group[0]).1 == 0 && !deleted.contains(&group[0].oid));
-    (groups, calls)
+    Ok(())
 }
 
-/// Drops the events of constraints that are settled already, so that a statement of any size needs little memory for them.
-/// Whatever could unsettle one later is a change of another row, which has its own event.
-pub async fn shrink(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
-    let (events, held) = pipeline.events.take(&execution.connection.core.shard.scratch().budget().clone());
-    let (groups, mut remaining) = by_constraint(events);
-    for group in groups {
-        remaining.extend(match group.first().map(|event| &event.kind) {
-            Some(EventKind::Referencing(_)) => foreign_keys::without_parent(execution, pipeline, group).await?,
-            Some(EventKind::Referenced { .. }) => foreign_keys::with_children(execution, pipeline, group).await?,
-            _ => unique::duplicated(execution, pipeline, group).await?,
-        });
+/// Runs events: first those of constraints, each constraint's together, and then the triggers in the order of their rows.
+pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, mut queue: EventQueue) -> Result<()> {
+    queue.sort_groups();
+    for group in &mut queue.groups {
+        while let Some(events) = group.events.pop(execution).await? {
+            match group.task {
+                Task::CheckParent => foreign_keys::check_referencing(execution, pipeline, events).await?,
+                Task::OnDelete | Task::OnUpdate => foreign_keys::run_actions(execution, pipeline, events).await?,
+                Task::CheckUnique => unique::check(execution, pipeline, events).await?,
+            }
+        }
     }
-    drop(held);
-    remaining.into_iter().try_for_each(|event| pipeline.events.push(event))?;
-    let queue = &mut pipeline.events;
-    queue.early_check_bytes = queue.early_check_bytes.max(2 * queue.held.bytes());
+    while let Some(calls) = queue.calls.pop(execution).await? {
+        // Triggers nest, and each level keeps the events that it has read.
+        let read_bytes = if queue.calls.has_stored() { calls.iter().map(Event::bytes).sum() } else { 0 };
+        let _held = execution.connection.core.shard.scratch().budget().hold(read_bytes);
+        for Event { table, oid, kind, .. } in calls {
+            let EventKind::Trigger { event, role, old, new } = kind else { continue };
+            if let Some(left) = queue.statement_calls.get_mut(&(oid, event)).filter(|left| **left > 1) {
+                *left -= 1;
+                continue;
+            }
+            // The table or the trigger of a deferred event may have been dropped.
+            if execution.connection.catalog().table(table).is_none() {
+                continue;
+            }
+            let rules = pipeline.rules_of(execution, table).await?;
+            let Some(place) = rules.triggers.iter().position(|(trigger, _)| trigger.oid == oid) else { continue };
+            let caller = triggers::Caller::switch_to(execution, role);
+            let called = if rules.triggers[place].0.for_each_row {
+                triggers::call(execution, pipeline, (&rules, place), event, (old, new)).await.map(drop)
+            } else {
+                Box::pin(triggers::call_queued(execution, pipeline, (&rules, place), event)).await
+            };
+            caller.restore(execution);
+            called?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves the recent events to row stores. It first drops those of constraints that are settled already, so that a load of valid rows
+/// needs no temporary file. Whatever could unsettle one later is a change of another row, which has its own event.
+pub async fn shrink(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
+    for place in 0..pipeline.events.groups.len() {
+        let group = &mut pipeline.events.groups[place];
+        if group.checks_early && !group.events.recent.is_empty() {
+            let (task, events) = (group.task, std::mem::take(&mut group.events.recent));
+            let count = events.len();
+            let remaining = match task {
+                Task::CheckParent => foreign_keys::without_parent(execution, pipeline, events).await?,
+                Task::OnDelete | Task::OnUpdate => foreign_keys::with_children(execution, pipeline, events).await?,
+                Task::CheckUnique => unique::duplicated(execution, pipeline, events).await?,
+            };
+            let group = &mut pipeline.events.groups[place];
+            group.checks_early = remaining.len() <= count / 2;
+            group.events.recent = remaining;
+        }
+        pipeline.events.groups[place].events.store(execution).await?;
+    }
+    pipeline.events.calls.store(execution).await?;
+    pipeline.events.held.change(0);
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::{
     Pipeline,
     lookup::{Lookup, cast_to, exactly_as, identity, keys_at_once, types_at},
     row_locks::lock_referenced,
-    rows::{Row, Stage, at_positions, by_position, may_show_values},
+    rows::{Row, Stage, at_positions, by_position},
     triggers::begin_change,
 };
 use crate::{
@@ -182,7 +182,7 @@ impl Reference {
 
     /// `Key (a, b)=(1, 2)`, or only `Key` for a role that may not read the table.
     fn shown(execution: &Execution<'_>, table: &Table, positions: &[usize], values: &[Value]) -> String {
-        if !may_show_values(execution, table) {
+        if !execution.connection.may_show_values(table.id) {
             return "Key".to_owned();
         }
         let columns = positions.iter().map(|position| &table.columns[*position]);

@@ -4,7 +4,7 @@
 //! A [`rows::Stage`] takes rows through domain checks, BEFORE triggers, generated columns, NOT NULL, CHECK and index keys,
 //! and leaves writes in the [`Output`] and events in a queue. At the end of the statement [`events`] runs the queue: foreign
 //! keys with their actions, deferrable unique keys, and AFTER triggers. Actions are rows for further stages, whose events
-//! form the next round. Deferred events move to the transaction (`state/constraints.rs`).
+//! form the next round. Deferred events move to the transaction (`state/constraints`).
 //!
 //! Invariants:
 //! - Writes are sent before a trigger or a routine is called and before the pipeline reads, so that these see them.
@@ -17,6 +17,7 @@
 mod changed;
 mod conflict;
 pub mod deferred;
+mod event_queue;
 mod events;
 mod failover;
 mod foreign_keys;
@@ -40,6 +41,7 @@ use crate::{
     base::ids::TableId,
     coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
+    fragment::scratch::KeyMap,
     sql::{
         BindContext,
         bind::write_rules::table_rules,
@@ -47,7 +49,7 @@ use crate::{
         plan::{expressions::RoutineCalls, write::TableRules},
     },
 };
-use events::EventQueue;
+use event_queue::EventQueue;
 use output::Output;
 use std::{collections::BTreeMap, sync::Arc};
 use transitions::Transitions;
@@ -66,8 +68,8 @@ pub struct Pipeline {
     as_replica: bool,
     /// What the statement calls for each row of the stages that are being made, besides the rules of their table.
     pub calls: RoutineCalls,
-    /// Only those that another part of the statement may meet.
-    changed: changed::ChangedRows,
+    /// The keys of updated and deleted rows that another part of the statement may meet, and must skip.
+    changed: KeyMap,
 }
 
 impl Pipeline {
@@ -79,10 +81,10 @@ impl Pipeline {
             output: Output::new(execution),
             events: EventQueue::new(execution.connection.core.shard.scratch().budget()),
             statement_triggers: StatementTriggers::default(),
-            transitions: Transitions::new(execution.connection.core.shard.scratch().budget()),
+            transitions: Transitions::default(),
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
-            changed: changed::ChangedRows::new(execution.connection.core.shard.scratch().budget()),
+            changed: changed::key_map(execution),
             as_replica: role.is_some_and(|role| role == "replica"),
         }
     }

@@ -3,39 +3,34 @@
 
 use super::{
     Pipeline,
-    changed::REMEMBERED_BYTES,
+    changed::{key_map, load_keys},
     conflict::Upsert,
     lookup::row_key,
-    output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
-    row_locks::lock_first_rows,
-    rows::{Row, Stage, at_positions, by_position, with_failing_row, without_outdated},
+    row_locks::{lock_first_rows, old_keys},
+    rows::{Row, Stage, at_positions, by_position, with_failing_row},
     run::Run,
     triggers::{begin_change, queue_statement_triggers},
 };
 use crate::{
-    base::{
-        batch::{Batch, Column, ColumnData},
-        sqlstate::SqlState,
-        value::Value,
-    },
+    base::{batch::Batch, sqlstate::SqlState, value::Value},
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
-        execution::{Execution, kept::Kept, with_rows::WithRows, write::layout},
-    },
-    error::{Error, Result},
-    sql::{
-        execute::memory::Held,
-        expr::{is_too_much, project_at_once},
-        plan::{
-            JoinKind, Node,
-            expressions::RoutineCalls,
-            write::{Change, ChangeSource, MergeAction, Needs, RowProgram},
+        execution::{
+            Execution,
+            kept::{Kept, Projection},
         },
     },
+    error::{Error, Result},
+    fragment::scratch::{KeyMap, RowStore},
+    sql::plan::{
+        JoinKind, Node,
+        expressions::RoutineCalls,
+        write::{Change, ChangeSource, MergeAction, Needs, RowProgram},
+    },
 };
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// What is planned for a part.
 #[derive(Clone, Copy)]
@@ -50,7 +45,7 @@ pub struct PartPlan<'p> {
 /// Where the rows of RETURNING go.
 pub enum Returned<'r> {
     Result(&'r mut Kept),
-    With(&'r mut WithRows),
+    With(&'r mut RowStore),
 }
 
 /// A change that has begun.
@@ -93,8 +88,9 @@ impl Part {
             let input = query.insert(run.open(execution, plan.input, plan.place.is_none()).await?);
             ahead = lock_first_rows(execution, run, (change, &stages[..]), input).await?;
         }
-        let held = execution.connection.core.shard.scratch().budget().hold(0);
-        let reader = RowReader { seen: may_repeat_rows(plan.input).then(BTreeSet::new), held };
+        let may_repeat =
+            !matches!(change.source, ChangeSource::Insert) && !change.rules.is_view && may_repeat_rows(plan.input);
+        let reader = RowReader { seen: may_repeat.then(|| key_map(execution)) };
         Ok(Part { query, computed: 0, ahead, done: 0, stages, upsert, reader, count: 0 })
     }
 
@@ -115,6 +111,9 @@ impl Part {
         };
         // DO UPDATE is evaluated while this part has the pipeline, so what it reads must be complete.
         run.provide(execution, &plan.needs.conflict).await?;
+        if let Some(seen) = &mut self.reader.seen {
+            load_keys(execution, seen, || Ok(old_keys(change, &batch))).await?;
+        }
         for (action, rows) in self.reader.rows(change, &batch)? {
             let (stage, origin) = (&self.stages[action], run.origin_of(plan));
             let mut lent = run.pipeline()?;
@@ -123,7 +122,7 @@ impl Part {
                 Some(upsert) => upsert.apply(execution, pipeline, (stage, &run.scope()), rows, origin).await?,
                 None if stage.event == TriggerEvent::Insert => stage.apply(execution, pipeline, rows, None).await?,
                 None => {
-                    let rows = still_unchanged(execution, pipeline, (change, stage), rows, origin).await?;
+                    let rows = still_unchanged(execution, pipeline, change, rows).await?;
                     stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
                 }
             };
@@ -132,7 +131,9 @@ impl Part {
             }
             self.count += rows.len() as u64;
             if run.note_change(plan) && !change.rules.is_view {
-                pipeline.changed.add(&layout(&execution.connection.catalog(), &change.rules.table)?, &rows)?;
+                for row in rows.iter().filter(|row| !row.key.is_empty()) {
+                    pipeline.changed.insert(row.key.clone(), true)?;
+                }
             }
             drop(lent);
             run.provide(execution, &plan.needs.rows).await?;
@@ -216,44 +217,38 @@ impl Part {
 
 /// Drops the rows that another part of the statement has changed, before any trigger fires for them. MERGE fails instead.
 async fn still_unchanged(
-    execution: &mut Execution<'_>,
+    execution: &Execution<'_>,
     pipeline: &mut Pipeline,
-    (change, stage): (&Change, &Stage),
+    change: &Change,
     mut rows: Vec<Row>,
-    origin: Origin,
 ) -> Result<Vec<Row>> {
     let count = rows.len();
-    rows.retain(|row| !pipeline.changed.contains(&row.key));
-    if origin.follows_with_query && !pipeline.changed.is_complete() && !change.rules.is_view {
-        rows = Box::pin(without_outdated(execution, pipeline, stage, rows, origin)).await?;
-    }
+    load_keys(execution, &mut pipeline.changed, || Ok(rows.iter().map(|row| row.key.clone()).collect())).await?;
+    rows.retain(|row| pipeline.changed.get(&row.key).is_none());
     if rows.len() < count && matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(rows) }
 }
 
-/// Adds the values of a program to the rows of a WITH query. Long values are computed, and spilled, for few rows at a time.
+/// Adds the values of a program to the rows of a WITH query.
 async fn push_with_rows(
     execution: &mut Execution<'_>,
     program: &RowProgram,
     input: Batch,
     scope: &StatementScope,
-    with_rows: &mut WithRows,
+    with_rows: &mut RowStore,
 ) -> Result<()> {
-    let (expressions, mut pending) = (&program.expressions, vec![input]);
-    while let Some(input) = pending.pop().filter(|input| input.rows > 0) {
-        let values = if program.query.is_some() {
-            evaluate_in(execution, program, input, scope).await?
-        } else {
-            let values =
-                execution.evaluate_for(expressions, || project_at_once(expressions, &input, &scope.context)).await;
-            if input.rows > 1 && values.as_ref().is_err_and(is_too_much) {
-                let half = input.rows / 2;
-                pending.extend([input.slice(half, input.rows), input.slice(0, half)]);
-                continue;
-            }
-            values?
-        };
-        let records = ColumnData::Values((0..values.rows).map(|row| record(&values, row)).collect());
-        with_rows.push(&Batch::from_columns(vec![Column { data: records, nulls: None }])).await?;
+    if program.query.is_some() {
+        return push_records(&evaluate_in(execution, program, input, scope).await?, with_rows).await;
+    }
+    let mut projection = Projection::of(&input);
+    while let Some(values) = projection.next(execution, &program.expressions, &scope.context).await? {
+        push_records(&values, with_rows).await?;
+    }
+    Ok(())
+}
+
+async fn push_records(values: &Batch, with_rows: &mut RowStore) -> Result<()> {
+    for row in 0..values.rows {
+        with_rows.push_value(record(values, row)).await?;
     }
     Ok(())
 }
@@ -311,8 +306,7 @@ fn may_repeat_rows(mut plan: &Node) -> bool {
 /// Turns the input of a change into rows.
 struct RowReader {
     /// The keys of the old rows so far, where the input may repeat them.
-    seen: Option<BTreeSet<Vec<u8>>>,
-    held: Held,
+    seen: Option<KeyMap>,
 }
 
 impl RowReader {
@@ -353,11 +347,11 @@ impl RowReader {
             }
         };
         let key = if rules.is_view { Vec::new() } else { row_key(from(width).next())? };
-        if let Some(seen) = self.seen.as_mut().filter(|_| !rules.is_view) {
-            if !seen.insert(key.clone()) {
+        if let Some(seen) = &mut self.seen {
+            if seen.get(&key).is_some() {
                 return if matches!(change.source, ChangeSource::Merge(_)) { Err(merged_twice()) } else { Ok(None) };
             }
-            self.held.grow(key.len() + REMEMBERED_BYTES)?;
+            seen.insert(key.clone(), true)?;
         }
         let mut row = Row { key, old: whole(0), place, ..Row::default() };
         if let Some(assigned) = assigned {

@@ -5,6 +5,7 @@ use crate::{
         batch::{Batch, Column},
         value::Value,
     },
+    catalog::{Object, Privileges},
     coordinator::execution::{Execution, kept::Kept},
     error::{Error, Result},
     sql::{
@@ -34,8 +35,22 @@ pub fn input_of<R>(program: &RowProgram, rows: &[R], value: impl Fn(&R, usize) -
     Batch { rows: rows.len(), columns: columns.collect() }
 }
 
-/// The values of a program without subqueries.
+/// The values of a program without subqueries. Fails with 42501 unless the role may execute its routines.
 pub async fn evaluate(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    input: Batch,
+    context: &Context,
+) -> Result<Batch> {
+    for oid in program.routines.iter().filter(|_| input.rows > 0) {
+        let catalog = execution.connection.catalog();
+        catalog.require(execution.connection.actor(&catalog).role, Object::Routine(*oid), Privileges::EXECUTE)?;
+    }
+    evaluate_unchecked(execution, program, input, context).await
+}
+
+/// The same without a check of privileges.
+pub async fn evaluate_unchecked(
     execution: &mut Execution<'_>,
     program: &RowProgram,
     input: Batch,
@@ -75,10 +90,9 @@ pub async fn push_returned(
         return Ok(());
     }
     if program.query.is_some() {
-        return returned.push(evaluate_in(execution, program, input, scope).await?);
+        return returned.push(evaluate_in(execution, program, input, scope).await?).await;
     }
-    let expressions = &program.expressions;
-    execution.evaluate_for(expressions, || returned.push_projected(expressions, &input, &scope.context)).await
+    returned.push_projected(execution, &program.expressions, &input, &scope.context).await
 }
 
 /// Whether a boolean column is true in a row.

@@ -47,12 +47,7 @@ pub async fn lock_first_rows(
         && bytes < AHEAD_BYTES_MAX
         && let Some(batch) = input.next_rows(execution, false).await?
     {
-        // The rows that MERGE inserts have no key.
-        for value in batch.columns.get(change.rules.live.len()).into_iter().flat_map(|column| column.values()) {
-            if let Value::Bytea(key) = value {
-                keys.push(key.to_vec());
-            }
-        }
+        keys.extend(old_keys(change, &batch));
         bytes += batch.bytes();
         ahead.push_back(batch);
     }
@@ -64,6 +59,12 @@ pub async fn lock_first_rows(
         Box::pin(lock(execution, &mut pipeline, &change.rules.table, &keys, mode)).await?;
     }
     Ok(ahead)
+}
+
+/// The keys of the old rows in the input of an UPDATE, DELETE or MERGE. The rows that MERGE inserts have none.
+pub fn old_keys(change: &Change, input: &Batch) -> Vec<Vec<u8>> {
+    let keys = input.columns.get(change.rules.live.len()).into_iter().flat_map(|column| column.values());
+    keys.filter_map(|key| if let Value::Bytea(key) = key { Some(key.to_vec()) } else { None }).collect()
 }
 
 /// Whether a statement might not have failed with the values that another transaction is giving its rows. Routines may raise any

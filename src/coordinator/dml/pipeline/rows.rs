@@ -4,7 +4,7 @@ use super::{
     Pipeline,
     foreign_keys::{self, Link},
     output::Origin,
-    program::{evaluate, input_of},
+    program::{evaluate, evaluate_unchecked, input_of},
     triggers::RowTriggers,
     unique,
 };
@@ -16,7 +16,7 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Object, Privileges, Table, show_value, trigger::TriggerEvent},
+    catalog::{Table, show_value, trigger::TriggerEvent},
     coordinator::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
@@ -80,6 +80,8 @@ pub struct Stage {
     pub event: TriggerEvent,
     pub(super) triggers: RowTriggers,
     links: Vec<Link>,
+    /// The stored positions that an UPDATE sets.
+    assigned: Vec<usize>,
     /// Its writes may become a bulk load.
     may_load: bool,
     /// The routines that are called for each of its rows, other than triggers.
@@ -99,7 +101,15 @@ impl Stage {
         let links = has_links.then(|| foreign_keys::links(&execution.connection.catalog(), &rules.table, event));
         let triggers = RowTriggers::new(rules, event, assigned, pipeline.as_replica);
         let calls = RoutineCalls::of(rules.programs().flat_map(|program| &program.expressions)).max(pipeline.calls);
-        Stage { rules: rules.clone(), event, triggers, links: links.unwrap_or_default(), may_load: false, calls }
+        Stage {
+            rules: rules.clone(),
+            event,
+            triggers,
+            links: links.unwrap_or_default(),
+            assigned: assigned.to_vec(),
+            may_load: false,
+            calls,
+        }
     }
 
     /// Lets inserts become a bulk load, unless the table's rules may run other statements meanwhile.
@@ -143,12 +153,12 @@ impl Stage {
         let (rules, has_new) = (&*self.rules, self.event != TriggerEvent::Delete);
         let domains = rules.domains.as_ref().filter(|_| has_new);
         if let Some(domains) = domains {
-            of_new_rows(execution, pipeline, domains, &rows).await?;
+            of_new_rows(execution, pipeline, &domains.reading(|at| self.writes(at, &rows)), &rows).await?;
         }
         if self.triggers.has_before() {
             rows = Box::pin(self.triggers.fire_before(execution, pipeline, rules, rows)).await?;
             if let Some(domains) = domains {
-                of_new_rows(execution, pipeline, domains, &rows).await?;
+                of_new_rows(execution, pipeline, &domains.reading(|at| self.writes(at, &rows)), &rows).await?;
             }
         }
         if rules.is_view || rows.is_empty() {
@@ -170,6 +180,11 @@ impl Stage {
             rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         Ok(rows)
+    }
+
+    /// Whether the statement or a trigger gives a column a value. An UPDATE checks only the domains of such columns.
+    fn writes(&self, position: usize, rows: &[Row]) -> bool {
+        self.assigned.contains(&position) || rows.iter().any(|row| row.changes(&[position]))
     }
 
     /// Makes the writes of prepared rows, and queues their events.
@@ -216,7 +231,7 @@ impl Stage {
             pipeline.output.flush(execution).await?;
         }
         self.triggers.queue_after(execution, pipeline, &self.rules, rows).await?;
-        if pipeline.events.is_large() {
+        if pipeline.events.is_large(execution) {
             Box::pin(super::events::shrink(execution, pipeline)).await?;
         }
         Ok(())
@@ -295,15 +310,9 @@ fn violation(execution: &Execution<'_>, error: Error, rules: &TableRules, row: &
     row.located(with_failing_row(execution, error, &rules.table, row).with_table(&rules.schema, &rules.table.name))
 }
 
-/// Whether errors may show the session values of a table. A cascade, a view or a default can reach values that it may not read.
-pub fn may_show_values(execution: &Execution<'_>, table: &Table) -> bool {
-    let catalog = execution.connection.catalog();
-    catalog.allows(execution.connection.actor(&catalog).role, Object::Table(table.id), Privileges::SELECT)
-}
-
 /// Adds a new row to an error as its detail.
 pub fn with_failing_row(execution: &Execution<'_>, error: Error, table: &Table, row: &Row) -> Error {
-    if !may_show_values(execution, table) {
+    if !execution.connection.may_show_values(table.id) {
         return error;
     }
     let shown = table.live_columns().map(|(position, column)| show_value(&row.new[position], column.data_type));
@@ -324,14 +333,15 @@ async fn add_index_values(
     }
     if event != TriggerEvent::Insert {
         let input = input_of(program, rows, |row, position| row.old[position].clone());
-        let values = evaluate(execution, program, input, &pipeline.context).await?;
+        // As in PostgreSQL, removing an index entry needs no EXECUTE.
+        let values = evaluate_unchecked(execution, program, input, &pipeline.context).await?;
         rows.iter_mut().enumerate().for_each(|(number, row)| row.old.extend(of_row(&values, number)));
     }
     Ok(())
 }
 
 /// Reads the old rows again, and drops those that this transaction has changed meanwhile.
-pub async fn without_outdated(
+async fn without_outdated(
     execution: &mut Execution<'_>,
     pipeline: &mut Pipeline,
     stage: &Stage,

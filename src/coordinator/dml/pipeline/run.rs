@@ -10,17 +10,13 @@ use super::{
     program::StatementScope,
 };
 use crate::{
-    base::{ids::TableId, value::Value},
+    base::{ids::TableId, limits::BATCH_ROWS, value::Value},
     coordinator::{
         dml::insert::InsertInput,
-        execution::{
-            Execution,
-            host::Served,
-            subplans::run_early,
-            with_rows::{WithQueries, WithRows},
-        },
+        execution::{Execution, host::Served, kept::row_store, subplans::run_early, with_rows::WithQueries},
     },
     error::{Error, Result},
+    fragment::scratch::RowStore,
     sql::{
         expr::Context,
         plan::{
@@ -63,7 +59,8 @@ pub struct Run {
 struct WithQuery {
     /// `None` after its last row.
     part: Option<Part>,
-    rows: WithRows,
+    /// What it has returned, as records.
+    rows: RowStore,
 }
 
 /// The pipeline while one part uses it, which may be across waits. A second user gets an error, not a panic.
@@ -226,14 +223,14 @@ impl Run {
         let mut query = match known {
             Some(query) => query,
             None => {
-                let rows = WithRows::new(execution.connection.core.shard.scratch(), &self.scope().context);
+                let rows = row_store(execution.connection);
                 WithQuery { part: Some(Part::begin(execution, self, plan).await?), rows }
             }
         };
         while let Some(part) = &mut query.part {
-            // Each step of a query that spills would take a block of the file.
-            let singly = read.is_some() && step.is_stepwise && !query.rows.is_spilling();
-            if singly && read.is_some_and(|read| query.rows.count() > read) {
+            // Each step sends its writes, which is too slow for that many rows.
+            let singly = read.is_some() && step.is_stepwise && !query.rows.has_spilled();
+            if singly && read.is_some_and(|read| query.rows.len() > read as u64) {
                 break;
             }
             if !part.step(execution, (self, plan), singly, &mut Returned::With(&mut query.rows)).await? {
@@ -249,15 +246,16 @@ impl Run {
     async fn next_rows(&self, execution: &mut Execution<'_>, number: usize, read: usize) -> Result<Value> {
         let unknown = || Error::internal("the rows of a WITH query are not at hand");
         let place = self.prelude.binary_search_by_key(&number, |step| step.number).map_err(|_| unknown())?;
-        let has_more = self.queries.borrow().get(&place).is_some_and(|query| query.rows.count() > read);
+        let has_more = self.queries.borrow().get(&place).is_some_and(|query| query.rows.len() > read as u64);
         if !has_more && !self.has_ended(place) {
             self.advance(execution, place, Some(read)).await?;
             self.change_turns(execution).await?;
         }
-        let query = self.queries.borrow_mut().remove(&place).ok_or_else(unknown)?;
-        let rows = query.rows.after(read).await;
+        let mut query = self.queries.borrow_mut().remove(&place).ok_or_else(unknown)?;
+        let rows = query.rows.read(read as u64, BATCH_ROWS).await;
         self.queries.borrow_mut().insert(place, query);
-        rows
+        let records = rows?.unwrap_or_default();
+        Ok(Value::array(records.columns.iter().flat_map(|column| column.values()).collect()))
     }
 }
 

@@ -32,7 +32,8 @@ pub async fn run_write(execution: &mut Execution<'_>, plan: &WritePlan, context:
 }
 
 async fn run_parts(execution: &mut Execution<'_>, run: &Run, plan: &WritePlan) -> Result<(u64, Kept)> {
-    let (mut count, mut kept) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
+    let returns_rows = plan.change.as_ref().is_none_or(|change| change.returning.is_some());
+    let (mut count, mut kept) = (0, Kept::for_change(execution.connection, returns_rows));
     if let Some(change) = &plan.change {
         let plan = PartPlan { place: None, change, input: &plan.input, needs: &plan.needs };
         let mut part = Part::begin(execution, run, plan).await?;
@@ -43,7 +44,7 @@ async fn run_parts(execution: &mut Execution<'_>, run: &Run, plan: &WritePlan) -
         let mut input = run.open(execution, &plan.input, true).await?;
         while let Some(batch) = input.next(execution).await? {
             count += batch.rows as u64;
-            kept.push(batch)?;
+            kept.push(batch).await?;
         }
     }
     // As in PostgreSQL, the last WITH query ends first.

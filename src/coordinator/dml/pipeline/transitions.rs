@@ -4,16 +4,15 @@ use crate::{
     base::{
         ids::TableId,
         types::{DataType, TypeKind},
-        value::{Array, Value},
+        value::Value,
     },
     catalog::trigger::{Trigger, TriggerEvent},
+    coordinator::execution::{Execution, kept::row_store},
     error::Result,
-    sql::{
-        execute::memory::{Budget, Held},
-        expr::Context,
-    },
+    fragment::scratch::RowStore,
+    sql::expr::Context,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 /// The rows before or after their change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,38 +21,61 @@ pub enum Side {
     New,
 }
 
-/// The transition tables of a statement. They count as its memory until it ends.
+struct TransitionTable {
+    rows: RowStore,
+    /// What triggers get, until a row is added. A row trigger asks for it once for each row.
+    parameter: Option<Value>,
+}
+
+impl TransitionTable {
+    /// An array of the rows, or a record that names their file (`sql/execute/generate.rs`).
+    async fn parameter(&mut self) -> Result<Value> {
+        let parameter = match self.parameter.take().or_else(|| self.rows.values_in_memory().map(Value::array)) {
+            Some(parameter) => parameter,
+            None => {
+                let (file, blocks) = Box::pin(self.rows.share()).await?;
+                Value::Record([Value::Int8(file as i64), Value::Oid(blocks)].into())
+            }
+        };
+        Ok(self.parameter.insert(parameter).clone())
+    }
+}
+
+/// The transition tables of a statement.
+#[derive(Default)]
 pub struct Transitions {
-    tables: BTreeMap<(TableId, TriggerEvent, Side), Arc<Array>>,
-    held: Held,
+    tables: BTreeMap<(TableId, TriggerEvent, Side), TransitionTable>,
 }
 
 impl Transitions {
-    pub fn new(budget: &Budget) -> Transitions {
-        Transitions { tables: BTreeMap::new(), held: budget.hold(0) }
-    }
-
-    /// Adds a row, given by its live columns. 53200 when the core has no memory for it.
-    pub fn add(&mut self, key: (TableId, TriggerEvent, Side), values: Vec<Value>, context: &Context) -> Result<()> {
+    /// Adds a row, given by its live columns.
+    pub async fn add(
+        &mut self,
+        execution: &Execution<'_>,
+        key: (TableId, TriggerEvent, Side),
+        values: Vec<Value>,
+        context: &Context,
+    ) -> Result<()> {
         let (row_type, mut values) = (DataType::of(TypeKind::Composite(key.0.0)), values.into_iter());
         let row = context.session.style.types.build_row(row_type, |_| Ok(values.next().unwrap_or(Value::Null)))?;
-        self.held.grow(2 * size_of::<Value>() + row.heap_bytes())?;
-        let empty = || Arc::new(Array { dimensions: Vec::new(), values: Vec::new() });
-        let rows = Arc::make_mut(self.tables.entry(key).or_insert_with(empty));
-        rows.values.push(row);
-        rows.dimensions = vec![(rows.values.len() as u32, 1)];
-        Ok(())
+        let empty = || TransitionTable { rows: row_store(execution.connection), parameter: None };
+        let table = self.tables.entry(key).or_insert_with(empty);
+        table.parameter = None;
+        table.rows.push_value(row).await
     }
 
     /// The tables of a trigger, by the names that it gives them.
-    pub fn of(&self, trigger: &Trigger, table: TableId, event: TriggerEvent) -> Vec<(String, Value)> {
-        let rows = |side| {
-            self.tables
-                .get(&(table, event, side))
-                .map_or_else(|| Value::array(Vec::new()), |rows| Value::Array(rows.clone()))
-        };
-        let sides = [(&trigger.old_table, Side::Old), (&trigger.new_table, Side::New)];
-        sides.into_iter().filter_map(|(name, side)| Some((name.clone()?, rows(side)))).collect()
+    pub async fn of(&mut self, trigger: &Trigger, table: TableId, event: TriggerEvent) -> Result<Vec<(String, Value)>> {
+        let mut tables = Vec::new();
+        for (name, side) in [(&trigger.old_table, Side::Old), (&trigger.new_table, Side::New)] {
+            let Some(name) = name else { continue };
+            let rows = match self.tables.get_mut(&(table, event, side)) {
+                Some(table) => table.parameter().await?,
+                None => Value::array(Vec::new()),
+            };
+            tables.push((name.clone(), rows));
+        }
+        Ok(tables)
     }
 
     /// Forgets rows that the statement triggers have seen, since a later foreign key action fires them again.

@@ -8,7 +8,11 @@ use super::{
     transitions::Side,
 };
 use crate::{
-    base::{ids::TableId, lock_mode::RowLockMode, value::Value},
+    base::{
+        ids::{RoleId, TableId},
+        lock_mode::RowLockMode,
+        value::Value,
+    },
     catalog::trigger::{Trigger, TriggerEvent, TriggerTiming},
     coordinator::{
         execution::{
@@ -39,10 +43,36 @@ pub struct RowTriggers {
 pub struct StatementTriggers {
     /// BEFORE triggers that have fired, by their oids.
     fired: BTreeSet<(u32, TriggerEvent)>,
-    /// AFTER triggers that are still to fire, the last one first.
-    pending: Vec<(Arc<TableRules>, usize, TriggerEvent)>,
+    /// AFTER triggers that are still to fire, the last one first, with the roles that queued them.
+    pending: Vec<(Arc<TableRules>, usize, TriggerEvent, RoleId)>,
     /// Those of them that have fired among the row triggers, by their oids.
     fired_early: BTreeSet<(u32, TriggerEvent)>,
+}
+
+fn current_role(execution: &Execution<'_>) -> RoleId {
+    execution.connection.actor(&execution.connection.catalog()).role
+}
+
+/// The role to return to after an AFTER trigger, which runs as the role that queued it.
+#[must_use]
+pub enum Caller {
+    SameRole,
+    Definer(Option<RoleId>),
+}
+
+impl Caller {
+    pub fn switch_to(execution: &mut Execution<'_>, role: RoleId) -> Caller {
+        if current_role(execution) == role {
+            return Caller::SameRole;
+        }
+        Caller::Definer(execution.connection.set_definer(Some(role)))
+    }
+
+    pub fn restore(self, execution: &mut Execution<'_>) {
+        if let Caller::Definer(definer) = self {
+            execution.connection.set_definer(definer);
+        }
+    }
 }
 
 /// The enabled triggers for an event. `assigned` are the stored positions that an UPDATE sets.
@@ -136,9 +166,16 @@ impl RowTriggers {
         for &side in &self.sides {
             for row in rows {
                 let values = at_positions(if side == Side::Old { &row.old } else { &row.new }, &rules.live);
-                pipeline.transitions.add((rules.table.id, self.event, side), values, &pipeline.context)?;
+                pipeline
+                    .transitions
+                    .add(execution, (rules.table.id, self.event, side), values, &pipeline.context)
+                    .await?;
             }
         }
+        if self.after.is_empty() {
+            return Ok(());
+        }
+        let role = current_role(execution);
         let mut holds = Vec::with_capacity(self.after.len());
         for &place in &self.after {
             holds.push(Box::pin(conditions(execution, pipeline, rules, place, rows)).await?);
@@ -147,7 +184,7 @@ impl RowTriggers {
             for (&place, _) in self.after.iter().zip(&holds).filter(|(_, holds)| holds[number]) {
                 let (Trigger { oid, deferral, .. }, (old, new)) =
                     (&rules.triggers[place].0, self.live_rows(rules, row));
-                let kind = EventKind::Trigger { event: self.event, old, new };
+                let kind = EventKind::Trigger { event: self.event, role, old, new };
                 pipeline.events.push(Event { table: rules.table.id, oid: *oid, deferral: *deferral, kind })?;
             }
         }
@@ -191,7 +228,7 @@ pub async fn call(
 ) -> Result<Option<Vec<Value>>> {
     pipeline.output.flush(execution).await?;
     let trigger = &rules.triggers[place].0;
-    let tables = pipeline.transitions.of(trigger, rules.table.id, event);
+    let tables = pipeline.transitions.of(trigger, rules.table.id, event).await?;
     let call = TriggerCall { tables, ..TriggerCall::new(trigger, &rules.table, event, rows) };
     Box::pin(call_trigger(execution, call)).await
 }
@@ -219,7 +256,7 @@ pub async fn begin_change(
     let mut after = Vec::new();
     for (place, trigger) in matching(rules, event, assigned, pipeline.as_replica).filter(|(_, it)| !it.for_each_row) {
         if trigger.timing == TriggerTiming::After {
-            after.push((rules.clone(), place, event));
+            after.push((rules.clone(), place, event, current_role(execution)));
         } else if pipeline.statement_triggers.fired.insert((trigger.oid, event)) {
             Box::pin(call_for_statement(execution, pipeline, (rules, place), event)).await?;
         }
@@ -237,11 +274,10 @@ pub async fn begin_change(
 /// They stay pending, because a foreign key action may change the table again.
 pub fn queue_statement_triggers(pipeline: &mut Pipeline, change: &Change) -> Result<()> {
     let (table, events) = (change.rules.table.id, change.events());
-    for (rules, place, event) in pipeline.statement_triggers.pending.iter().rev() {
+    for (rules, place, event, role) in pipeline.statement_triggers.pending.iter().rev() {
         if rules.table.id == table && events.iter().any(|(own, _)| own == event) {
             let trigger = &rules.triggers[*place].0;
-            pipeline.events.cancel_statement_trigger(trigger.oid, *event);
-            let kind = EventKind::Trigger { event: *event, old: None, new: None };
+            let kind = EventKind::Trigger { event: *event, role: *role, old: None, new: None };
             pipeline.events.push(Event { table, oid: trigger.oid, deferral: trigger.deferral, kind })?;
         }
     }
@@ -273,12 +309,15 @@ impl StatementTriggers {
 pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline, count: usize) -> Result<()> {
     let (pending, events) = (&mut pipeline.statement_triggers.pending, &pipeline.events);
     let now: Vec<_> = pending.extract_if(..count, |(rules, ..)| !events.has_events_of(rules.table.id)).collect();
-    for (rules, place, event) in now.iter().rev() {
+    for (rules, place, event, role) in now.iter().rev() {
         if !pipeline.statement_triggers.fired_early.remove(&(rules.triggers[*place].0.oid, *event)) {
-            call_for_statement(execution, pipeline, (rules, *place), *event).await?;
+            let caller = Caller::switch_to(execution, *role);
+            let called = call_for_statement(execution, pipeline, (rules, *place), *event).await;
+            caller.restore(execution);
+            called?;
         }
     }
-    for (rules, _, event) in now {
+    for (rules, _, event, _) in now {
         pipeline.transitions.forget(rules.table.id, event);
     }
     Ok(())

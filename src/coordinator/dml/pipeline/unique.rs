@@ -10,7 +10,7 @@ use super::{
     rows::{Row, at_positions},
 };
 use crate::{
-    base::key,
+    base::{key, sqlstate::SqlState},
     catalog::{Catalog, Index, Table, duplicate_key},
     coordinator::{
         execution::{Execution, locking::unrecorded_values},
@@ -63,7 +63,11 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
         }
         if !duplicated(execution, pipeline, vec![event.clone()]).await?.is_empty() {
             // The transaction may have read that the value is absent. If its reads still hold, the next attempt reports the duplicate.
-            return Err(if may_have_missed { crate::txn::stale_snapshot() } else { duplicate_key(&catalog, key) });
+            return Err(if may_have_missed {
+                crate::txn::stale_snapshot()
+            } else {
+                execution.connection.without_unreadable_key(duplicate_key(&catalog, key))
+            });
         }
     }
     Ok(())
@@ -73,6 +77,21 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
 fn index_of<'c>(catalog: &'c Catalog, event: &Event) -> Option<(&'c Arc<Table>, &'c Index)> {
     let table = catalog.table(event.table)?;
     Some((table, table.indexes.iter().find(|index| index.oid == event.oid)?))
+}
+
+/// Too many locks escalate to a lock of the table, which keeps other transactions from writing any value.
+async fn lock_values(execution: &mut Execution<'_>, table: &Table, keys: Vec<Vec<u8>>) -> Result<()> {
+    let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+    let transaction = execution.transaction();
+    if transaction.has_locked_table(table.id) {
+        return Ok(());
+    }
+    let used = transaction.table_use(table).into_iter().collect();
+    let locked = cancel.race(transaction.lock(used, keys, timeout)).await;
+    if locked.as_ref().is_err_and(|error| error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED) {
+        return Box::pin(transaction.lock_table(table.id, timeout, cancel.requested())).await;
+    }
+    locked
 }
 
 /// Locks the values of one index's events, and gives an event for each value that several rows have.
@@ -93,10 +112,7 @@ pub async fn duplicated(
         });
         let (keys, values): (Vec<_>, Vec<_>) = checks.unzip();
         pipeline.output.flush(execution).await?;
-        let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
-        let transaction = execution.transaction();
-        let used = transaction.table_use(table).into_iter().collect();
-        cancel.race(transaction.lock(used, keys, lock_timeout)).await?;
+        lock_values(execution, table, keys).await?;
         pipeline.output.renumber(execution);
         let mut lookup = Lookup::start(execution, pipeline, (table, &positions), &values, &[]).await?;
         let mut counts = vec![0_u64; part.len()];
