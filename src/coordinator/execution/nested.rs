@@ -47,8 +47,8 @@ use std::{
     sync::Arc,
 };
 
-/// Statements and functions within each other.
-const DEPTH_MAX: u32 = 1000;
+/// Statements and functions within each other. Every poll passes through all levels, and is slow once they outgrow the thread's stack.
+const DEPTH_MAX: u32 = 500;
 /// Calls up to this depth are not charged, so that a busy core still runs ordinary functions and triggers.
 const UNCHARGED_DEPTH_MAX: u32 = 32;
 /// What a call takes with the statement that makes it: futures, operators, and the stack of a parked fiber.

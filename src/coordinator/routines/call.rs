@@ -133,7 +133,11 @@ async fn run(
     result: DataType,
 ) -> Result<(Value, RowStore)> {
     let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
-    let _memory = nested::memory_of_call(outer.connection, state.depth)?;
+    let memory = nested::memory_of_call(outer.connection, state.depth)?;
+    if memory.is_some() {
+        // A recursion may never have to wait on its way down.
+        outer.connection.core.shard.env().yield_if_needed().await;
+    }
     state.has_old_clock = outer.state.has_old_clock;
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
