@@ -339,13 +339,13 @@ async fn start(
     statement: &Statement,
     values: Vec<Value>,
 ) -> Result<(u64, Kept, Option<Box<Query>>)> {
+    let context = statement_context(execution, statement, values).await?;
     let (rows, ready) = if is_read(statement) {
-        match start_read(execution, statement, values, None).await? {
+        match start_read(execution, statement, context, None).await? {
             ReadRows::Streamed(query) => return Ok((0, Kept::default(), Some(query))),
             ReadRows::Complete(batch) => batch.map(|batch| (batch.rows as u64, Kept::of(batch))).unwrap_or_default(),
         }
     } else {
-        let context = statement_context(execution, statement, values).await?;
         execution.connection.check_writable(statement.body.command())?;
         runtime(execution)?.change(execution, &statement.body, &context).await?
     };

@@ -1,11 +1,15 @@
 //! Starts a read, of a client or of a nested statement, on the shortest path that can serve it.
 
-use super::{Execution, gather::Query, keyed, page, plan::CachedPlan, point::point_read, subplans::statement_context};
+use super::{Execution, gather::Query, keyed, page, plan::CachedPlan, point::point_read};
 use crate::{
-    base::{batch::Batch, value::Value},
+    base::batch::Batch,
     error::{Error, Result},
-    sql::plan::{Body, Statement},
+    sql::{
+        expr::Context,
+        plan::{Body, Statement},
+    },
 };
+use std::sync::Arc;
 
 /// The rows of a read that has started.
 pub enum ReadRows {
@@ -24,10 +28,9 @@ pub fn is_read(statement: &Statement) -> bool {
 pub async fn start_read(
     execution: &mut Execution<'_>,
     statement: &Statement,
-    values: Vec<Value>,
+    context: Arc<Context>,
     cached: Option<&CachedPlan>,
 ) -> Result<ReadRows> {
-    let context = statement_context(execution, statement, values).await?;
     let node = match &statement.body {
         Body::PointRead(read) => return Ok(ReadRows::Complete(Some(point_read(execution, read, &context).await?))),
         Body::Query(node) => node,

@@ -11,6 +11,7 @@ use crate::{
         nested::{locks_rows, may_write},
         read::{ReadRows, is_read, start_read},
         read_ahead::plain_read,
+        subplans::statement_context,
     },
     error::Result,
     sql::plan::{Body, Statement},
@@ -89,7 +90,8 @@ pub(super) async fn attempt_read(
     values: Vec<Value>,
     reads_ahead: bool,
 ) -> Result<Started> {
-    let rows = start_read(&mut session.execution(), statement, values, Some(prepared.plan())).await?;
+    let context = statement_context(&mut session.execution(), statement, values).await?;
+    let rows = start_read(&mut session.execution(), statement, context, Some(prepared.plan())).await?;
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
         ReadRows::Streamed(query) => Run::Query(query),
