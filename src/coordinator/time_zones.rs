@@ -26,7 +26,7 @@ use std::{
 
 const POLL: Duration = Duration::from_secs(1);
 /// The pause after a rebuild has failed for a reason that may pass.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// The SQLSTATE classes of such reasons: connections, conflicts, locks and elections.
 const TRANSIENT_CLASSES: [&str; 4] = ["08", "40", "55", "57"];
 /// The most troubles that a node reports. `distdb verify` names all indexes.

@@ -14,6 +14,7 @@ use std::{
 const VISITS: &str = "
     CREATE TABLE visit (id int PRIMARY KEY, at timestamptz, zone text DEFAULT 'Europe/Berlin');
     INSERT INTO visit VALUES (1, '2030-01-15 12:00+00');
+    INSERT INTO visit SELECT i, to_timestamp(i) FROM generate_series(3, 1000) i;
     CREATE UNIQUE INDEX by_time ON visit ((at AT TIME ZONE 'Europe/Berlin'))";
 const DUPLICATE: &str = "INSERT INTO visit VALUES (2, '2030-01-15 12:00+00')";
 const LOOKUP: &str = "SELECT id FROM visit WHERE at AT TIME ZONE 'Europe/Berlin' = '2030-01-15 21:00'";
@@ -66,12 +67,13 @@ fn new_rules_rebuild_the_dependent_indexes_and_flag_one_with_duplicates() {
         CREATE FUNCTION inner_day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS
             $$BEGIN RETURN timezone('Europe/Berlin', $1); END$$;
         CREATE FUNCTION outer_day(timestamptz) RETURNS date IMMUTABLE LANGUAGE sql AS 'SELECT inner_day($1)';
-        CREATE INDEX by_routine ON visit (outer_day(at));
+        CREATE INDEX by_routine ON visit (outer_day(at)) WHERE id < 5;
         CREATE INDEX by_column ON visit ((at AT TIME ZONE zone));
-        CREATE INDEX by_predicate ON visit (id) WHERE at AT TIME ZONE 'Europe/Berlin' > '2030-01-15 20:00';
+        CREATE INDEX by_predicate ON visit (id) WHERE at AT TIME ZONE 'Europe/Berlin' < '2030-01-15 20:00';
         CREATE INDEX unaffected ON visit (lower(zone), (at AT TIME ZONE 'UTC'), timezone('Europe/Paris'::text, at));
         CREATE TABLE daily (at timestamptz);
         INSERT INTO daily VALUES ('2030-01-15 20:00+00'), ('2030-01-16 02:00+00');
+        INSERT INTO daily SELECT to_timestamp(86400 * i) FROM generate_series(1, 1000) i;
         CREATE UNIQUE INDEX one_a_day ON daily (((at AT TIME ZONE 'Europe/Berlin')::date))";
     node.connect().batch_execute(&format!("{VISITS}; {others}")).unwrap();
     node.kill();
