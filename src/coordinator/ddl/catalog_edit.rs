@@ -194,11 +194,7 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Par
         checked?;
     }
     for (table, index) in effects.stale_indexes {
-        let described = super::edit::current_table(execution, table)?;
-        check_no_pending_events(execution, &described, "REINDEX")?;
-        let hint = "The change rebuilds the indexes that call the function. Change the rows or drop the index first.";
-        let rebuilt = Box::pin(super::index::rebuild_index(execution, table, index)).await;
-        rebuilt.map_err(|error| if error.state().as_str().starts_with('2') { error.with_hint(hint) } else { error })?;
+        Box::pin(super::index::rebuild_for_function(execution, table, index)).await?;
     }
     effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
     effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));

@@ -50,7 +50,7 @@ pub struct RowMaker {
     assignments: Vec<(usize, Expr)>,
     index_values: Vec<Expr>,
     context: Arc<Context>,
-    /// The table's owner. It chose the expressions, so they must not get the privileges of an administrator who rebuilds an index.
+    /// The table's owner. It chose the index expressions, so they must not get the privileges of an administrator who rebuilds an index.
     owner: RoleId,
 }
 
@@ -96,20 +96,19 @@ impl RowMaker {
         if !self.computes() {
             return Ok(batch);
         }
-        let compute = move || {
-            let assigned = self.assignments.iter().map(|(_, value)| expr::evaluate(value, &batch, &self.context));
-            for ((position, _), column) in self.assignments.iter().zip(assigned.collect::<Result<Vec<_>>>()?) {
-                batch.columns[*position] = column;
-            }
-            let computed = self.index_values.iter().map(|value| expr::evaluate(value, &batch, &self.context));
-            let computed = computed.collect::<Result<Vec<_>>>()?;
-            batch.columns.extend(computed);
-            Ok(batch)
-        };
+        let values = |value: &Expr, batch: &Batch| expr::evaluate(value, batch, &self.context);
+        if !self.assignments.is_empty() {
+            // The statement itself has asked for these, so they run as its role.
+            let assign = || self.assignments.iter().map(|(_, value)| values(value, &batch)).collect::<Result<Vec<_>>>();
+            let assigned = execution.evaluate(assign).await?;
+            self.assignments.iter().zip(assigned).for_each(|((position, _), column)| batch.columns[*position] = column);
+        }
         let restriction = Restriction::enter(execution.connection, self.owner);
-        let rows = execution.evaluate(compute).await;
+        let compute = || self.index_values.iter().map(|value| values(value, &batch)).collect::<Result<Vec<_>>>();
+        let computed = execution.evaluate(compute).await;
         restriction.leave(execution.connection);
-        rows
+        batch.columns.extend(computed?);
+        Ok(batch)
     }
 }
 

@@ -139,6 +139,37 @@ pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32)
     fill_index(execution, id, oid).await
 }
 
+/// Rebuilds an index after a change of a function that it calls. In the middle of a migration the function may not run yet, or
+/// triggers may be pending, which only gives a warning.
+pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    let table = current_table(execution, id)?;
+    let warning = crate::sql::routines::dependent_indexes::not_rebuilt(&table.indexes[place_of(&table, oid)?].name);
+    let open = execution.connection.open_transaction();
+    let savepoint = open.savepoints();
+    open.set_savepoint("", 0)?;
+    execution.connection.settings.savepoint();
+    execution.connection.begin_statement();
+    let rebuilt = match dml::check_no_pending_events(execution, &table, "REINDEX") {
+        Ok(()) => rebuild_index(execution, id, oid).await,
+        refused => refused,
+    };
+    let connection = &mut *execution.connection;
+    let outcome = match rebuilt {
+        Err(error) if error.state().as_str().starts_with("42") || error.state() == SqlState::OBJECT_IN_USE => {
+            connection.warning(warning.with_detail(error.message()));
+            connection.open_transaction().rollback_to_savepoint(savepoint).await
+        }
+        Err(error) if error.state().as_str().starts_with('2') => Err(error.with_hint(
+            "The change rebuilds the indexes that call the function. Change the rows or drop the index first.",
+        )),
+        other => other,
+    };
+    connection.open_transaction().release_savepoint(savepoint);
+    connection.settings.release(savepoint);
+    connection.begin_statement();
+    outcome
+}
+
 /// Makes the foreign keys that use one index of a table use another.
 pub async fn repoint_foreign_keys(
     execution: &mut Execution<'_>,

@@ -276,9 +276,9 @@ impl Binder<'_> {
     /// The column at a position, if grouping by its table's primary key determines it.
     fn determined(&self, position: usize, namespace: &Namespace, grouping: &Grouping) -> Option<Expr> {
         let is_here = |expr: &Expr| matches!(expr, Expr::Column { position: other, .. } if *other == position);
-        let table =
-            namespace.tables.iter().find(|table| table.columns.iter().any(|column| is_here(&column.expression)))?;
-        let here = table.columns.iter().find(|column| is_here(&column.expression))?;
+        let (table, here) = namespace.tables.iter().find_map(|table| {
+            Some((table, table.columns.iter().chain(&table.hidden).find(|column| is_here(&column.expression))?))
+        })?;
         let (oid, _) = here.origin?;
         let stored = self.context.catalog.table(TableId(oid))?;
         let mut keys = stored.key_positions().peekable();

@@ -62,7 +62,10 @@ impl Binder<'_> {
                 }
                 Argument::Value(tree) => fields.push(self.expression(tree, scope)?),
                 Argument::Columns(table) => {
-                    let columns = |_: &Self, table: &ScopeTable| Ok(columns_of(table));
+                    let columns = |binder: &Self, table: &ScopeTable| {
+                        binder.uses_all_columns(table);
+                        Ok(columns_of(table))
+                    };
                     fields.extend(self.of_table(&folded(table), table.span(), scope, columns)?);
                 }
             }
@@ -115,9 +118,7 @@ impl Binder<'_> {
                 (found, depth) = (self.find_table(schema, name, namespace, span), Some(level));
             }
         }
-        let found = found?;
-        found.columns.iter().for_each(|column| self.uses_column(column, None, span));
-        let built = build(self, found)?;
+        let built = build(self, found?)?;
         let mut exprs = Vec::with_capacity(built.len());
         for expr in built {
             let expr = self.repeat(&expr)?;
@@ -134,7 +135,11 @@ impl Binder<'_> {
 
     /// Unlike a row constructor, it compares as one value, and it is NULL where an outer join found no row.
     fn row_of_table(&self, table: &ScopeTable) -> Expr {
-        let row = self.named_row(table).unwrap_or_else(|| {
+        let followed = self.followed_row(table);
+        if followed.is_none() {
+            self.uses_all_columns(table);
+        }
+        let row = followed.or_else(|| self.named_row(table)).unwrap_or_else(|| {
             let field = |column: &ScopeColumn| RowField {
                 name: column.name.clone(),
                 ..RowField::numbered(0, column.expression.data_type())
@@ -155,6 +160,26 @@ impl Binder<'_> {
         let is_present = Expr::Not(Box::new(Expr::IsNull { operand: Box::new(witness), negated: false }));
         let data_type = row.data_type();
         Expr::Case { branches: vec![(is_present, row)], otherwise: None, data_type }
+    }
+
+    fn uses_all_columns(&self, table: &ScopeTable) {
+        table.columns.iter().for_each(|column| self.uses_column(column, None, Span::empty()));
+    }
+
+    /// In stored SQL, the row of a relation with the columns that it has now.
+    fn followed_row(&self, table: &ScopeTable) -> Option<Expr> {
+        let columns = || table.columns.iter().chain(&table.hidden);
+        let (oid, _) = columns().find_map(|column| column.origin).filter(|_| table.is_relation)?;
+        if !self.lookup.follows_whole_row(oid, self.context.statistics.has_bound_routines()) {
+            return None;
+        }
+        let value = |(number, field): (u16, &RowField)| match field.dropped {
+            true => Some(Expr::Literal { value: Value::Null, data_type: INTEGER }),
+            false => columns().find(|it| it.origin == Some((oid, number))).map(|it| it.expression.clone()),
+        };
+        let data_type = DataType::of(TypeKind::Composite(oid));
+        let values = (1..).zip(self.context.catalog.row_fields(data_type)?.iter()).map(value).collect::<Option<_>>()?;
+        Some(typed_row(values, data_type))
     }
 
     /// The row in the row type of its table or view, unless its columns have other names.

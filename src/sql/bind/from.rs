@@ -128,12 +128,14 @@ impl Binder<'_> {
             }
             return self.system_relation(relation, &name, alias);
         }
-        let Stored { plan, columns, oid, table } = self.stored_source(&name)?;
+        let Stored { plan, columns, whole_row, oid, table } = self.stored_source(&name)?;
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
         let namespace = namespace.with_oid(oid);
         match table {
-            Some(table) => self.with_row_identity((plan, namespace.with_hidden(&table)), &table),
-            None => Ok((plan, namespace)),
+            Some(table) => {
+                self.with_row_identity((plan, namespace.with_hidden(&table).with_unlisted(whole_row)), &table)
+            }
+            None => Ok((plan, namespace.with_unlisted(whole_row))),
         }
     }
 

@@ -91,6 +91,24 @@ impl Lookup {
         matches!(self.mode, Mode::Recording(_) | Mode::Completing(..)) || self.trace.is_some()
     }
 
+    /// Whether a reference to the whole row of a relation has its present columns. Older releases have fixed them instead.
+    pub fn follows_whole_row(&self, oid: u32, may_record: bool) -> bool {
+        let Mode::Recording(meanings) = &self.mode else {
+            return self.replayed().is_some_and(|meanings| meanings.whole_rows.contains(&oid));
+        };
+        let mut meanings = meanings.borrow_mut();
+        if may_record && meanings.columns_of(oid).is_some() && !meanings.whole_rows.contains(&oid) {
+            meanings.whole_rows.push(oid);
+        }
+        meanings.whole_rows.contains(&oid)
+    }
+
+    /// The present columns of a relation for such a reference. They have no names, so nothing else finds them.
+    pub fn whole_row_columns(&self, oid: u32, present: &[ScopeColumn]) -> Vec<ScopeColumn> {
+        let wanted = if self.follows_whole_row(oid, false) { present } else { &[] };
+        wanted.iter().map(|column| ScopeColumn { name: String::new(), ..column.clone() }).collect()
+    }
+
     /// The fields of a named row type under the names that the text knows. One that it does not know has an empty name.
     pub fn known_fields(&self, oid: u32, fields: &[RowField]) -> Arc<[RowField]> {
         let numbered = || (0..).map(ColumnId).zip(fields);

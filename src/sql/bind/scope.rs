@@ -92,6 +92,14 @@ impl Namespace {
         self
     }
 
+    /// The same with further columns that `*` does not show.
+    pub fn with_unlisted(mut self, columns: Vec<ScopeColumn>) -> Namespace {
+        if let Some(own) = self.tables.first_mut() {
+            own.hidden.extend(columns);
+        }
+        self
+    }
+
     /// The same for rows that all come from one relation.
     pub fn with_oid(mut self, oid: u32) -> Namespace {
         self.tables.iter_mut().for_each(|table| (table.oid, table.is_relation) = (Some(oid), true));

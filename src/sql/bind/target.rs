@@ -42,6 +42,8 @@ pub(super) struct Target {
     view: Option<Box<ThroughView>>,
     /// The columns of the table as the stored body of a routine knows them.
     recorded: Option<Vec<ScopeColumn>>,
+    /// See [`Lookup::whole_row_columns`](super::lookup::Lookup::whole_row_columns).
+    whole_row: Vec<ScopeColumn>,
 }
 
 /// The view that the statement names. Its expressions are over the live columns of [`Target::table`].
@@ -91,7 +93,9 @@ impl Target {
         match &self.view {
             None => {
                 let columns = self.recorded.clone().unwrap_or_else(|| scan(&self.table, false).1);
-                Namespace::of_target(&self.table, &self.name, alias, columns).with_oid(self.table.id.0)
+                Namespace::of_target(&self.table, &self.name, alias, columns)
+                    .with_oid(self.table.id.0)
+                    .with_unlisted(self.whole_row.clone())
             }
             Some(view) => {
                 let schema = self.name.schema.as_deref().filter(|_| alias.is_none());
@@ -173,8 +177,10 @@ impl Binder<'_> {
         };
         self.check_changeable(&table)?;
         let is_stored = view.is_none() && !matches!(self.lookup.mode, Mode::Searching);
-        let recorded = is_stored.then(|| self.recorded_columns(table.id.0, scan(&table, false).1));
-        Ok(Target { table, name, alias, view: view.map(Box::new), recorded })
+        let present = is_stored.then(|| scan(&table, false).1);
+        let whole_row = self.lookup.whole_row_columns(table.id.0, present.as_deref().unwrap_or_default());
+        let recorded = present.map(|columns| self.recorded_columns(table.id.0, columns));
+        Ok(Target { table, name, alias, view: view.map(Box::new), recorded, whole_row })
     }
 
     /// Refuses a materialized view.

@@ -28,6 +28,8 @@ const VIEW_DEPTH_MAX: usize = 100;
 pub(super) struct Stored {
     pub plan: Logical,
     pub columns: Vec<ScopeColumn>,
+    /// See [`Lookup::whole_row_columns`].
+    pub whole_row: Vec<ScopeColumn>,
     pub oid: u32,
     /// `None` for a view or sequence.
     pub table: Option<Arc<Table>>,
@@ -48,7 +50,7 @@ impl Binder<'_> {
             Some(Relation::Sequence(oid)) => {
                 self.need_on(Object::Sequence(oid), Privileges::SELECT);
                 let (plan, columns) = super::sequence::source(oid)?;
-                return Ok(Stored { plan, columns, oid, table: None });
+                return Ok(Stored { plan, columns, whole_row: Vec::new(), oid, table: None });
             }
             _ => {
                 let table = self.table(name, Privileges::SELECT)?;
@@ -57,7 +59,8 @@ impl Binder<'_> {
                 (plan, columns, table.id.0, Some(table))
             }
         };
-        Ok(Stored { plan, columns: self.recorded_columns(oid, columns), oid, table })
+        let whole_row = self.lookup.whole_row_columns(oid, &columns);
+        Ok(Stored { plan, columns: self.recorded_columns(oid, columns), whole_row, oid, table })
     }
 
     pub(super) fn require_populated(&self, table: TableId) -> Result<()> {

@@ -1,10 +1,12 @@
 //! Finds the indexes whose entries depend on a function.
 //!
 //! A write computes the old entries of a row to remove them. After a change of the function it would compute others, and leave the real
-//! ones behind. So the change rebuilds those indexes.
+//! ones behind. So the change rebuilds those indexes. A rebuild runs the function as the table's owner, so only that role may cause one.
 
 use crate::{
-    catalog::routine::Routine,
+    base::sqlstate::SqlState,
+    catalog::{Object, Routine},
+    error::Error,
     sql::{bind::index_routines::routines_of, edit::Editor},
 };
 use std::collections::BTreeMap;
@@ -18,12 +20,23 @@ pub fn rebuild_dependent_indexes(edit: &mut Editor<'_>, oid: u32) {
     let mut callees = BTreeMap::new();
     for table in edit.catalog.tables() {
         for index in table.indexes.iter().filter(|index| index.is_maintained()) {
-            if routines_of(&edit.catalog, index, &mut callees).contains(&oid) {
+            if !routines_of(&edit.catalog, index, &mut callees).contains(&oid) {
+                continue;
+            }
+            if edit.catalog.is_owned_by(Object::Table(table.id), edit.role()) {
                 edit.effects.locks.push(table.id);
                 edit.effects.stale_indexes.push((table.id, index.oid));
+            } else {
+                edit.effects.warnings.push(not_rebuilt(&index.name).with_detail("Its table belongs to another role."));
             }
         }
     }
+}
+
+/// The warning for an index that keeps its entries, as all do in PostgreSQL.
+pub fn not_rebuilt(index: &str) -> Error {
+    Error::new(SqlState::WARNING, format!("index \"{index}\" may call the function, and was not rebuilt"))
+        .with_hint("If the results of the function have changed, the owner of the table must run REINDEX.")
 }
 
 fn has_same_results(old: &Routine, new: &Routine) -> bool {
