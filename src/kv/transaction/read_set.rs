@@ -18,6 +18,8 @@ use std::{rc::Weak, sync::Arc};
 const FURTHER_BYTES_MAX: usize = 4 << 20;
 /// An estimate of a fragment's plan and context, without their values.
 const FRAGMENT_BYTES: usize = 2 << 10;
+/// Memory of the keys in the remembered plans of constraint checks and cascades.
+const LOOKUP_BYTES_MAX: u32 = 4 << 20;
 
 /// What a transaction has read that others may change meanwhile.
 #[derive(Default)]
@@ -25,6 +27,8 @@ pub struct ReadSet {
     list: Vec<(TabletId, Reread)>,
     /// See [`FURTHER_BYTES_MAX`].
     further_bytes: usize,
+    /// See [`LOOKUP_BYTES_MAX`].
+    lookup_bytes: u32,
     /// Reads of UPDATE and DELETE after a savepoint, in the order of their statements. They count once those are rolled back.
     undoable: Vec<(u32, TabletId, Reread)>,
     /// The last statement for which `undoable` had no room.
@@ -59,6 +63,16 @@ impl ReadSet {
         }
         if !self.unknown {
             self.list.push((tablet, read));
+        }
+    }
+
+    /// Precedes a read whose plan lists keys of this size. Once such plans take too much memory, the snapshot stays and the whole
+    /// storage counts as read.
+    pub(crate) fn note_lookup(&mut self, storage: StorageId, bytes: usize) {
+        self.lookup_bytes = self.lookup_bytes.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
+        if self.lookup_bytes > LOOKUP_BYTES_MAX {
+            self.recorder.add_whole(storage);
+            self.pin();
         }
     }
 
@@ -143,6 +157,7 @@ impl ReadSet {
     pub(super) fn go_back(&mut self, mark: Mark) -> bool {
         (self.unknown, self.further_bytes) = (mark.unknown, mark.further_bytes as usize);
         self.undoable.retain(|(statement, ..)| *statement <= mark.statement);
+        self.lookup_bytes = mark.lookup_bytes;
         self.recorder.truncate(mark.recorded);
         self.list.truncate(mark.reads);
         self.inner.truncate(mark.inner);
@@ -177,6 +192,7 @@ pub struct Mark {
     inner: usize,
     recorded: usize,
     further_bytes: u32,
+    lookup_bytes: u32,
     unknown: bool,
     pub(super) statement: u32,
 }
@@ -194,12 +210,13 @@ impl Mark {
 }
 
 pub(super) fn mark(transaction: &Transaction) -> Mark {
-    let ReadSet { list, inner, further_bytes, unknown, recorder, .. } = &transaction.reads;
+    let ReadSet { list, inner, further_bytes, lookup_bytes, unknown, recorder, .. } = &transaction.reads;
     Mark {
         reads: list.len(),
         inner: inner.len(),
         recorded: recorder.len(),
         further_bytes: u32::try_from(*further_bytes).unwrap_or(u32::MAX),
+        lookup_bytes: *lookup_bytes,
         unknown: *unknown,
         statement: transaction.statement,
     }
@@ -216,4 +233,18 @@ fn bytes_of(read: &Reread, previous: Option<&Reread>) -> usize {
         }
     };
     size_of::<(TabletId, Reread)>() + heap_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_looked_up_keys_count_as_a_read_of_their_table() {
+        let mut reads = ReadSet { recorder: Recorder::recording(), ..ReadSet::default() };
+        reads.note_lookup(StorageId(7), LOOKUP_BYTES_MAX as usize);
+        assert!(reads.is_complete() && !reads.recorder.has_reads());
+        reads.note_lookup(StorageId(7), 1);
+        assert!(!reads.is_complete() && reads.recorder.has_reads());
+    }
 }

@@ -80,10 +80,20 @@ impl Recorder {
     /// Records a read on a tablet.
     pub fn add(&self, tablet: TabletId, read: Reread) {
         let Some(mut recorded) = self.0.as_ref().map(|recorded| recorded.borrow_mut()) else { return };
+        if !recorded.whole.is_empty() && read.storages().iter().all(|storage| recorded.whole.contains(storage)) {
+            return;
+        }
         if recorded.reads.len() < READS_MAX {
             return recorded.reads.push((tablet, read));
         }
         recorded.whole.extend(read.storages());
+    }
+
+    /// Counts a storage as read in full, so that its further reads take no memory.
+    pub(super) fn add_whole(&self, storage: StorageId) {
+        if let Some(recorded) = &self.0 {
+            recorded.borrow_mut().whole.insert(storage);
+        }
     }
 
     /// For a read that cannot be repeated: all tables of the running statement count as read in full.

@@ -13,7 +13,7 @@ use crate::{
     sql::{
         bind::write_rules::rows_with_keys,
         execute::memory::Held,
-        expr::{Context, convert::convert},
+        expr::{Context, Expr, convert::convert},
     },
     txn::{ReadView, Snapshot},
 };
@@ -74,6 +74,8 @@ impl<'t> Lookup<'t> {
         let wanted = keys.iter().enumerate().rev().map(|(place, key)| (identity_in(&types, key), place));
         let wanted = wanted.collect();
         let (view, snapshot) = pipeline.output.latest_view(execution).await?;
+        let bytes = keys.iter().flatten().map(|value| size_of::<Expr>() + value.heap_bytes()).sum();
+        execution.transaction().reads_mut().note_lookup(table.storage, bytes);
         let query = execution.query_at(&plan, pipeline.context.clone(), view, None)?;
         let origin = pipeline.output.origin(view);
         let context = pipeline.context.clone();
