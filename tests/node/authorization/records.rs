@@ -7,7 +7,7 @@ use serde_json::json;
 
 fn check_read_only(plan: &Plan, node: &Node) {
     let mut administrator = connect(node, "distdb", PASSWORD).unwrap();
-    let options = DriverOptions::load(&format!("127.0.0.1:{}", plan.ports[0]), &plan.certs(), "app").unwrap();
+    let options = DriverOptions::load(&format!("127.0.0.1:{}", plan.ports[0]), plan.certs(), "app").unwrap();
     let client = Driver::connect(options.with_password("writer", "writes")).unwrap().client("").namespace("docs");
     let mut api = Caller::Writer.api(node);
     for (holder, value, expected, status) in [
