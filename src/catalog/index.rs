@@ -77,6 +77,9 @@ pub struct ZoneRules {
     pub release: String,
     /// The zones that the index uses, each with the checksum of its rules. `None` if it may use any.
     pub zones: Option<Vec<(String, u64)>>,
+    /// `TimeZone` and `search_path` of the session that built the index. Routines can depend on both.
+    pub time_zone: String,
+    pub search_path: Vec<String>,
 }
 
 /// A computed key column.

@@ -16,7 +16,7 @@ use crate::{
     catalog::{Catalog, Index, Table, system_tablet},
     error::{Error, Result},
     shard::Shard,
-    sql::bind::index_zones::{mismatch, reindex_statement},
+    sql::bind::index_zones::{has_unknown_settings, mismatch, recorded_settings, reindex_statement},
 };
 use std::{
     collections::BTreeMap,
@@ -97,11 +97,11 @@ async fn rebuild_all(core: &Rc<Core>, failed: &mut BTreeMap<u32, u32>) -> bool {
     failed
         .retain(|oid, version| outdated.iter().any(|(table, index, _)| (index.oid, table.version) == (*oid, *version)));
     for (table, index, _) in outdated {
-        if failed.contains_key(&index.oid) || disagreement(&core.shard).is_some() {
+        if has_unknown_settings(index) || failed.contains_key(&index.oid) || disagreement(&core.shard).is_some() {
             continue;
         }
         let Some((database, statement)) = reindex_statement(&catalog, table, index) else { continue };
-        let Err(error) = Box::pin(execute(core, database, &statement)).await else {
+        let Err(error) = Box::pin(execute(core, database, &statement, index)).await else {
             tracing::info!("index \"{}\" was rebuilt with the time zone rules {}", index.name, tzdb::version());
             continue;
         };
@@ -115,7 +115,7 @@ async fn rebuild_all(core: &Rc<Core>, failed: &mut BTreeMap<u32, u32>) -> bool {
     is_complete
 }
 
-async fn execute(core: &Rc<Core>, database: String, statement: &str) -> Result<()> {
+async fn execute(core: &Rc<Core>, database: String, statement: &str, index: &Index) -> Result<()> {
     // The database's own defaults must not stop a rebuild.
     let settings = [
         ("lock_timeout", "10s"),
@@ -123,7 +123,8 @@ async fn execute(core: &Rc<Core>, database: String, statement: &str) -> Result<(
         ("transaction_timeout", "0"),
         ("default_transaction_read_only", "off"),
     ];
-    let parameters = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+    let mut parameters = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+    parameters.extend(recorded_settings(index));
     let startup = Startup { user: "distdb".into(), database, parameters, ..Startup::default() };
     let mut session = Session::new(Connection::open(core.clone(), &Principal::trusted(), startup)?);
     let running = async {

@@ -159,3 +159,43 @@ fn a_listener_that_reads_gets_a_large_transaction_and_one_that_does_not_is_disco
     assert_eq!(reading.join().unwrap(), Vec::from_iter(1..=2000));
     eventually("the disconnection", || stalled.batch_execute("COMMIT").is_err());
 }
+
+#[test]
+fn sessions_recurse_and_loop_over_wide_rows_at_the_same_time() {
+    let folder = Folder::new();
+    let node = start_tiny(&folder);
+    let mut client = node.connect();
+    run(&mut client, "CREATE TABLE t (a int PRIMARY KEY, b text)");
+    (0..8).for_each(|key| run(&mut client, &format!("INSERT INTO t VALUES ({key}, repeat('x', 500000))")));
+    let wait = "PERFORM pg_advisory_xact_lock_shared(1)";
+    let body = format!("BEGIN IF n = 0 THEN {wait}; RETURN 0; END IF; RETURN f(n - 1) + 1; END");
+    run(&mut client, &format!("CREATE FUNCTION f(n int) RETURNS int LANGUAGE plpgsql AS '{body}'"));
+    let looping = format!("DO 'DECLARE r record; BEGIN FOR r IN SELECT * FROM t LOOP {wait}; EXIT; END LOOP; END'");
+    for (sessions, text) in [(4, "SELECT f(80)"), (16, looping.as_str())] {
+        run(&mut client, "BEGIN; SELECT pg_advisory_xact_lock(1)");
+        let mut running = Vec::new();
+        for count in 1..=sessions {
+            let (mut session, text) = (node.connect(), text.to_owned());
+            running.push(thread::spawn(move || run(&mut session, &text)));
+            let waiting = "SELECT 1 FROM pg_locks WHERE NOT granted";
+            eventually("the session waits", || rows(&mut node.connect(), waiting).len() == count);
+        }
+        run(&mut client, "COMMIT");
+        running.into_iter().for_each(|session| session.join().unwrap());
+    }
+}
+
+#[test]
+fn notices_are_kept_while_a_listener_is_behind() {
+    let folder = Folder::new();
+    let node = start_tiny(&folder);
+    let (mut stalled, mut socket) = (node.connect(), node.socket());
+    run(&mut stalled, "LISTEN c; COMMIT; BEGIN");
+    run(&mut node.connect(), "SELECT pg_notify('c', repeat('x', 7000) || n) FROM generate_series(1, 650) n");
+    let names = Vec::from_iter((0..150).map(|number| format!("t{number}"))).join(", ");
+    let text = format!("DROP TABLE IF EXISTS {names}\0");
+    socket.write_all(&[startup(), message(b'Q', text.as_bytes())].concat()).unwrap();
+    next_answer(&mut socket);
+    assert_eq!(next_answer(&mut socket).into_iter().filter(|tag| *tag == b'N').count(), 150);
+    run(&mut stalled, "COMMIT");
+}

@@ -130,3 +130,41 @@ fn a_node_with_other_rules_computes_no_keys_until_the_cluster_agrees() {
     }
     assert!(verify(&renewed).contains("no faults found"));
 }
+
+#[test]
+fn rebuilds_run_routines_under_the_settings_of_the_builder() {
+    let folder = Folder::new();
+    let node = Node::start(folder.path().join("data"), &[]).unwrap();
+    let settings = "SET TimeZone = 'Europe/Berlin'; SET search_path = public, app";
+    let function = |name: &str, value: &str| {
+        let head = format!("CREATE OR REPLACE FUNCTION {name}(t timestamptz) RETURNS timestamp IMMUTABLE");
+        format!("{head} LANGUAGE plpgsql AS $$BEGIN RETURN {value}; END$$")
+    };
+    let mut client = node.connect();
+    let callee = function("app.callee", "date_trunc('day', t, 'Europe/Berlin')");
+    client.batch_execute(&format!("CREATE SCHEMA app; {callee}; {settings}")).unwrap();
+    let cases = [
+        ("by_cast", "Berlin", "t::timestamp"),
+        ("by_callee", "Paris", "callee(t)"),
+        ("unaffected", "Paris", "date_trunc('day', t)"),
+    ];
+    let insert = |name: &str, city: &str| {
+        format!("{settings}; SET TimeZone = 'Europe/{city}'; INSERT INTO {name} VALUES ('2030-01-15 12:00+00')")
+    };
+    for (name, city, value) in cases {
+        let table = format!("{}; CREATE TABLE {name} (at timestamptz)", function(&format!("{name}_key"), value));
+        let index = format!("CREATE UNIQUE INDEX ON {name} ({name}_key(at))");
+        client.batch_execute(&format!("{table}; {}; {index}", insert(name, city))).unwrap();
+    }
+    node.kill();
+
+    let node = Node::start_under(&new_rules(&folder), folder.path().join("data"), &[]).unwrap();
+    await_health(&node, |health| !health.contains("time zone"));
+    for (name, city, _) in cases {
+        assert_fails(&mut node.connect(), &insert(name, city), &SqlState::UNIQUE_VIOLATION);
+    }
+    node.connect().batch_execute(&function("app.callee", "t")).unwrap();
+    assert_fails(&mut node.connect(), &insert("by_callee", "Paris"), &SqlState::UNIQUE_VIOLATION);
+    let (_, log) = node.terminate();
+    assert!(!log.contains("unaffected"), "{log}");
+}

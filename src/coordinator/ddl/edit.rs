@@ -33,7 +33,7 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
     if execution.connection.core.shard.router().is_enabled(Feature::BoundRoutines) {
-        record_zone_rules(&execution.connection.catalog(), &mut table);
+        record_zone_rules(execution, &mut table);
     }
     table.version += 1;
     let id: TableId = table.id;
@@ -42,12 +42,14 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
 }
 
 /// Entries lie under a storage and an index number. If either is new, this node is about to compute all of them.
-fn record_zone_rules(catalog: &Catalog, table: &mut Table) {
+fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
+    let (catalog, settings) = (execution.connection.catalog(), &execution.connection.settings);
+    let time_zone = settings.get("TimeZone").unwrap_or_default();
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
     for index in &mut table.indexes {
         index.zone_rules = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.zone_rules.clone(),
-            None => current_rules(catalog, index).map(Box::new),
+            None => current_rules(&catalog, index, &time_zone, settings.search_path()).map(Box::new),
         };
     }
 }

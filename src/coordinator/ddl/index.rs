@@ -139,6 +139,17 @@ pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32)
     fill_index(execution, id, oid).await
 }
 
+/// Rebuilds an index under the settings of its last build.
+async fn rebuild_as_recorded(execution: &mut Execution<'_>, table: &Table, oid: u32) -> Result<()> {
+    let own = execution.connection.settings.values();
+    for (name, value) in crate::sql::bind::index_zones::recorded_settings(&table.indexes[place_of(table, oid)?]) {
+        execution.connection.set(&name, Some(&value), true, true)?;
+    }
+    let rebuilt = rebuild_index(execution, table.id, oid).await;
+    execution.connection.settings.restore(&own);
+    rebuilt
+}
+
 /// Rebuilds an index after a change of a function that it calls. In the middle of a migration the function may not run yet, or
 /// triggers may be pending, which only gives a warning.
 pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
@@ -150,7 +161,7 @@ pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: Tabl
     execution.connection.settings.savepoint();
     execution.connection.begin_statement();
     let rebuilt = match dml::check_no_pending_events(execution, &table, "REINDEX") {
-        Ok(()) => rebuild_index(execution, id, oid).await,
+        Ok(()) => rebuild_as_recorded(execution, &table, oid).await,
         refused => refused,
     };
     let connection = &mut *execution.connection;

@@ -50,7 +50,7 @@ use std::{
 /// Statements and functions within each other. Every poll passes through all levels, and is slow once they outgrow the thread's stack.
 const DEPTH_MAX: u32 = 500;
 /// Calls up to this depth are not charged, so that a busy core still runs ordinary functions and triggers.
-const UNCHARGED_DEPTH_MAX: u32 = 32;
+const UNCHARGED_DEPTH_MAX: u32 = 200;
 /// What a call takes with the statement that makes it: futures, operators, and the stack of a parked fiber.
 const CALL_BYTES: usize = 96 << 10;
 
@@ -130,7 +130,7 @@ impl Cursor {
         let Some(query) = &mut self.query else { return self.ready.pop().await };
         let mut inner = Execution { connection: execution.connection, state: &mut self.state };
         let batch = with_stack(Box::pin(inner.next_batch(query))).await?;
-        if self.usage.is_some() && batch.is_some() {
+        if self.memory.is_some() && batch.is_some() {
             // Its rows may wait for any time, like those of a client's cursor.
             query.check_room(inner.connection.core.shard.scratch().budget())?;
         }
@@ -306,14 +306,19 @@ pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
     })
 }
 
-/// The memory of a call of a routine at this depth. A recursion ends with 54001 before it leaves other statements none.
+/// The memory of a call of a routine at this depth. A recursion ends before it leaves other statements none: with 54001 if it
+/// has taken much itself, and otherwise with 53200.
 pub fn memory_of_call(connection: &Connection, depth: u32) -> Result<Option<Held>> {
     if depth <= UNCHARGED_DEPTH_MAX {
         return Ok(None);
     }
     let budget = connection.core.shard.scratch().budget();
     if budget.used() + CALL_BYTES > budget.limit() / 8 * 7 {
-        return Err(too_deep().with_hint("Check the recursion, or give the node more memory (--memory)."));
+        let error = match (depth - UNCHARGED_DEPTH_MAX) as usize * CALL_BYTES > budget.limit() / 2 {
+            true => too_deep(),
+            false => Error::new(SqlState::OUT_OF_MEMORY, "out of memory for nested calls"),
+        };
+        return Err(error.with_hint("Check the recursion, or give the node more memory (--memory)."));
     }
     Ok(Some(budget.hold(CALL_BYTES)))
 }

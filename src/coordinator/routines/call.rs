@@ -4,6 +4,7 @@ use super::{
     Routines,
     code::{Body, Code, split},
     conversion::{check_domain, into_result},
+    cursors::may_name_file,
     frame::Frame,
     rows::{RowReader, next_of_set},
     values::{Typed, result_of},
@@ -116,10 +117,14 @@ pub async fn fire(
         },
     ];
     let data_type = DataType { array: true, ..row_type };
+    let (has_file, mark) = (call.tables.iter().any(|(_, rows)| may_name_file(rows)), routines.cursors.mark());
     let tables = call.tables.into_iter().map(|(name, value)| (name, Typed { value, data_type })).collect();
     routines.trigger_depth.update(|depth| depth + 1);
     let returned = run(routines, execution, &code, (variables, tables), row_type).await;
     routines.trigger_depth.update(|depth| depth - 1);
+    if has_file && returned.is_ok() {
+        Box::pin(routines.cursors.read_ahead_since(execution, mark)).await?;
+    }
     let Value::Record(values) = returned?.0 else { return Ok(None) };
     Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
 }

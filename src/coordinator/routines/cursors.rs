@@ -2,8 +2,8 @@
 
 use super::{frame::Frame, rows::RowReader, values::Typed};
 use crate::{
-    base::{batch::value_bytes, limits, sqlstate::SqlState},
-    coordinator::execution::{nested::Cursor, plan_size::plan_bytes, tables_in_use::note_cursor},
+    base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
+    coordinator::execution::{Execution, nested::Cursor, plan_size::plan_bytes, tables_in_use::note_cursor},
     error::{Error, Result},
     sql::syntax::program::{Rows, Sql, Target},
 };
@@ -58,10 +58,30 @@ impl Cursors {
         self.open.borrow().values().any(|cursor| cursor.opened < mark && cursor.used >= mark)
     }
 
+    /// Reads ahead the cursors since a mark that may read a spilled transition table, whose file does not outlive its statement.
+    pub async fn read_ahead_since(&self, execution: &mut Execution<'_>, mark: u64) -> Result<()> {
+        let names = Vec::from_iter(self.open.borrow().iter().filter(|it| it.1.opened >= mark).map(|it| it.0.clone()));
+        for name in names {
+            let Some(mut open) = self.open.borrow_mut().remove(&name) else { continue };
+            if let Some(reader) = &mut open.reader
+                && reader.cursor.state.context.iter().flat_map(|context| &context.parameters).any(may_name_file)
+            {
+                reader.cursor.read_ahead(execution).await?;
+            }
+            self.open.borrow_mut().insert(name, open);
+        }
+        Ok(())
+    }
+
     /// Closes the cursors that a block has opened before it was rolled back.
     pub fn close_since(&self, mark: u64) {
         self.open.borrow_mut().retain(|_, cursor| cursor.opened < mark);
     }
+}
+
+/// Whether a parameter has the form of a spilled transition table (`dml/pipeline/transitions.rs`).
+pub fn may_name_file(parameter: &Value) -> bool {
+    matches!(parameter, Value::Record(fields) if matches!(fields[..], [Value::Int8(_), Value::Oid(_)]))
 }
 
 /// Begins a statement that must return rows.

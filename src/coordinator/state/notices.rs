@@ -63,7 +63,7 @@ impl Notices {
         if self.is_dropping.get() {
             return;
         }
-        if self.is_full() && (self.reader.get() == Reader::None || self.budget.has_many_results()) {
+        if self.is_full() && (self.reader.get() == Reader::None || self.budget.result_bytes() >= self.budget.limit()) {
             self.is_dropping.set(true);
             let error = Error::new(SqlState::WARNING, "further messages of this statement are dropped");
             notice = Notice { severity: "WARNING", error };

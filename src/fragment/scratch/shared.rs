@@ -29,7 +29,6 @@ impl SharedFiles {
         let file = self.files.borrow().get(&file).and_then(Weak::upgrade);
         let file = file.ok_or_else(|| {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the spilled rows that the query reads are gone")
-                .with_hint("Read a cursor over a transition table before its trigger returns.")
         })?;
         file.peek(BlockId { run: 0, index }).await
     }

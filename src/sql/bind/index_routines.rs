@@ -6,13 +6,18 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Their oids. `callees` caches what each routine calls directly.
-pub fn routines_of(catalog: &Catalog, index: &Index, callees: &mut BTreeMap<u32, Vec<u32>>) -> BTreeSet<u32> {
+/// What each routine calls directly, by its oid and the search path.
+pub type Callees = BTreeMap<(u32, Vec<String>), Vec<u32>>;
+
+/// Their oids, for an index that was built under the search path `path`.
+pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
     let mut open: Vec<u32> = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
     let mut seen = BTreeSet::new();
     while let Some(oid) = open.pop() {
         if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {
-            open.extend_from_slice(callees.entry(oid).or_insert_with(|| callees_of(catalog, routine)));
+            open.extend_from_slice(
+                callees.entry((oid, path.to_vec())).or_insert_with(|| callees_of(catalog, routine, path)),
+            );
         }
     }
     seen
@@ -20,13 +25,16 @@ pub fn routines_of(catalog: &Catalog, index: &Index, callees: &mut BTreeMap<u32,
 
 /// A body that is a string is bound only when it runs, so every name in it counts. Schemas that it has nothing to do with do not:
 /// their owners must not be able to make others' tables wait for a rebuild.
-fn callees_of(catalog: &Catalog, caller: &Routine) -> Vec<u32> {
+fn callees_of(catalog: &Catalog, caller: &Routine, path: &[String]) -> Vec<u32> {
     let mut names = names_in(&caller.body);
     names.extend(caller.settings.iter().flat_map(|(_, value)| names_in(value)));
     let is_in_reach = |callee: &Routine| {
         catalog.schema(caller.schema).zip(catalog.schema(callee.schema)).is_some_and(|(own, other)| {
             own.database == other.database
-                && (own.id == other.id || other.name == "public" || names.contains(&other.name))
+                && (own.id == other.id
+                    || other.name == "public"
+                    || names.contains(&other.name)
+                    || path.contains(&other.name))
         })
     };
     let named = catalog.routines().filter(|callee| names.contains(&callee.name) && is_in_reach(callee));

@@ -8,6 +8,7 @@ use crate::{
     base::{
         datetime::{Zone, tzdb},
         sqlstate::SqlState,
+        types::TypeKind,
     },
     catalog::{Catalog, Index, Routine, StoredSql, Table, index::ZoneRules},
     error::{Error, Result},
@@ -18,45 +19,68 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Further ways to apply a zone. None is immutable, so an index reaches them only through a routine.
+/// Ways to apply the session's zone. None is immutable, so an index reaches them only through a routine.
 const ZONE_WORDS: [&str; 7] =
     ["date_trunc", "execute", "make_timestamptz", "set_config", "timestamptz", "timetz", "to_timestamp"];
 
 /// What to record for an index that this node fills. `None` if it computes nothing.
-pub fn current_rules(catalog: &Catalog, index: &Index) -> Option<ZoneRules> {
-    index
-        .stored_sql()
-        .next()
-        .map(|_| ZoneRules { release: tzdb::version().to_owned(), zones: zones_of(catalog, index) })
+pub fn current_rules(catalog: &Catalog, index: &Index, time_zone: &str, path: &[String]) -> Option<ZoneRules> {
+    index.stored_sql().next().map(|_| ZoneRules {
+        release: tzdb::version().to_owned(),
+        zones: zones_of(catalog, index, Some(time_zone), path),
+        time_zone: time_zone.to_owned(),
+        search_path: path.to_vec(),
+    })
+}
+
+/// The settings under which a rebuild that no user has asked for must run, so that routines compute the same keys.
+pub fn recorded_settings(index: &Index) -> Vec<(String, String)> {
+    let Some(rules) = &index.zone_rules else { return Vec::new() };
+    let path = Vec::from_iter(rules.search_path.iter().map(|schema| quote(schema))).join(", ");
+    vec![("TimeZone".to_owned(), rules.time_zone.clone()), ("search_path".to_owned(), path)]
+}
+
+/// Whether an index calls routines under settings that were not recorded. Only its user can rebuild it, so it stays in use.
+pub fn has_unknown_settings(index: &Index) -> bool {
+    index.zone_rules.is_none() && index.stored_sql().any(|sql| !sql.meanings().routines.is_empty())
 }
 
 /// The value of [`ZoneRules::zones`].
-fn zones_of(catalog: &Catalog, index: &Index) -> Option<Vec<(String, u64)>> {
-    let mut texts = Vec::from_iter(index.stored_sql().map(StoredSql::text));
-    for oid in routines_of(catalog, index, &mut BTreeMap::new()) {
+fn zones_of(catalog: &Catalog, index: &Index, time_zone: Option<&str>, path: &[String]) -> Option<Vec<(String, u64)>> {
+    let (mut texts, mut used) = (Vec::from_iter(index.stored_sql().map(StoredSql::text)), Vec::new());
+    for oid in routines_of(catalog, index, path, &mut BTreeMap::new()) {
         let routine = catalog.routine(oid)?;
-        if may_use_any_zone(routine) {
-            return None;
+        if may_use_session_zone(routine) {
+            used.extend(Zone::from_setting(time_zone?));
+            // A zone can also stand inside a string: in a timestamp, in dynamic SQL or for `set_config`.
+            let words = routine.body.split(|it: char| !it.is_ascii_alphanumeric() && !"/_-+".contains(it));
+            used.extend(words.filter(|word| tzdb::checksum(word).is_some()).filter_map(Zone::from_setting));
         }
+        let own = routine.settings.iter().filter(|(name, _)| name.eq_ignore_ascii_case("timezone"));
+        used.extend(own.filter_map(|(_, value)| Zone::from_setting(value)));
         texts.push(routine.body.as_str());
         texts.extend(routine.parameters.iter().filter_map(|it| it.default.as_ref()).map(StoredSql::text));
     }
-    let mut zones = BTreeMap::new();
     for text in texts {
         for name in zones_in(text)? {
-            if let Zone::Named(zone) = Zone::parse(&name).ok()? {
-                zones.insert(zone.name().to_owned(), tzdb::checksum(zone.name())?);
-            }
+            used.push(Zone::parse(&name).ok()?);
+        }
+    }
+    let mut zones = BTreeMap::new();
+    for zone in used {
+        if let Zone::Named(zone) = zone {
+            zones.insert(zone.name().to_owned(), tzdb::checksum(zone.name())?);
         }
     }
     Some(Vec::from_iter(zones))
 }
 
-fn may_use_any_zone(routine: &Routine) -> bool {
+fn may_use_session_zone(routine: &Routine) -> bool {
     let words = names_in(&routine.body);
+    let mut signature = routine.parameters.iter().map(|it| &it.declared).chain([&routine.result]);
     ZONE_WORDS.iter().any(|word| words.contains(*word))
         || ["with", "time", "zone"].iter().all(|word| words.contains(*word))
-        || routine.settings.iter().any(|(name, _)| name.eq_ignore_ascii_case("timezone"))
+        || signature.any(|it| matches!(it.data_type.kind, TypeKind::Timestamptz | TypeKind::Timetz))
 }
 
 /// The error for an index whose keys this node may compute differently. `are_recorded` says whether the cluster records rules: until
@@ -70,7 +94,7 @@ pub fn mismatch(catalog: &Catalog, table: &Table, index: &Index, are_recorded: b
     let is_unchanged = |(name, checksum): &(String, u64)| tzdb::checksum(name) == Some(*checksum);
     let has_same_keys = match &index.zone_rules {
         Some(rules) => rules.zones.as_ref().is_some_and(|zones| zones.iter().all(is_unchanged)),
-        None => !are_recorded || zones_of(catalog, index).is_some_and(|zones| zones.is_empty()),
+        None => !are_recorded || zones_of(catalog, index, None, &[]).is_some_and(|zones| zones.is_empty()),
     };
     if has_same_keys {
         return None;
@@ -78,16 +102,26 @@ pub fn mismatch(catalog: &Catalog, table: &Table, index: &Index, are_recorded: b
     let message =
         format!("index \"{}\" was built with the time zone rules {built}, but this node has {own}", index.name);
     let (database, statement) = reindex_statement(catalog, table, index).unwrap_or_default();
+    let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    if has_unknown_settings(index) {
+        return Some(error.with_hint(format!(
+            "Its functions may depend on them. Run {statement} in database \"{database}\", \
+             with the TimeZone and search_path of the application."
+        )));
+    }
     let hint = format!(
         "Give all nodes the same rules: the cluster then rebuilds the index. Or run {statement} in database \"{database}\". \
          If that finds duplicates, drop the index, change those rows and create it again."
     );
     let detail = format!("This node does not read the index, and cannot change table \"{}\".", table.name);
-    Some(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_detail(detail).with_hint(hint))
+    Some(error.with_detail(detail).with_hint(hint))
 }
 
 /// Fails with 55000 if a statement must not compute keys of an index.
 pub fn require_same_rules(table: &Table, index: &Index, context: &BindContext<'_>) -> Result<()> {
+    if has_unknown_settings(index) {
+        return Ok(());
+    }
     mismatch(context.catalog, table, index, context.statistics.has_bound_routines()).map_or(Ok(()), Err)
 }
 

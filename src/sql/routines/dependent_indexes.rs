@@ -20,7 +20,8 @@ pub fn rebuild_dependent_indexes(edit: &mut Editor<'_>, oid: u32) {
     let mut callees = BTreeMap::new();
     for table in edit.catalog.tables() {
         for index in table.indexes.iter().filter(|index| index.is_maintained()) {
-            if !routines_of(&edit.catalog, index, &mut callees).contains(&oid) {
+            let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
+            if !routines_of(&edit.catalog, index, path, &mut callees).contains(&oid) {
                 continue;
             }
             if edit.catalog.is_owned_by(Object::Table(table.id), edit.role()) {
