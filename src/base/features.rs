@@ -51,7 +51,7 @@ features! {
     IntegrityChecks = 6, "integrity_checks";
     /// Parameter defaults and SQL-standard bodies of routines are stored with the meanings of their names.
     /// Members and indexes record their time zone rules.
-    BoundRoutines = 7, "bound_routines";
+    BoundDefinitions = 7, "bound_definitions";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
@@ -119,7 +119,7 @@ pub struct Build {
     /// See [`ENCODINGS`].
     pub encodings: RangeInclusive<u8>,
     /// The release of its time zone rules, unless that is `tzdb::UNRECORDED_VERSION`. Only heartbeats have it, with the feature
-    /// `bound_routines`.
+    /// `bound_definitions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zones: Option<Box<str>>,
 }

@@ -66,7 +66,7 @@ pub struct Index {
     /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
-    /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_routines`.
+    /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_definitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_rules: Option<Box<ZoneRules>>,
 }

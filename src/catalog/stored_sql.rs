@@ -33,7 +33,7 @@ pub struct Meanings {
     pub routines: Vec<NamedObject>,
     /// All columns that each relation in a FROM clause and each row type had, by its OID. `*` and NATURAL mean these.
     pub columns: Vec<(u32, Vec<(ColumnId, String)>)>,
-    /// The relations whose whole rows it reads with the columns that they have now. Needs the feature `bound_routines`.
+    /// The relations whose whole rows it reads with the columns that they have now. Needs the feature `bound_definitions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub whole_rows: Vec<u32>,
     pub literals: Vec<StoredLiteral>,

@@ -106,7 +106,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
         let NodeOptions { own, host, port, identity, .. } = network.options;
         let (catalog, topology) = (router.catalog().version(), router.topology().version);
         let (mut build, hostname) = (Box::new(network.options.build.clone()), network.options.hostname.clone());
-        if router.is_enabled(Feature::BoundRoutines) && tzdb::version() != tzdb::UNRECORDED_VERSION {
+        if router.is_enabled(Feature::BoundDefinitions) && tzdb::version() != tzdb::UNRECORDED_VERSION {
             build.time_zones = Some(tzdb::version().into());
         }
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };

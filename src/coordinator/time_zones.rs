@@ -46,7 +46,7 @@ fn disagreement(shard: &Shard) -> Option<Error> {
         let release = member.build.time_zones.as_deref().unwrap_or(tzdb::UNRECORDED_VERSION);
         (release != own).then(|| format!("{} has {release}", member.name))
     }));
-    if differing.is_empty() || !topology.is_enabled(Feature::BoundRoutines) {
+    if differing.is_empty() || !topology.is_enabled(Feature::BoundDefinitions) {
         return None;
     }
     let message = format!("this node has the time zone rules {own}, but {}", differing.join(", "));
@@ -57,7 +57,7 @@ fn disagreement(shard: &Shard) -> Option<Error> {
 }
 
 fn mismatches<'c>(shard: &Shard, catalog: &'c Catalog) -> Vec<(&'c Table, &'c Index, Error)> {
-    let are_recorded = shard.router().is_enabled(Feature::BoundRoutines);
+    let are_recorded = shard.router().is_enabled(Feature::BoundDefinitions);
     let indexes =
         catalog.tables_to_back_up().flat_map(|table| table.indexes.iter().map(move |index| (&**table, index)));
     indexes.filter_map(|(table, index)| Some((table, index, mismatch(catalog, table, index, are_recorded)?))).collect()

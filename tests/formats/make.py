@@ -137,7 +137,7 @@ def fill_integrity(node: Node) -> list[str]:
 
 
 def fill_definitions(node: Node) -> list[str]:
-    """Stored SQL over row types and enums. The feature bound_routines stores the meanings of routines."""
+    """Stored SQL over row types and enums. The feature bound_definitions stores the meanings of routines."""
     node.sql("""CREATE TYPE spot AS (x int); CREATE TYPE light AS ENUM ('red', 'green');
         CREATE TABLE site (id int PRIMARY KEY, at spot, shows light); INSERT INTO site VALUES (1, ROW(2), 'red');
         CREATE VIEW spread AS SELECT (at).*, id FROM site WHERE shows = ANY ('{red}');

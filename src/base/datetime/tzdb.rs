@@ -13,7 +13,7 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The release of a node or index that records none: builds without the feature `bound_routines` have it compiled in.
+/// The release of a node or index that records none: builds without the feature `bound_definitions` have it compiled in.
 pub(crate) const UNRECORDED_VERSION: &str = "2026f";
 
 /// The start of the years 1800 and 2200 in Unix time. No zone changes before them, and after them each repeats a yearly rule.

@@ -32,7 +32,7 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
-    if execution.connection.core.shard.router().is_enabled(Feature::BoundRoutines) {
+    if execution.connection.core.shard.router().is_enabled(Feature::BoundDefinitions) {
         record_zone_rules(execution, &mut table);
     }
     table.version += 1;

@@ -344,8 +344,8 @@ impl Statistics for Known<'_> {
         self.connection.core.shard.router().is_enabled(Feature::ApplicationSql)
     }
 
-    fn has_bound_routines(&self) -> bool {
-        self.connection.core.shard.router().is_enabled(Feature::BoundRoutines)
+    fn has_bound_definitions(&self) -> bool {
+        self.connection.core.shard.router().is_enabled(Feature::BoundDefinitions)
     }
 
     fn is_followed(&self, table: &Table) -> bool {

@@ -58,7 +58,7 @@ pub async fn check_converted(
 
 /// A row as a value of type `record`. An older node would take its description for more fields.
 pub fn as_record(connection: &mut Connection, typed: &Typed) -> Value {
-    let is_enabled = connection.core.shard.router().is_enabled(Feature::BoundRoutines);
+    let is_enabled = connection.core.shard.router().is_enabled(Feature::BoundDefinitions);
     match is_enabled {
         true => describe(&typed.value, typed.data_type, &connection.facts().style.types),
         false => typed.value.clone(),

@@ -207,7 +207,7 @@ impl Selection {
 
 /// A fault for each index of a table that was built with other time zone rules than this node has.
 fn zone_mismatches(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
-    let are_recorded = core.shard.router().is_enabled(Feature::BoundRoutines);
+    let are_recorded = core.shard.router().is_enabled(Feature::BoundDefinitions);
     let errors = table.indexes.iter().filter_map(|index| mismatch(catalog, table, index, are_recorded));
     let fault = |error: Error| Finding {
         kind: FindingKind::WrongEntry,

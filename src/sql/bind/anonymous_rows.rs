@@ -56,7 +56,7 @@ pub(super) fn described(value: Expr, common: DataType, context: &BindContext<'_>
     {
         return Ok(value);
     }
-    match context.statistics.has_bound_routines() {
+    match context.statistics.has_bound_definitions() {
         true => internal_call("described_row", vec![value], common),
         // An older node would take the description for more fields.
         false => Ok(Expr::Coalesce { operands: vec![value], data_type: common }),

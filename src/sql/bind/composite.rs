@@ -170,7 +170,7 @@ impl Binder<'_> {
     fn followed_row(&self, table: &ScopeTable) -> Option<Expr> {
         let columns = || table.columns.iter().chain(&table.hidden);
         let (oid, _) = columns().find_map(|column| column.origin).filter(|_| table.is_relation)?;
-        if !self.lookup.follows_whole_row(oid, self.context.statistics.has_bound_routines()) {
+        if !self.lookup.follows_whole_row(oid, self.context.statistics.has_bound_definitions()) {
             return None;
         }
         let value = |(number, field): (u16, &RowField)| match field.dropped {

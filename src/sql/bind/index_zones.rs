@@ -122,7 +122,7 @@ pub fn require_same_rules(table: &Table, index: &Index, context: &BindContext<'_
     if has_unknown_settings(index) {
         return Ok(());
     }
-    mismatch(context.catalog, table, index, context.statistics.has_bound_routines()).map_or(Ok(()), Err)
+    mismatch(context.catalog, table, index, context.statistics.has_bound_definitions()).map_or(Ok(()), Err)
 }
 
 /// The name of an index's database, and the statement that rebuilds the index there.

@@ -21,7 +21,7 @@ pub trait Statistics {
         true
     }
     /// Whether all nodes can read a routine that is stored with the meanings of its names.
-    fn has_bound_routines(&self) -> bool {
+    fn has_bound_definitions(&self) -> bool {
         true
     }
     /// Whether an index has entries for all rows that the statement is to see.

@@ -337,7 +337,7 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
 
 /// Records what the names of a SQL-standard body mean, if all nodes can read that.
 fn with_meanings(edit: &Editor<'_>, routine: Routine) -> Result<Routine> {
-    let is_enabled = edit.session().statistics.has_bound_routines();
+    let is_enabled = edit.session().statistics.has_bound_definitions();
     let Some(types) = body::input_types(&routine).filter(|_| is_enabled) else { return Ok(routine) };
     let Some(meanings) = routine_sql::record_body(&body::statements(&routine)?, &types, &edit.bind())? else {
         return Ok(routine);
