@@ -123,6 +123,8 @@ impl Client {
             if let Err(error) = &outcome {
                 session.fail(error).await;
             }
+            // The library does not report them, and they count as memory until they are taken.
+            session.take_notices();
             *slot.borrow_mut() = Some(session);
             outcome
         })?

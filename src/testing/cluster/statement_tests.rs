@@ -37,6 +37,8 @@ pub(super) async fn ask(session: &mut Session, text: &str) -> Result<String> {
     if let Err(error) = &outcome {
         session.fail(error).await;
     }
+    // As every listener does. They count as memory until then.
+    session.take_notices();
     let (rows, tag) = outcome?;
     let line = |value: &Value| format!("{value:?}\n");
     Ok(rows.iter().map(|row| line(&row[0])).chain([tag]).collect())
