@@ -41,38 +41,34 @@ const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
 const INTERRUPTED_PAUSE: Duration = Duration::from_millis(100);
 
 /// Attempts a statement until it has started, or until no further attempt can help.
-pub(super) fn run_with_retries(
+pub(super) async fn run_with_retries(
     session: &mut Session,
     prepared: &Prepared,
     mut statement: Arc<Statement>,
     values: &mut Vec<Value>,
     is_read: bool,
-) -> impl Future<Output = Result<Started>> {
+) -> Result<Started> {
     let mut retry = if is_read { Retry::of_read(&session.execution()) } else { Retry::of_change(&session.execution()) };
     let notices = session.connection.notices.mark();
-    // The future of an `async fn` would hold each argument twice.
-    async move {
-        loop {
-            let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
-            let attempt = match retry.is_read {
-                true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
-                false => attempt_change(session, prepared, values_now).await,
-            };
-            let Err(error) = attempt else { return attempt };
-            session.state.take_cursors();
-            let error = Box::pin(cause_of(session, error, retry.is_read)).await;
-            let error = session.connection.without_unreadable_key(error);
-            if session.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error)
-            {
-                return Err(error);
-            }
-            let is_stale = error.is_stale_catalog();
-            Box::pin(retry.recover(session, error)).await?;
-            session.state.ops.restart();
-            session.connection.notices.truncate(notices);
-            if is_stale {
-                statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
-            }
+    loop {
+        let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
+        let attempt = match retry.is_read {
+            true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
+            false => attempt_change(session, prepared, values_now).await,
+        };
+        let Err(error) = attempt else { return attempt };
+        session.state.take_cursors();
+        let error = Box::pin(cause_of(session, error, retry.is_read)).await;
+        let error = session.connection.without_unreadable_key(error);
+        if session.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
+            return Err(error);
+        }
+        let is_stale = error.is_stale_catalog();
+        Box::pin(retry.recover(session, error)).await?;
+        session.state.ops.restart();
+        session.connection.notices.truncate(notices);
+        if is_stale {
+            statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
         }
     }
 }
