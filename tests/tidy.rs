@@ -80,6 +80,8 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["expr", "plan"],
             &["execute", "optimize", "point", "spans", "routing"],
             &["statement", "define", "utility", "copy"],
+            &["builtin"],
+            &["resolve"],
             &["bind", "keys"],
             &["deparse", "explain"],
             &["system", "edit", "access", "routines", "types"],
@@ -95,7 +97,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ddl", "vacuum", "partitions", "backup"],
             &["routines"],
             &["session", "verify"],
-            &["key_value", "monitor", "access", "time_zones", "mod"],
+            &["key_value", "monitor", "access", "lost_writes", "time_zones", "mod"],
         ],
     ),
 ];

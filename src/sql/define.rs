@@ -3,7 +3,10 @@
 use crate::{
     base::ids::{RoleId, SchemaId, TableId},
     catalog::{Engine, Index, MultiOptions, Placement, TableKind},
-    sql::syntax::access::AccessStatement,
+    sql::{
+        parse::CreateFromQuery,
+        syntax::{Edit, access::AccessStatement},
+    },
 };
 use std::sync::Arc;
 
@@ -32,7 +35,7 @@ pub enum Define {
     /// A statement about roles, owners or grants.
     Access(Arc<AccessStatement>),
     /// A statement that only edits the catalog.
-    Edit(Arc<dyn crate::sql::edit::CatalogEdit>),
+    Edit(Arc<EditStatement>),
     CreateTable(CreateTable),
     Truncate {
         tables: Vec<TableId>,
@@ -57,6 +60,13 @@ pub enum Define {
     AlterMissingTable {
         name: String,
     },
+}
+
+/// The syntax of a statement that looks up its names when it runs.
+#[derive(Debug)]
+pub enum EditStatement {
+    Plain(Edit),
+    FromQuery(Arc<CreateFromQuery>),
 }
 
 /// CREATE INDEX.

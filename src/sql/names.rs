@@ -1,9 +1,6 @@
 //! Identifiers as PostgreSQL reads them: the ASCII letters of unquoted ones are lower-cased, long ones cut.
 
-use super::{
-    expr::functions::quote::literal,
-    keywords::{self, Category},
-};
+use super::keywords::{self, Category};
 use crate::{
     base::limits::IDENTIFIER_BYTES_MAX,
     catalog::{Index, Table},
@@ -40,6 +37,15 @@ pub fn quote(name: &str) -> String {
         name.to_owned()
     } else {
         format!("\"{}\"", name.replace('"', "\"\""))
+    }
+}
+
+/// A string as SQL text.
+pub fn literal(text: &str) -> String {
+    let quoted = text.replace('\'', "''");
+    match text.contains('\\') {
+        true => format!("E'{}'", quoted.replace('\\', "\\\\")),
+        false => format!("'{quoted}'"),
     }
 }
 

@@ -2,14 +2,14 @@
 
 use super::{
     access::Need,
-    bind::{self, BindContext, Bound, BoundStatement, write::BoundWrite},
+    bind::{self, BindContext, Bound, BoundStatement, planning::WithCatalog, write::BoundWrite},
     expr::Expr,
     optimize,
     own_rows::{self, OwnRows},
     parse::Parsed,
     plan::{
-        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, Node, OnConflict,
-        PointRead, Statement, Subplan, Update,
+        Body, ChangeFound, ConflictUpdate, Delete, Explain, Insert, MultiUse, OnConflict, PointRead, Statement,
+        Subplan, Update,
         estimate::Estimate,
         expressions::{data_type, needs_coordinator},
         logical::Logical,
@@ -20,8 +20,7 @@ use super::{
     utility::{Copy, CopySource, Utility},
 };
 use crate::{
-    base::types::{DataType, TypeKind},
-    catalog::{Index, Table, TableStatistics},
+    base::types::DataType,
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -42,7 +41,7 @@ pub fn prepare_with_own_rows(
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
-        let known = &WithCatalog(bind);
+        let known = &WithCatalog::new(bind);
         let reads = subplans.iter().map(|subplan| prelude::reads_of(&subplan.plan)).collect();
         let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
@@ -57,56 +56,12 @@ pub fn prepare_with_own_rows(
     })
 }
 
-/// The physical plan of a query that is no statement of its own.
-pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
-    optimize::query(plan, &WithCatalog(bind)).0
-}
-
 /// Whether it is a query, a change of rows or a COPY.
 fn touches_rows(bound: &Bound) -> bool {
     match bound {
         Bound::Define(_) => false,
         Bound::Utility(utility) => matches!(utility, Utility::Copy(_)),
         _ => true,
-    }
-}
-
-/// Adds to statistics what the catalog says about partitioning and indexes.
-struct WithCatalog<'a>(&'a BindContext<'a>);
-
-impl Statistics for WithCatalog<'_> {
-    fn rows(&self, table: &Table) -> Option<f64> {
-        self.0.statistics.rows(table)
-    }
-
-    fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
-        self.0.statistics.analyzed(table)
-    }
-
-    fn cores(&self) -> usize {
-        self.0.statistics.cores()
-    }
-
-    fn parallelism(&self) -> super::plan::statistics::Parallelism {
-        self.0.statistics.parallelism()
-    }
-
-    fn has_application_sql(&self) -> bool {
-        self.0.statistics.has_application_sql()
-    }
-
-    fn is_filled(&self, index: &Index) -> bool {
-        self.0.statistics.is_filled(index)
-    }
-
-    fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
-        bind::index_zones::require_same_rules(table, index, self.0).ok()?;
-        // They are only compared with the expressions of the statement.
-        self.0.state.unevaluated(|| bind::new_values::index_sql(table, index, self.0)).ok()
-    }
-
-    fn is_range_partitioned(&self, table: &Table) -> bool {
-        self.0.catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
     }
 }
 
@@ -124,13 +79,14 @@ struct Whole {
 }
 
 impl Whole {
-    fn statement(mut self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
-        let (body, fields, estimate) = self.body(bound, known)?;
+    fn statement(mut self, mut bound: Bound, known: &dyn Statistics) -> Result<Statement> {
+        let fields = bound.take_fields();
+        let (body, estimate) = self.body(bound, known)?;
         let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads: _ } = self;
         Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate, needs })
     }
 
-    fn write(&mut self, mut write: BoundWrite, known: &dyn Statistics) -> (Body, Vec<Field>, Estimate) {
+    fn write(&mut self, mut write: BoundWrite, known: &dyn Statistics) -> (Body, Estimate) {
         let (steps, needs) = if prelude::is_needed(&write) {
             let is_volatile = |need: &Need| matches!(need, Need::Routine { may_write: true, .. });
             let mut subplans = self.subplans.to_vec();
@@ -140,17 +96,17 @@ impl Whole {
         } else {
             Default::default()
         };
-        let BoundWrite { input, change, fields, with: _ } = write;
+        let BoundWrite { input, change, fields: _, with: _ } = write;
         let (input, estimate) = optimize::query(input, known);
-        (Body::Write(Box::new(WritePlan { input, change, needs, prelude: steps.into() })), fields, estimate)
+        (Body::Write(Box::new(WritePlan { input, change, needs, prelude: steps.into() })), estimate)
     }
 
-    fn body(&mut self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {
+    fn body(&mut self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Estimate)> {
         let mut expected = Estimate::default();
-        let (body, fields) = match bound {
+        let body = match bound {
             Bound::Query(query) => {
                 let plan = optimize::logical(query.plan, known);
-                let body = match point_read(&plan, known)? {
+                match point_read(&plan, known)? {
                     Some(read) => {
                         expected = Estimate::leaf(1.0, optimize::POINT_COST);
                         Body::PointRead(read)
@@ -160,57 +116,48 @@ impl Whole {
                         expected = estimate;
                         Body::Query(node)
                     }
-                };
-                (body, query.fields)
+                }
             }
             Bound::Insert { table, input, on_conflict, returning } => {
                 let (input, estimate) = optimize::query(input, known);
                 expected = estimate;
-                let (returning, fields) = taken_apart(returning);
+                let returning = returning.map(|it| it.expressions);
                 let on_conflict = on_conflict.map(folded);
-                (Body::Insert(Insert { table, input, on_conflict, returning }), fields)
+                Body::Insert(Insert { table, input, on_conflict, returning })
             }
             Bound::Update { table, input, assignments, returning } => {
                 let (input, estimate) = rows(input, known)?;
                 expected = estimate;
-                let (returning, fields) = taken_apart(returning);
+                let returning = returning.map(|it| it.expressions);
                 let assignments = all_folded(assignments);
-                (Body::Update(Update { table, input, assignments, returning }), fields)
+                Body::Update(Update { table, input, assignments, returning })
             }
             Bound::Delete { table, input, returning } => {
                 let (input, estimate) = rows(input, known)?;
                 expected = estimate;
-                let (returning, fields) = taken_apart(returning);
-                (Body::Delete(Delete { table, input, returning }), fields)
+                let returning = returning.map(|it| it.expressions);
+                Body::Delete(Delete { table, input, returning })
             }
             Bound::ChangeFound { table, input, updated, returning } => {
                 let (input, estimate) = optimize::query(input, known);
                 expected = estimate;
-                let (returning, fields) = taken_apart(returning);
-                (Body::ChangeFound(ChangeFound { table, input, updated, returning }), fields)
+                let returning = returning.map(|it| it.expressions);
+                Body::ChangeFound(ChangeFound { table, input, updated, returning })
             }
             Bound::Write(write) => return Ok(self.write(*write, known)),
             Bound::Explain { statement, shape } => {
                 let statement = Box::new(self.clone().statement(*statement, known)?);
-                let kind = match shape.format {
-                    ExplainFormat::Text => TypeKind::Text,
-                    ExplainFormat::Json => TypeKind::Json,
-                };
-                let field = Field { data_type: DataType::of(kind), ..text_field("QUERY PLAN") };
-                (Body::Explain(Explain { statement, shape }), vec![field])
+                Body::Explain(Explain { statement, shape })
             }
-            Bound::Define(define) => (Body::Define(define), Vec::new()),
-            Bound::Utility(utility) => {
-                let fields = fields_of(&utility);
-                (Body::Utility(utility), fields)
-            }
+            Bound::Define(define) => Body::Define(define),
+            Bound::Utility(utility) => Body::Utility(utility),
             Bound::CopyQuery(query, options) => {
                 let statement = self.clone().statement(Bound::Query(query), known)?;
                 let source = CopySource::Query(Box::new(statement));
-                (Body::Utility(Utility::Copy(Copy { source, from: false, options, filter: None })), Vec::new())
+                Body::Utility(Utility::Copy(Copy { source, from: false, options, filter: None }))
             }
         };
-        Ok((body, fields, expected))
+        Ok((body, expected))
     }
 }
 
@@ -230,43 +177,6 @@ fn folded(on_conflict: OnConflict) -> OnConflict {
         condition: update.condition.map(optimize::folded),
     });
     OnConflict { update, ..on_conflict }
-}
-
-fn taken_apart(returning: Option<bind::Returning>) -> (Option<Vec<Expr>>, Vec<Field>) {
-    match returning {
-        Some(returning) => (Some(returning.expressions), returning.fields),
-        None => (None, Vec::new()),
-    }
-}
-
-fn text_field(name: &str) -> Field {
-    Field { name: name.to_owned(), data_type: DataType::of(TypeKind::Text), origin: None }
-}
-
-/// SHOW answers with rows.
-fn fields_of(utility: &Utility) -> Vec<Field> {
-    match utility {
-        Utility::Show(Some(name)) if name == "jobs" => ["job", "state"].map(text_field).into(),
-        Utility::Show(Some(name)) => vec![text_field(shown_name(name))],
-        Utility::ShowListing(listing) => {
-            super::system::show::columns(listing).iter().copied().map(text_field).collect()
-        }
-        Utility::Execute { within: Some(within), .. } => {
-            Vec::from_iter(within.plan_type.map(|data_type| Field { data_type, ..text_field("QUERY PLAN") }))
-        }
-        Utility::Show(None) => ["name", "setting", "description"].map(text_field).into(),
-        _ => Vec::new(),
-    }
-}
-
-/// The name under which PostgreSQL shows a setting.
-fn shown_name(name: &str) -> &str {
-    match name {
-        "timezone" => "TimeZone",
-        "datestyle" => "DateStyle",
-        "intervalstyle" => "IntervalStyle",
-        name => name,
-    }
 }
 
 /// The short path of a plan that reads one row by its whole primary key and does nothing else but project.

@@ -3,10 +3,10 @@
 
 use crate::source::{Finding, Source};
 
-const BINDER: &str = "src/sql/bind/";
+const BINDER: [&str; 2] = ["src/sql/bind/", "src/sql/builtin/type_names.rs"];
 
 pub fn check(source: &Source) -> Vec<Finding> {
-    if !source.path.starts_with(BINDER) {
+    if !BINDER.iter().any(|path| source.path.starts_with(path)) {
         return Vec::new();
     }
     let live = source.live.as_str();

@@ -173,7 +173,7 @@ impl Code {
             return Ok(*known);
         }
         let found = connection.with_scope(&catalog, |scope| {
-            sql::types::parse_type(&catalog, scope.database, scope.search_path, name)
+            sql::resolve::types::parse_type(&catalog, scope.database, scope.search_path, name)
                 .and_then(|it| catalog.nameable_type(scope.actor.role, it))
         })?;
         self.types.borrow_mut().insert(name.to_owned(), (stamp, path.clone(), found));

@@ -1,6 +1,6 @@
 //! GRANT and REVOKE of privileges, and ALTER DEFAULT PRIVILEGES.
 
-use super::{Edit, denied, too_many};
+use super::{Edit, built_in, denied, too_many};
 use crate::{
     base::{
         fiber,
@@ -11,8 +11,7 @@ use crate::{
     catalog::{Acl, DefaultPrivileges, Grant, Object, ObjectKind, Privileges, Relation},
     error::{Error, Result},
     sql::{
-        edit::target::Finder,
-        expr::registry,
+        resolve::Finder,
         syntax::{
             access::{PrivilegeChange, RoleName, Targets},
             target::{Kind, Target},
@@ -53,6 +52,9 @@ pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Ta
             return Err(error.with_hint("Use CASCADE to revoke them too."));
         }
         edit.catalog.set_acl(object, acl);
+    }
+    if change.kind == ObjectKind::Function {
+        built_in::forget_unchanged(edit);
     }
     Ok(())
 }
@@ -156,7 +158,7 @@ fn wanted_on(edit: &mut Edit<'_>, change: &PrivilegeChange, object: Object) -> R
 }
 
 /// The object of a name.
-pub(super) fn find_object(edit: &Edit<'_>, target: &Target) -> Result<Object> {
+pub(super) fn find_object(edit: &mut Edit<'_>, target: &Target) -> Result<Object> {
     let (catalog, name) = (&edit.catalog, &target.name);
     let finder = Finder { catalog, session: edit.scope };
     let oid = match target.kind {
@@ -174,26 +176,14 @@ pub(super) fn find_object(edit: &Edit<'_>, target: &Target) -> Result<Object> {
             },
         },
         Kind::Function | Kind::Routine => match finder.find(target) {
-            Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION && names_built_in_function(edit, target) => {
-                let message = format!("the privileges of built-in function {} cannot be changed", name.name);
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
-                    "Every role may call the built-in functions. Those that affect other roles make their own checks.",
-                ));
+            Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION => {
+                return built_in::secure(edit, target, error);
             }
             found => found?.oid,
         },
         _ => finder.find(target)?.oid,
     };
     catalog.object(oid).ok_or_else(|| Error::internal("an object has no descriptor"))
-}
-
-/// Built-in functions have no stable oids, under which the catalog could store their privileges.
-fn names_built_in_function(edit: &Edit<'_>, target: &Target) -> bool {
-    let mut named = registry::definitions().filter(|it| it.signature.name == target.name.name);
-    named.any(|it| match it.extension {
-        Some(extension) => edit.catalog.extension_named(edit.scope.database, extension).is_some(),
-        None => target.name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog"),
-    })
 }
 
 fn find_schema(edit: &Edit<'_>, name: &str) -> Result<SchemaId> {

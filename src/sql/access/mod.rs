@@ -4,6 +4,7 @@
 //! and grants on a copy of the catalog, and makes their checks as it goes.
 
 mod authorize;
+mod built_in;
 mod grants;
 mod owners;
 mod roles;
@@ -22,17 +23,10 @@ use crate::{
 pub use super::syntax::access as statement;
 
 pub use super::actor::{Actor, Need, Scope};
+pub use super::resolve::objects::find_role;
 pub use authorize::{check, check_needs};
 pub(super) use owners::check_transfer;
 pub use roles::password_verifier;
-
-/// The role that a name means to a session, or 42704.
-pub fn find_role<'c>(catalog: &'c Catalog, name: &str, session_name: &str) -> Result<&'c Role> {
-    catalog.roles().resolve(name, session_name).ok_or_else(|| {
-        Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-            .with_hint("Create it with CREATE ROLE; pg_roles lists the roles.")
-    })
-}
 
 impl Scope<'_> {
     /// The role that a name or keyword means.

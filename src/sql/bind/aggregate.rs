@@ -242,7 +242,7 @@ impl Binder<'_> {
         expressions.into_iter().for_each(|expr| grouping.place(expr));
 
         let Grouping { mut groups, sets, .. } = grouping;
-        let input = self.unfolded(input, groups.iter_mut().collect())?;
+        let input = self.select.unfolded(input, groups.iter_mut().collect())?;
         Ok(match sets {
             Some(sets) => grouping_sets::aggregated(input, groups, &sets, aggregates),
             None => Logical::Aggregate { input: Box::new(input), groups, aggregates },

@@ -4,6 +4,7 @@ use super::{
     Binder,
     anonymous_rows::comparable,
     call::{AGGREGATE_BASE, CallParts},
+    collation::{collate_keys, derived_type, require_equality},
     position::Start,
     scope::{Clause, Scope},
 };
@@ -86,13 +87,14 @@ impl Binder<'_> {
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
         let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
+        self.context.need_built_in(name, resolved.declared);
         let mut is_argument: Vec<bool> =
             keys.iter().map(|key| bound.iter().any(|one| one.is_same(&key.expression))).collect();
         let mut arguments = Vec::with_capacity(bound.len());
         for ((argument, tree), &to) in bound.into_iter().zip(&trees).zip(&resolved.arguments) {
             let argument = self.argument(argument, to, tree)?;
             if distinct {
-                self.require_equality(to, tree.start())?;
+                require_equality(self.source, to, tree.start())?;
             }
             is_argument.iter_mut().zip(&keys).for_each(|(found, key)| *found |= argument.is_same(&key.expression));
             let is_only_compared = distinct && name == "count";
@@ -116,8 +118,8 @@ impl Binder<'_> {
                 |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
             keys = arguments.iter().map(key).collect();
         }
-        self.collate_keys(&mut keys)?;
-        let data_type = self.derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
+        collate_keys(self.context.catalog, &mut keys)?;
+        let data_type = derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
         }

@@ -2,6 +2,7 @@
 
 use super::{
     Binder, arguments,
+    collation::{require_ordering, with_derived_collation},
     composite::Argument,
     position::Start,
     scope::{Clause, Scope, nearest},
@@ -19,7 +20,7 @@ use crate::{
             Comparison, Expr, aggregate,
             function::{self, Function, Volatility},
             functions::{math, quote, session},
-            operator,
+            kinds, operator,
             registry::{self, Kind},
             resolve::{Failure, Slot, is_unknown},
         },
@@ -90,7 +91,7 @@ impl Binder<'_> {
             return self.within_aggregate(&name, scope, span, |binder| binder.aggregate_of(&name, &parts, scope, span));
         }
         let bound = self.scalar_call((schema.as_deref(), &name), parts, scope, span)?;
-        let bound = self.take_set_call(bound, scope, span)?;
+        let bound = self.select.take_set_call(bound, scope).map_err(|error| self.at(error, span))?;
         // FROM checks the rows of its set-returning functions.
         let is_source = scope.clause == Clause::FromFunction && super::set_calls::has_set_call(&bound);
         if is_source || !super::json_domains::populates_row(&bound) {
@@ -192,8 +193,11 @@ impl Binder<'_> {
         match (name, trees.as_slice()) {
             ("coalesce", _) => self.coalesce(&trees, scope, span),
             ("nullif", _) => self.null_if(&trees, scope, span),
-            ("pg_cancel_backend", [id]) => self.stopped_session(id, SubplanKind::Cancel, scope),
-            ("pg_terminate_backend", [id]) => self.stopped_session(id, SubplanKind::Terminate, scope),
+            ("pg_cancel_backend" | "pg_terminate_backend", [id]) => {
+                self.context.need_built_in(name, &[kinds::INT4]);
+                let kind = if name == "pg_cancel_backend" { SubplanKind::Cancel } else { SubplanKind::Terminate };
+                self.stopped_session(id, kind, scope)
+            }
             _ => {
                 let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
                 let mut bound = bound.collect::<Result<Vec<_>>>()?;
@@ -204,7 +208,10 @@ impl Binder<'_> {
                 names.truncate(bound.len());
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
                     Some(call) => Ok(self.computed_once(call, scope)),
-                    None if is_built_in(schema, name) => self.built_in_call(name, bound, (&names, variadic), span),
+                    None if is_built_in(schema, name) => {
+                        self.check_added_element(name, &mut bound, scope)?;
+                        self.built_in_call(name, bound, (&names, variadic), span)
+                    }
                     None => {
                         let types: Vec<DataType> = bound.iter().map(|(argument, _)| data_type(argument)).collect();
                         let name = format!("{}.{name}", schema.unwrap_or_default());
@@ -290,9 +297,10 @@ impl Binder<'_> {
             }
         };
         if resolved.function.is(&math::GREATEST) || resolved.function.is(&math::LEAST) {
-            self.require_ordering(resolved.result, span)?;
+            require_ordering(self.source, resolved.result, span)?;
         }
         self.require_extension(resolved.function, span)?;
+        self.context.need_built_in(name, resolved.declared);
         self.reads_sizes |= resolved.function.reads_sizes();
         match (resolved.function, arguments.as_slice()) {
             (function, [(Expr::Literal { data_type, .. }, _)])
@@ -326,7 +334,7 @@ impl Binder<'_> {
             converted.push(self.argument(argument, to, tree)?);
         }
         let data_type = result_type(resolved.function, resolved.result, &converted);
-        self.with_derived_collation(Expr::Call { function: resolved.function, arguments: converted, data_type })
+        with_derived_collation(Expr::Call { function: resolved.function, arguments: converted, data_type })
     }
 
     fn type_named(&self, name: &str) -> Option<DeclaredType> {
@@ -410,13 +418,13 @@ impl Binder<'_> {
         operator::comparison("=", left, right).map_err(|error| self.at(error, span))
     }
 
-    /// An ORDER BY key of an aggregate call or a window, before [`Binder::collate_keys`].
+    /// An ORDER BY key of an aggregate call or a window, before [`collate_keys`](super::collation::collate_keys).
     pub(super) fn sort_key_of(&mut self, key: &ast::OrderByExpr, scope: Scope<'_>) -> Result<SortKey> {
         // `sort_options` takes care of the others.
         let ast::OrderByExpr { expr, options: _, with_fill: _ } = key;
         let bound = self.expression(expr, scope)?;
         let expression = self.settle(bound, expr.start())?;
-        self.require_ordering(data_type(&expression), expr.start())?;
+        require_ordering(self.source, data_type(&expression), expr.start())?;
         let (descending, nulls_first) = self.sort_options(key)?;
         Ok(SortKey { expression, descending, nulls_first })
     }

@@ -1,6 +1,9 @@
 //! Conversions: giving an expression the type that its place wants.
 
-use super::Binder;
+use super::{
+    Binder,
+    errors::{no_cast, no_common_type, wrong_type},
+};
 use crate::{
     base::{
         datetime::{DateOrder, MICROS_PER_DAY, Zone},
@@ -52,7 +55,7 @@ impl Binder<'_> {
             Expr::Array { elements, .. } if from.kind == TypeKind::Record && to.kind.is_row() && to.array => {
                 self.array_of(elements, to, explicit, span)
             }
-            Expr::Row(_) if !to.kind.is_textual() || to.array => Err(self.no_cast(from, to, span)),
+            Expr::Row(_) if !to.kind.is_textual() || to.array => Err(no_cast(self.source, from, to, span)),
             Expr::Array { elements, data_type } if data_type.array && is_unknown(data_type.element()) && to.array => {
                 self.array_of(elements, to, explicit, span)
             }
@@ -154,7 +157,7 @@ impl Binder<'_> {
     pub(super) fn implicit(&mut self, expr: Expr, to: DataType, span: Span) -> Result<Expr> {
         let from = data_type(&expr);
         if cast_context(from, to).is_none() {
-            return Err(self.no_cast(from, to, span));
+            return Err(no_cast(self.source, from, to, span));
         }
         self.convert(expr, to, false, span)
     }
@@ -164,7 +167,7 @@ impl Binder<'_> {
         let from = data_type(&expr);
         let empty_array = from.array && is_unknown(from.element()) && to.array;
         if cast_context(from, to).is_none() && !empty_array {
-            return Err(self.no_cast(from, to, span));
+            return Err(no_cast(self.source, from, to, span));
         }
         self.convert(expr, to, true, span)
     }
@@ -196,7 +199,7 @@ impl Binder<'_> {
         if is_unknown(from) {
             return self.convert(expr, DataType::of(TypeKind::Bool), false, span);
         }
-        Err(self.wrong_type(place, "boolean", from, span))
+        Err(wrong_type(self.source, place, "boolean", from, span))
     }
 
     /// Gives a literal or parameter that nothing decided the type text.
@@ -232,7 +235,7 @@ impl Binder<'_> {
             let clash = clash.unwrap_or(types.len().saturating_sub(1));
             let span = exprs.get(clash).map_or(Span::empty(), |(_, span)| *span);
             let second = types.get(clash).copied().unwrap_or(TEXT);
-            return Err(self.no_common_type(place, first, second, span));
+            return Err(no_common_type(self.source, place, first, second, span));
         };
         let converted: Result<Vec<Expr>> =
             exprs.into_iter().map(|(expr, span)| self.in_common_type(expr, common, span)).collect();
@@ -258,7 +261,7 @@ impl Binder<'_> {
         let from = data_type(&expr);
         match cast_context(from, wanted) {
             Some(CastContext::Implicit | CastContext::Assignment) => self.convert(expr, wanted, false, span),
-            _ => Err(self.wrong_type(place, "bigint", from, span)),
+            _ => Err(wrong_type(self.source, place, "bigint", from, span)),
         }
     }
 }

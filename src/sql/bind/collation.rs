@@ -4,7 +4,6 @@
 //! collation is part of its type, and `COLLATE` is an explicit cast to such a type.
 
 use super::{
-    Binder,
     anonymous_rows::comparable,
     rows::{integer_literal, internal_call},
 };
@@ -14,12 +13,14 @@ use crate::{
         sqlstate::SqlState,
         types::{Collation, DataType, TypeKind},
     },
+    catalog::Catalog,
     error::{Error, Result},
     sql::{
         expr::{Comparison, Expr, comparable::is_incomparable, function::type_name},
         names,
+        parse::SourceText,
         plan::SortKey,
-        types,
+        resolve::types,
     },
 };
 use sqlparser::{
@@ -27,98 +28,100 @@ use sqlparser::{
     tokenizer::Span,
 };
 
-impl Binder<'_> {
-    /// The collation that `COLLATE name` gives an expression, column or index key of a type.
-    pub(in crate::sql) fn collation_named(&self, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
-        let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
-        types::collation(&parts.join("."), data_type).map_err(|error| self.at(error, name.span()))
-    }
+/// The collation that `COLLATE name` gives an expression, column or index key of a type.
+pub(super) fn collation_named(source: &SourceText, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
+    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
+    types::collation(&parts.join("."), data_type).map_err(|error| source.at(error, name.span()))
+}
 
-    /// The type of a column that is declared with `COLLATE name`.
-    pub(in crate::sql) fn with_collation(&self, data_type: DataType, name: &ast::ObjectName) -> Result<DataType> {
-        types::collated(data_type, self.collation_named(name, data_type)?).map_err(|error| self.at(error, name.span()))
-    }
+/// The type of a column that is declared with `COLLATE name`.
+pub(super) fn column_type_with_collation(
+    source: &SourceText,
+    data_type: DataType,
+    name: &ast::ObjectName,
+) -> Result<DataType> {
+    types::collated(data_type, collation_named(source, name, data_type)?).map_err(|error| source.at(error, name.span()))
+}
 
-    /// `operand COLLATE name`
-    pub(super) fn collated(&mut self, operand: Expr, name: &ast::ObjectName) -> Result<Expr> {
-        let collation = self.collation_named(name, operand.data_type())?;
-        let operand = without_collate(self.settle(operand, name.span())?);
-        let to = with_collation(operand.data_type(), collation);
-        Ok(Expr::Cast { operand: Box::new(operand), to, explicit: true })
-    }
+/// `operand COLLATE name`
+pub(super) fn collated(operand: Expr, collation: Collation) -> Expr {
+    let operand = without_collate(operand);
+    let to = with_collation(operand.data_type(), collation);
+    Expr::Cast { operand: Box::new(operand), to, explicit: true }
+}
 
-    /// What to sort by, for a `key` that has the value of `source`.
-    pub(super) fn sort_key(&mut self, key: Expr, source: &Expr) -> Result<Expr> {
-        match derive(source)?.decided()?.filter(|collation| collation.locale().is_some()) {
-            Some(collation) => collation_key(key, collation),
-            None => comparable(key, true, self.context.catalog),
-        }
+/// What to sort by, for a `key` that has the value of `source`.
+pub(super) fn sort_key(catalog: &Catalog, key: Expr, source: &Expr) -> Result<Expr> {
+    match derive(source)?.decided()?.filter(|collation| collation.locale().is_some()) {
+        Some(collation) => collation_key(key, collation),
+        None => comparable(key, true, catalog),
     }
+}
 
-    /// Makes keys sort by the collations of their expressions.
-    pub(super) fn collate_keys(&mut self, keys: &mut [SortKey]) -> Result<()> {
-        for key in keys {
-            key.expression = self.sort_key(key.expression.clone(), &key.expression)?;
-        }
-        Ok(())
+/// Makes keys sort by the collations of their expressions.
+pub(super) fn collate_keys(catalog: &Catalog, keys: &mut [SortKey]) -> Result<()> {
+    for key in keys {
+        key.expression = sort_key(catalog, key.expression.clone(), &key.expression)?;
     }
+    Ok(())
+}
 
-    /// The type of a result, with the collation that its operands give it.
-    pub(super) fn derived_type<'e>(
-        &self,
-        result: DataType,
-        operands: impl IntoIterator<Item = &'e Expr>,
-    ) -> Result<DataType> {
-        if !result.kind.is_collatable() {
-            return Ok(result);
-        }
-        Ok(match derive_from(operands)? {
-            Derivation::Implicit(collation) | Derivation::Explicit(collation) => with_collation(result, collation),
-            Derivation::Default | Derivation::Conflict => result,
-        })
+/// The type of a result, with the collation that its operands give it.
+pub(super) fn derived_type<'e>(result: DataType, operands: impl IntoIterator<Item = &'e Expr>) -> Result<DataType> {
+    if !result.kind.is_collatable() {
+        return Ok(result);
     }
+    Ok(match derive_from(operands)? {
+        Derivation::Implicit(collation) | Derivation::Explicit(collation) => with_collation(result, collation),
+        Derivation::Default | Derivation::Conflict => result,
+    })
+}
 
-    /// The expression with its collation in its type, where a function or an enclosing query finds it.
-    pub(super) fn with_derived_collation(&mut self, mut expr: Expr) -> Result<Expr> {
-        let own = expr.data_type();
-        let to = self.derived_type(own, [&expr])?;
-        match &mut expr {
-            _ if to == own => {}
-            Expr::Call { data_type, .. } => *data_type = to,
-            _ => return Ok(Expr::Cast { operand: Box::new(expr), to, explicit: false }),
-        }
-        Ok(expr)
+/// The expression with its collation in its type, where a function or an enclosing query finds it.
+pub(super) fn with_derived_collation(mut expr: Expr) -> Result<Expr> {
+    let own = expr.data_type();
+    let to = derived_type(own, [&expr])?;
+    match &mut expr {
+        _ if to == own => {}
+        Expr::Call { data_type, .. } => *data_type = to,
+        _ => return Ok(Expr::Cast { operand: Box::new(expr), to, explicit: false }),
     }
+    Ok(expr)
+}
 
-    /// The sides of a comparison, or their sort keys if a locale orders them.
-    pub(super) fn collated_sides(&self, comparison: Comparison, sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
-        let derivation = derive_from(&sides).map_err(|error| self.at(error, span))?;
-        let [left, right] = sides.map(without_collate);
-        let is_ordering = !matches!(super::compare::symbol(comparison), "=" | "<>");
-        let collation = if is_ordering { derivation.decided()? } else { None };
-        match collation.filter(|collation| collation.locale().is_some()) {
-            Some(collation) => Ok([collation_key(left, collation)?, collation_key(right, collation)?]),
-            None => Ok([left, right]),
-        }
+/// The sides of a comparison, or their sort keys if a locale orders them.
+pub(super) fn collated_sides(
+    source: &SourceText,
+    comparison: Comparison,
+    sides: [Expr; 2],
+    span: Span,
+) -> Result<[Expr; 2]> {
+    let derivation = derive_from(&sides).map_err(|error| source.at(error, span))?;
+    let [left, right] = sides.map(without_collate);
+    let is_ordering = !matches!(super::compare::symbol(comparison), "=" | "<>");
+    let collation = if is_ordering { derivation.decided()? } else { None };
+    match collation.filter(|collation| collation.locale().is_some()) {
+        Some(collation) => Ok([collation_key(left, collation)?, collation_key(right, collation)?]),
+        None => Ok([left, right]),
     }
+}
 
-    /// For what DISTINCT, GROUP BY or a set operation compares.
-    pub(super) fn require_equality(&self, data_type: DataType, span: Span) -> Result<()> {
-        self.require_operator("equality", data_type, span)
-    }
+/// For what DISTINCT, GROUP BY or a set operation compares.
+pub(super) fn require_equality(source: &SourceText, data_type: DataType, span: Span) -> Result<()> {
+    require_operator(source, "equality", data_type, span)
+}
 
-    /// For what ORDER BY compares.
-    pub(super) fn require_ordering(&self, data_type: DataType, span: Span) -> Result<()> {
-        self.require_operator("ordering", data_type, span)
-    }
+/// For what ORDER BY compares.
+pub(super) fn require_ordering(source: &SourceText, data_type: DataType, span: Span) -> Result<()> {
+    require_operator(source, "ordering", data_type, span)
+}
 
-    fn require_operator(&self, which: &str, data_type: DataType, span: Span) -> Result<()> {
-        if !is_incomparable(data_type) {
-            return Ok(());
-        }
-        let message = format!("could not identify an {which} operator for type {}", type_name(data_type));
-        Err(self.error(SqlState::UNDEFINED_FUNCTION, message, span).with_hint("Cast the value to jsonb or text."))
+fn require_operator(source: &SourceText, which: &str, data_type: DataType, span: Span) -> Result<()> {
+    if !is_incomparable(data_type) {
+        return Ok(());
     }
+    let message = format!("could not identify an {which} operator for type {}", type_name(data_type));
+    Err(source.error(SqlState::UNDEFINED_FUNCTION, message, span).with_hint("Cast the value to jsonb or text."))
 }
 
 /// Where the collation of an expression comes from.

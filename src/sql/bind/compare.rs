@@ -3,10 +3,11 @@
 use super::{
     Binder,
     anonymous_rows::{comparable, described, is_named_row, live_fields},
+    collation::collated_sides,
     expression::operator_symbol,
     position::Start,
     scope::Scope,
-    share::Shared,
+    share::{Shared, repeat},
 };
 use crate::{
     base::{
@@ -74,7 +75,7 @@ impl Binder<'_> {
             let [left, right] = sides.map(|side| self.row_side(side, common, comparison));
             sides = [left?, right?];
         }
-        let [left, right] = self.collated_sides(comparison, sides, span)?;
+        let [left, right] = collated_sides(self.source, comparison, sides, span)?;
         Ok((left, right))
     }
 
@@ -166,7 +167,7 @@ impl Binder<'_> {
         let operand = if items.len() > 1 { shared.operand(operand) } else { operand };
         let mut choices = Vec::with_capacity(items.len());
         for (item, place) in items {
-            let left = (self.repeat(&operand)?, span);
+            let left = (repeat(self.context, &operand)?, span);
             choices.push(self.compare(Comparison::Equal, left, (item, place), place)?);
         }
         Ok(shared.around(some(choices)))
@@ -276,7 +277,7 @@ impl Binder<'_> {
             self.implicit(right, array_type, right_span)?
         };
         let function = Function::Quantified { comparison, all };
-        let arguments = self.collated_sides(comparison, [left, right], span)?.into();
+        let arguments = collated_sides(self.source, comparison, [left, right], span)?.into();
         Ok(Expr::Call { function, arguments, data_type: BOOL })
     }
 

@@ -6,6 +6,7 @@ use super::{
     position::Start,
     rows::{internal_call, typed_row},
     scope::{Scope, ScopeColumn, ScopeTable},
+    share::repeat,
 };
 use crate::{
     base::{
@@ -121,7 +122,7 @@ impl Binder<'_> {
         let built = build(self, found?)?;
         let mut exprs = Vec::with_capacity(built.len());
         for expr in built {
-            let expr = self.repeat(&expr)?;
+            let expr = repeat(self.context, &expr)?;
             exprs.push(match depth {
                 Some(depth) => self.capture(depth, expr, name.clone()),
                 None => {
@@ -173,26 +174,31 @@ impl Binder<'_> {
         if !self.lookup.follows_whole_row(oid, self.context.statistics.has_bound_definitions()) {
             return None;
         }
-        let value = |(number, field): (u16, &RowField)| match field.dropped {
-            true => Some(Expr::Literal { value: Value::Null, data_type: INTEGER }),
-            false => columns().find(|it| it.origin == Some((oid, number))).map(|it| it.expression.clone()),
-        };
-        let data_type = DataType::of(TypeKind::Composite(oid));
-        let values = (1..).zip(self.context.catalog.row_fields(data_type)?.iter()).map(value).collect::<Option<_>>()?;
-        Some(typed_row(values, data_type))
+        self.row_of_relation(oid, |number, _| columns().find(|column| column.origin == Some((oid, number))))
     }
 
     /// The row in the row type of its table or view, unless its columns have other names.
     fn named_row(&self, table: &ScopeTable) -> Option<Expr> {
         let origin = || table.columns.first()?.origin.map(|(oid, _)| oid);
-        let data_type = DataType::of(TypeKind::Composite(table.oid.or_else(origin).filter(|_| table.is_relation)?));
+        let oid = table.oid.or_else(origin).filter(|_| table.is_relation)?;
         let mut columns = table.columns.iter();
-        let value = |field: &RowField| match field.dropped {
+        let row = self.row_of_relation(oid, |_, name| columns.next().filter(|column| column.name == name))?;
+        columns.next().is_none().then_some(row)
+    }
+
+    /// A value of a relation's row type. `column_of` finds the column for a field's number and name; dropped fields are NULL.
+    fn row_of_relation<'t>(
+        &self,
+        oid: u32,
+        mut column_of: impl FnMut(u16, &str) -> Option<&'t ScopeColumn>,
+    ) -> Option<Expr> {
+        let value = |(number, field): (u16, &RowField)| match field.dropped {
             true => Some(Expr::Literal { value: Value::Null, data_type: INTEGER }),
-            false => columns.next().filter(|column| column.name == field.name).map(|column| column.expression.clone()),
+            false => column_of(number, &field.name).map(|column| column.expression.clone()),
         };
-        let values = self.context.catalog.row_fields(data_type)?.iter().map(value).collect::<Option<_>>()?;
-        columns.next().is_none().then(|| typed_row(values, data_type))
+        let data_type = DataType::of(TypeKind::Composite(oid));
+        let values = (1..).zip(self.context.catalog.row_fields(data_type)?.iter()).map(value).collect::<Option<_>>()?;
+        Some(typed_row(values, data_type))
     }
 
     /// ARRAY[…]. Only within one may the word be left out.

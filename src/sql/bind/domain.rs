@@ -3,13 +3,14 @@
 use super::{
     Binder,
     rows::{field_at, internal_call},
+    scope::Scope,
     size::count_implied,
     stored::Row,
 };
 use crate::{
     base::{
         fiber,
-        types::{DataType, DeclaredType, TypeKind, user_element_oid},
+        types::{DataType, DeclaredType, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
         value::Value,
     },
     catalog::{Domain, UserType},
@@ -20,7 +21,7 @@ use crate::{
         plan::expressions::BOOL,
     },
 };
-use sqlparser::tokenizer::Span;
+use sqlparser::{ast, tokenizer::Span};
 
 impl<'a> Binder<'a> {
     /// CAST and `::`, also to a domain.
@@ -37,6 +38,52 @@ impl<'a> Binder<'a> {
         let local = Expr::Local { index: 0, data_type: declared.data_type };
         let body = fiber::recurse(|| self.checked(local, declared))?;
         Ok(Expr::Let { values: vec![value], body: Box::new(body) })
+    }
+
+    /// An untyped value that a function puts into an array of a domain takes that domain. As in PostgreSQL, a typed value makes the
+    /// result an array of the base type instead.
+    pub(super) fn check_added_element(
+        &mut self,
+        function: &str,
+        arguments: &mut [(Expr, &ast::Expr)],
+        scope: Scope<'_>,
+    ) -> Result<()> {
+        let is_untyped = |value: &Expr| value.data_type().kind == TypeKind::Unknown;
+        let ((array, tree), (element, _)) = match (function, arguments) {
+            ("array_append", [array, element]) | ("array_prepend", [element, array]) => (array, element),
+            ("array_replace", [array, old, element]) if is_untyped(&old.0) => (array, element),
+            _ => return Ok(()),
+        };
+        // The deparser must find the literal itself.
+        if is_untyped(element)
+            && self.lookup.trace.is_none()
+            && let Some(oid) = self.written_domain(tree, scope).filter(|oid| *oid != user_element_oid(*oid))
+        {
+            let to = DeclaredType { data_type: array.data_type().element(), domain: Some(user_element_oid(oid)) };
+            let value = self.assign(element.clone(), "", to.data_type, Span::empty())?;
+            *element = self.enforce_domains(value, to)?;
+        }
+        Ok(())
+    }
+
+    /// The domain, or array of a domain, of a cast, a table's column or an array of these. Bound expressions do not keep it.
+    fn written_domain(&self, tree: &ast::Expr, scope: Scope<'_>) -> Option<u32> {
+        let parts = match super::compare::unnested(tree) {
+            ast::Expr::Cast { kind: _, expr: _, data_type, format: _ } => {
+                return self.cast_type(data_type).ok()?.domain;
+            }
+            ast::Expr::Array(array) => {
+                let mut domains = array.elem.iter().map(|it| fiber::recurse(|| self.written_domain(it, scope)));
+                let first = domains.next()??;
+                return domains.all(|other| other == Some(first)).then_some(user_array_oid(first));
+            }
+            ast::Expr::Identifier(name) => std::slice::from_ref(name),
+            ast::Expr::CompoundIdentifier(parts) => parts.as_slice(),
+            _ => return None,
+        };
+        let names = Vec::from_iter(parts.iter().map(sql::names::fold));
+        let (oid, number) = self.find_column(&names, scope, Span::empty()).ok()?.origin?;
+        self.context.catalog.composite_fields(oid)?.get(usize::from(number).checked_sub(1)?)?.domain
     }
 
     /// The default of a domain, or of the domain that it is based on.
@@ -72,8 +119,12 @@ impl<'a> Binder<'a> {
             };
         };
         let (context, data_type) = (self.context, declared.data_type);
-        let name =
-            sql::types::format_type(context.catalog, context.database, context.search_path, user_type.declared());
+        let name = sql::resolve::types::format_type(
+            context.catalog,
+            context.database,
+            context.search_path,
+            user_type.declared(),
+        );
         let check = |checked: Expr, passes: Expr, constraint: Value| {
             internal_call("domain_check", vec![checked, passes, text(Value::text(&name)), text(constraint)], data_type)
         };

@@ -1,15 +1,26 @@
 //! Expressions: the tree's forms, each to what it means.
 
-use super::{Binder, compare::unnested, composite::Argument, position::Start, scope::Scope, share::Shared};
+use super::{
+    Binder,
+    collation::{collated, collation_named},
+    compare::unnested,
+    composite::Argument,
+    literal::{UNKNOWN, constant, interval_type},
+    position::Start,
+    scope::Scope,
+    share::{Shared, repeat},
+};
 use crate::{
     base::{
         fiber,
         limits::EXPRESSION_DEPTH_MAX,
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
+        value::Value,
     },
     error::Result,
     sql::{
+        builtin::type_names,
         expr::{self, Comparison, Expr, operator, resolve::is_unknown},
         names,
         plan::expressions::{BOOL, data_type},
@@ -108,6 +119,25 @@ impl Binder<'_> {
         if is_bool(&bound) { Ok(bound) } else { self.boolean(bound, place, tree.start()) }
     }
 
+    /// A constant or a parameter.
+    fn literal(&mut self, tree: &ast::ValueWithSpan) -> Result<Expr> {
+        match &tree.value {
+            ast::Value::Placeholder(name) => self.parameter(name, tree.span),
+            _ => constant(self.source, tree),
+        }
+    }
+
+    fn interval(&mut self, interval: &ast::Interval, span: Span) -> Result<Expr> {
+        let to = interval_type(self.source, interval, span)?;
+        let literal = if let ast::Expr::Value(value) = &*interval.value { Some(self.literal(value)?) } else { None };
+        match literal {
+            Some(literal @ Expr::Literal { value: Value::Text(_), data_type: UNKNOWN }) => {
+                self.explicit(literal, to, span)
+            }
+            _ => Err(self.error(SqlState::SYNTAX_ERROR, "INTERVAL takes a string literal", span)),
+        }
+    }
+
     fn typed_string(&mut self, typed: &ast::TypedString) -> Result<Expr> {
         let ast::TypedString { data_type, value, uses_odbc_syntax } = typed;
         let span = value.span;
@@ -127,8 +157,8 @@ impl Binder<'_> {
         self.cast_to(literal, to, span)
     }
 
-    fn cast_type(&self, name: &ast::DataType) -> Result<DeclaredType> {
-        let stored = self.is_stored_default().then(|| super::types::without_foreign_modifier(name)).flatten();
+    pub(super) fn cast_type(&self, name: &ast::DataType) -> Result<DeclaredType> {
+        let stored = self.is_stored_default().then(|| type_names::without_foreign_modifier(name)).flatten();
         stored.map_or_else(|| self.declared_type(name), |it| Ok(it.into()))
     }
 
@@ -342,7 +372,7 @@ impl Binder<'_> {
             tests.push(match &subject {
                 Some((subject, subject_span)) => {
                     let value = (self.expression(condition, scope)?, span);
-                    let subject = (self.repeat(subject)?, *subject_span);
+                    let subject = (repeat(self.context, subject)?, *subject_span);
                     self.compare(Comparison::Equal, subject, value, span)?
                 }
                 None => self.condition(condition, "CASE/WHEN", scope)?,
@@ -361,7 +391,8 @@ impl Binder<'_> {
 
     fn collate(&mut self, operand: &ast::Expr, collation: &ast::ObjectName, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(operand, scope)?;
-        self.collated(bound, collation)
+        let named = collation_named(self.source, collation, bound.data_type())?;
+        Ok(collated(self.settle(bound, collation.span())?, named))
     }
 
     /// `[NOT] [I]LIKE` with its ESCAPE.

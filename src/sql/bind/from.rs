@@ -3,7 +3,9 @@
 use super::{
     Binder, Query,
     clauses::{Alias, Factor, alias_clauses, factor_clauses},
+    lateral::dependent,
     relation::Name,
+    row_identity::with_row_identity,
     scope::{Namespace, ScopeColumn, plain},
     size::{count_implied, too_complex},
     view::Stored,
@@ -17,9 +19,9 @@ use crate::{
     catalog::Table,
     error::Result,
     sql::{
+        builtin::relations,
         names,
         plan::{JoinKind, logical::Logical},
-        system,
     },
 };
 use sqlparser::{
@@ -41,7 +43,7 @@ impl Binder<'_> {
             let ((right, span), lateral) =
                 self.beside_left(&mut left.1, |binder| binder.table_with_joins(item, base))?;
             let (plan, namespace) = self.cross(left, right, JoinKind::Inner, span)?;
-            left = (self.dependent(plan, lateral, span)?, namespace);
+            left = (dependent(self.source, &mut self.subplans, plan, lateral, span)?, namespace);
         }
         Ok(left)
     }
@@ -56,7 +58,7 @@ impl Binder<'_> {
             }
             let ((right, span), lateral) = self.beside_left(&mut left.1, |binder| binder.factor(relation, base))?;
             let (plan, namespace) = self.join(left, right, join_operator, span)?;
-            left = (self.dependent(plan, lateral, span)?, namespace);
+            left = (dependent(self.source, &mut self.subplans, plan, lateral, span)?, namespace);
         }
         Ok((left, first))
     }
@@ -71,7 +73,7 @@ impl Binder<'_> {
     }
 
     /// An operand of a join, and where it is named.
-    fn factor(&mut self, tree: &TableFactor, base: usize) -> Result<(Source, Span)> {
+    pub(super) fn factor(&mut self, tree: &TableFactor, base: usize) -> Result<(Source, Span)> {
         let (factor, alias) = factor_clauses(self.source, tree)?;
         let alias = alias.as_ref();
         if !matches!(factor, Factor::Join(_)) {
@@ -121,7 +123,7 @@ impl Binder<'_> {
             return self.aliased(plan, columns, &name, alias);
         }
         if self.relation(&name).is_none()
-            && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
+            && let Some(relation) = relations::relation(name.schema.as_deref(), &name.name)
         {
             if relation.is_for_superusers() {
                 self.context.state.need(crate::sql::actor::Need::Superuser(self.lookup.owner, relation.name));
@@ -132,9 +134,12 @@ impl Binder<'_> {
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
         let namespace = namespace.with_oid(oid);
         match table {
-            Some(table) => {
-                self.with_row_identity((plan, namespace.with_hidden(&table).with_unlisted(whole_row)), &table)
-            }
+            Some(table) => with_row_identity(
+                self.source,
+                &self.lookup,
+                (plan, namespace.with_hidden(&table).with_unlisted(whole_row)),
+                &table,
+            ),
             None => Ok((plan, namespace.with_unlisted(whole_row))),
         }
     }
@@ -148,7 +153,7 @@ impl Binder<'_> {
 
     fn system_relation(
         &mut self,
-        relation: &'static system::Relation,
+        relation: &'static relations::Relation,
         name: &Name,
         alias: Option<&Alias<'_>>,
     ) -> Result<Source> {
@@ -180,7 +185,7 @@ impl Binder<'_> {
         let name = self.name(name)?;
         let is_it =
             name.name == "pg_show_all_settings" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
-        let Some(relation) = system::relation(None, "pg_settings").filter(|_| is_it && arguments.args.is_empty())
+        let Some(relation) = relations::relation(None, "pg_settings").filter(|_| is_it && arguments.args.is_empty())
         else {
             return Ok(None);
         };
@@ -212,7 +217,7 @@ impl Binder<'_> {
         let context = self.context;
         let Some(relation) = context.catalog.resolve_relation(context.database, context.search_path, None, &name.name)
         else {
-            return system::relation(None, &name.name).map(|relation| relation.schema.to_owned());
+            return relations::relation(None, &name.name).map(|relation| relation.schema.to_owned());
         };
         context.catalog.schema(context.catalog.relation_name(relation)?.0).map(|schema| schema.name.clone())
     }

@@ -6,6 +6,7 @@
 use super::{
     Binder,
     aggregate::Output,
+    collation::require_equality,
     position::Start,
     scope::{Clause, Namespace, Scope},
     select_state::{GROUPING_BASE, is_output_clause},
@@ -113,7 +114,7 @@ impl SetBinding<'_, '_> {
                 continue;
             }
             let (group, named) = self.binder.group(tree, self.outputs, self.namespace)?;
-            self.binder.require_equality(group.data_type(), tree.start())?;
+            require_equality(self.binder.source, group.data_type(), tree.start())?;
             let output = || named.or_else(|| self.outputs.iter().position(|output| output.expression.is_same(&group)));
             set.insert(match self.binder.select.has_grouping_sets.then(output).flatten() {
                 Some(output) => self.grouping.add_output(group, output),

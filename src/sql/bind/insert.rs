@@ -190,6 +190,23 @@ impl Binder<'_> {
         Ok(Logical::Values { rows, types: target.table.live_columns().map(|(_, column)| column.data_type).collect() })
     }
 
+    /// Binds the only row of an INSERT. If it calls set-returning functions, it is over the rows of the plan that comes with it.
+    fn with_set_calls(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<Vec<Expr>>,
+    ) -> Result<(Vec<Expr>, Option<Logical>)> {
+        let outer = std::mem::take(&mut self.select);
+        self.select.values_allow_sets = true;
+        let bound = bind(self).and_then(|mut row| {
+            let unfolded =
+                self.select.has_set_calls.then(|| self.select.unfolded(Logical::one_row(), row.iter_mut().collect()));
+            let input = unfolded.transpose()?;
+            Ok((row, input))
+        });
+        self.select = outer;
+        bound
+    }
+
     fn insert_query(&mut self, target: &Target, targets: &InsertTargets<'_>, query: &ast::Query) -> Result<Logical> {
         let bound = self.open_query(query)?;
         let width = bound.fields.len();

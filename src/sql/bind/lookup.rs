@@ -12,10 +12,11 @@ use super::{
 use crate::{
     base::{
         ids::{ColumnId, RoleId, SchemaId},
-        types::{DataType, RowField},
+        types::{DataType, DeclaredType, RowField},
     },
     catalog::{Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
-    sql::{expr::Expr, syntax::variables::Resolution},
+    error::Result,
+    sql::{expr::Expr, resolve::types, syntax::variables::Resolution},
 };
 use sqlparser::{ast, tokenizer::Span};
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
@@ -30,7 +31,7 @@ pub(super) struct Lookup {
     pub owner: Option<RoleId>,
     /// The views whose queries enclose the text, the outermost first.
     pub views: Vec<u32>,
-    /// The plan will not run, so it may read materialized views without data.
+    /// The plan will not run, so it may read materialized views without data, and ON CONFLICT may lack its index.
     pub only_describes: bool,
     /// What the deparser wants to know of the text.
     pub trace: Option<RefCell<Trace>>,
@@ -50,6 +51,7 @@ impl Lookup {
     pub fn of(resolution: &Resolution) -> Lookup {
         match resolution {
             Resolution::Checked => Lookup::default(),
+            Resolution::Defining => Lookup { only_describes: true, ..Lookup::default() },
             Resolution::Trusted => Lookup { is_trusted: true, ..Lookup::default() },
             Resolution::Recorded(stored) => Lookup::replaying(stored),
         }
@@ -129,6 +131,13 @@ impl Lookup {
         numbered().map(known).collect()
     }
 
+    /// See [`Trace::keep`].
+    pub fn keep_trace(&self, span: Span, tree: &ast::Expr) {
+        if let Some(trace) = &self.trace {
+            trace.borrow_mut().keep(span, tree);
+        }
+    }
+
     /// All that was recorded.
     pub fn take_meanings(&mut self) -> Meanings {
         let (Mode::Recording(meanings) | Mode::Completing(_, meanings)) = &mut self.mode else {
@@ -191,6 +200,12 @@ impl<'a> Binder<'a> {
         Some(found)
     }
 
+    /// The type that a type name means, built in or user-defined.
+    pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
+        let found = types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))?;
+        self.context.catalog.nameable_type(self.naming_role(), found)
+    }
+
     /// The OID of the user's type of a name, or of the table or view whose row type it is.
     pub(super) fn lookup_type(&self, schema: Option<&str>, name: &str) -> Option<u32> {
         if let Some(meanings) = self.lookup.replayed() {
@@ -237,10 +252,12 @@ impl<'a> Binder<'a> {
             let is_it = |other: &ScopeColumn| other.name == column.name && other.expression.is_same(&column.expression);
             let table = namespace.tables.iter().find(|table| table.columns.iter().any(is_it));
             let is_own = |(oid, _): &(u32, u16)| {
-                table.is_some_and(|table| table.is_relation || trace.borrow().is_function(&table.name, *oid))
+                table.is_some_and(|table| {
+                    table.is_relation || table.is_target || trace.borrow().is_function(&table.name, *oid)
+                })
             };
             let origin = column.origin.filter(is_own);
-            trace.borrow_mut().column(span, table.map(|table| table.name.as_str()), &column.name, origin);
+            trace.borrow_mut().column(span, table, &column.name, origin);
         }
     }
 

@@ -26,7 +26,6 @@ mod conflict;
 mod context;
 mod copy;
 pub(crate) mod ddl;
-mod default;
 mod dispatch;
 pub(crate) mod domain;
 mod errors;
@@ -62,11 +61,13 @@ mod order;
 pub(crate) mod ordered_set;
 pub(super) mod output_name;
 pub(crate) mod overloads;
+pub(super) mod planning;
 mod position;
 mod power;
 mod query;
 mod refusal;
 mod relation;
+mod result_fields;
 pub(crate) mod routine;
 pub(crate) mod routine_sql;
 pub(crate) mod row_identity;
@@ -86,7 +87,6 @@ pub(crate) mod table_sample;
 pub(crate) mod target;
 pub(super) mod trace;
 pub(crate) mod transition;
-mod types;
 pub(crate) mod unlisted;
 mod utility;
 pub(crate) mod view;
@@ -122,9 +122,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
+pub use super::builtin::type_names::data_type as ast_type;
 pub use context::{BindContext, BindState};
 pub use ddl::placement::is_placement_option;
-pub use types::data_type as ast_type;
 
 /// What a statement was bound into.
 #[derive(Debug)]
@@ -316,6 +316,16 @@ impl<'a> Binder<'a> {
     /// Puts the position of a piece of the tree on an error that has none.
     pub(super) fn at(&self, error: Error, span: Span) -> Error {
         self.source.at(error, span)
+    }
+
+    /// A feature that is known and not there, at its place.
+    fn unsupported(&self, what: &str, span: Span) -> Error {
+        self.at(Error::unsupported(what), span)
+    }
+
+    /// 42601 for syntax of another database.
+    fn other_dialect(&self, what: &str, span: Span) -> Error {
+        refusal::other_dialect(self.source, what, span)
     }
 
     /// An error at a piece of the tree.

@@ -7,6 +7,7 @@ use super::{
     locking::{in_key_order, is_one_row},
     refusal::{no_such_clause, reject_clauses},
     relation::located,
+    row_identity::with_row_identity,
     scope::{Clause, Scope},
     target::Target,
     write::ChangeParts,
@@ -20,7 +21,7 @@ use crate::{
         parse::markers,
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
-            expressions::{RoutineCalls, any, column, conjuncts, needs_coordinator},
+            expressions::{RoutineCalls, any, column, compares_typed_rows, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
@@ -229,7 +230,11 @@ impl Binder<'_> {
 
     /// The target's rows with those of other tables beside them.
     fn beside(&mut self, target: &Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Source> {
-        let rows = if target.is_view() { target.rows() } else { self.with_row_identity(target.rows(), &target.table)? };
+        let rows = if target.is_view() {
+            target.rows()
+        } else {
+            with_row_identity(self.source, &self.lookup, target.rows(), &target.table)?
+        };
         if tables.is_empty() {
             return Ok(rows);
         }
@@ -305,6 +310,7 @@ impl Binder<'_> {
         matches!(change.rows, Logical::Scan { .. })
             && !self.always_needs_pipeline(target)
             && !change.expressions().any(needs_coordinator)
+            && (self.context.statistics.has_bound_definitions() || !change.expressions().any(compares_typed_rows))
             && !self.may_write(change.expressions())
             && is_local_change(table, event)
             && !is_under_cursor

@@ -4,6 +4,7 @@ use super::{
     Binder, Query,
     aggregate::{Output, is_literal_null},
     clauses::{RowLimit, Tail},
+    collation::{require_equality, require_ordering, sort_key, with_derived_collation},
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
     set_calls::has_set_call,
@@ -137,7 +138,7 @@ impl Binder<'_> {
             None => {
                 let bound = self.expression(tree, Scope { namespace, clause: Clause::OrderBy })?;
                 let settled = self.settle(bound, span)?;
-                SortBy::Expression(self.with_derived_collation(settled)?)
+                SortBy::Expression(with_derived_collation(settled)?)
             }
         };
         Ok(SortItem { by, descending: false, nulls_first: false, span })
@@ -178,9 +179,9 @@ impl Binder<'_> {
                 expression = self.settle(expression, span)?;
             }
             if is_distinct {
-                self.require_equality(expression.data_type(), span)?;
+                require_equality(self.source, expression.data_type(), span)?;
             }
-            let expression = self.with_derived_collation(expression)?;
+            let expression = with_derived_collation(expression)?;
             fields.push(Field { name, data_type: expression.data_type(), origin });
             projected.push(expression);
         }
@@ -201,7 +202,7 @@ impl Binder<'_> {
         if !distinct_on.is_empty() {
             let (all, number) = numbered(plan, WindowFunction::RowNumber, only_keys(distinct_on), Vec::new());
             plan = all.filtered(vec![compared(number, Comparison::Equal, count(1))]);
-            plan = self.unfolded(plan, shown.iter_mut().collect())?;
+            plan = self.select.unfolded(plan, shown.iter_mut().collect())?;
         }
         if let Some(most) = limit.take_if(|_| with_ties) {
             let (tied, left) = with_ties_of(plan, only_keys(order), most, offset.clone());
@@ -240,10 +241,10 @@ impl Binder<'_> {
                 },
             };
             let data_type = projected[position].data_type();
-            self.require_ordering(data_type, span)?;
+            require_ordering(self.source, data_type, span)?;
             // A column that is sorted by already decides nothing a second time.
             if keys.iter().all(|(other, _)| *other != position) {
-                let expression = self.sort_key(column(position, data_type), &projected[position])?;
+                let expression = sort_key(self.context.catalog, column(position, data_type), &projected[position])?;
                 keys.push((position, SortKey { expression, descending, nulls_first }));
             }
         }

@@ -8,6 +8,7 @@ use super::{
     Binder,
     arguments::literal,
     call::{AGGREGATE_BASE, CallParts},
+    collation::{collate_keys, collated_sides, derived_type},
     scope::{Clause, Scope},
     set_calls::has_set_call,
 };
@@ -111,7 +112,7 @@ impl Binder<'_> {
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
             let direct = binder.is_same_in_rows(direct, &keys).then_some(&direct[..]);
             let mut aggregate = collecting(name, direct, keys, filter.transpose()?);
-            binder.collate_keys(&mut aggregate.order_by)?;
+            collate_keys(binder.context.catalog, &mut aggregate.order_by)?;
             Ok(aggregate)
         })?;
         let Some(Finalizer { function, mut arguments, data_type }) = finalizer else { return Ok(collected) };
@@ -129,13 +130,14 @@ impl Binder<'_> {
             false => Err(Failure::None),
         };
         let resolved = resolved.map_err(|failure| self.at(function::unresolved(name, &types, failure), span))?;
-        let data_type = self.derived_type(resolved.result, keys.iter().map(|key| &key.expression))?;
+        self.context.need_built_in(name, resolved.declared);
+        let data_type = derived_type(resolved.result, keys.iter().map(|key| &key.expression))?;
         let mut arguments = Vec::new();
         if is_hypothetical {
             for (value, key) in direct.into_iter().zip(keys) {
                 let (pair, _) = self.unify(vec![(key.expression.clone(), span), (value, span)], "WITHIN GROUP")?;
                 let Ok(pair) = <[Expr; 2]>::try_from(pair) else { continue };
-                let [expression, value] = self.collated_sides(Comparison::Less, pair, span)?;
+                let [expression, value] = collated_sides(self.source, Comparison::Less, pair, span)?;
                 key.expression = expression;
                 let flags = [key.descending, key.nulls_first].map(|flag| literal(Value::Bool(flag), TypeKind::Bool));
                 arguments.extend([value].into_iter().chain(flags));

@@ -1,6 +1,9 @@
 //! The name that PostgreSQL gives a column of output that has no alias.
 
-use crate::{base::fiber, sql::names};
+use crate::{
+    base::fiber,
+    sql::{builtin::type_names, names},
+};
 use sqlparser::ast::{self, SetExpr};
 
 /// What a column without a better name is called.
@@ -91,7 +94,7 @@ fn of_query(query: &ast::Query) -> Option<(String, bool)> {
 }
 
 fn type_name(tree: &ast::DataType) -> String {
-    match super::types::data_type(tree) {
+    match type_names::data_type(tree) {
         Ok(data_type) => data_type.element().catalog_name(),
         Err(_) => match tree {
             ast::DataType::Custom(name, _) => {

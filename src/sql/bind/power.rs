@@ -1,7 +1,7 @@
 //! Signs and `^`. A sign binds tighter than `^`, but the parser puts it before the whole power: `-a ^ 2` is `-(a ^ 2)` there.
 //! So the operands are taken from the tree as they are written, and grouped anew from the left.
 
-use super::{Binder, scope::Scope};
+use super::{Binder, literal::number, scope::Scope};
 use crate::{
     base::fiber,
     error::{Error, Result},
@@ -40,7 +40,7 @@ impl Binder<'_> {
             && inner.is_empty()
             && let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span }) = operand
         {
-            return self.number(digits, true, *span);
+            return number(self.source, digits, true, *span);
         }
         let bound = self.descend(|binder| binder.signed(inner, operand, scope))?;
         self.operator(if is_minus { "-" } else { "+" }, vec![(bound, operand)], sign)

@@ -8,7 +8,11 @@ use crate::{
     },
     catalog::{Privileges, Relation, Table},
     error::{Error, Result},
-    sql::{deparse::Names, names, system},
+    sql::{
+        builtin::relations,
+        names,
+        resolve::{Names, reg},
+    },
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -79,7 +83,7 @@ impl Binder<'_> {
             }
             None => {
                 let writes = !(privileges & (Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE)).is_empty();
-                let system = system::relation(name.schema.as_deref(), &name.name);
+                let system = relations::relation(name.schema.as_deref(), &name.name);
                 Err(system.map_or_else(|| self.no_table(name), |found| self.at(found.refusal(writes), name.span)))
             }
         }
@@ -88,7 +92,7 @@ impl Binder<'_> {
     /// The table of a name, `None` if there is none.
     pub(super) fn table_if_exists(&mut self, name: &Name) -> Result<Option<Arc<Table>>> {
         match self.relation(name) {
-            None if system::relation(name.schema.as_deref(), &name.name).is_none() => Ok(None),
+            None if relations::relation(name.schema.as_deref(), &name.name).is_none() => Ok(None),
             _ => self.table(name, Privileges::NONE).map(Some),
         }
     }
@@ -124,7 +128,7 @@ impl Binder<'_> {
             return Ok(oid);
         }
         let names = Names { role: self.naming_role(), ..Names::of(context.catalog, context.scope()) };
-        let oid = system::resolve::reg_oid(names, context.actor.session_name, kind, written);
+        let oid = reg::reg_oid(names, context.actor.session_name, kind, written);
         let oid = oid.map_err(|error| self.at(error, span))?;
         self.record_literal(written, type_oid, oid.to_string());
         if context.catalog.schema_and_name(oid).is_some() || context.catalog.holder_of(oid).is_some() {

@@ -4,9 +4,8 @@
 //! For other tables it is the row's stored key as text.
 
 use super::{
-    Binder,
     from::Source,
-    lookup::Mode,
+    lookup::{Lookup, Mode},
     scope::{ScopeColumn, plain},
 };
 use crate::{
@@ -20,30 +19,33 @@ use crate::{
     },
 };
 
-impl Binder<'_> {
-    /// Adds `ctid` to the scan of a table, if the text names it. Stored SQL cannot, since its type follows the primary key.
-    pub(super) fn with_row_identity(&self, (mut plan, mut namespace): Source, table: &Table) -> Result<Source> {
-        let is_wanted = self.source.names_row_identity() && matches!(self.lookup.mode, Mode::Searching);
-        if !is_wanted || table.is_multi() {
-            return Ok((plan, namespace));
-        }
-        let column = match key_column(table) {
-            Some(column) => column,
-            None => {
-                let Logical::Scan { with_key, .. } = &mut plan else { return Ok((plan, namespace)) };
-                *with_key = true;
-                let (mut expressions, data_type) = (columns(plan.types()), DataType::of(TypeKind::Text));
-                let (position, arguments) = (expressions.len(), Vec::from_iter(expressions.last().cloned()));
-                expressions.push(Expr::Call { function: find_internal(ROW_IDENTITY)?, arguments, data_type });
-                plan = plan.projected(expressions);
-                plain(SourceText::ROW_IDENTITY, position, data_type, None)
-            }
-        };
-        if let Some(own) = namespace.tables.first_mut() {
-            own.hidden.push(column);
-        }
-        Ok((plan, namespace))
+/// Adds `ctid` to the scan of a table, if the text names it. Stored SQL cannot, since its type follows the primary key.
+pub(super) fn with_row_identity(
+    source: &SourceText,
+    lookup: &Lookup,
+    (mut plan, mut namespace): Source,
+    table: &Table,
+) -> Result<Source> {
+    let is_wanted = source.names_row_identity() && matches!(lookup.mode, Mode::Searching);
+    if !is_wanted || table.is_multi() {
+        return Ok((plan, namespace));
     }
+    let column = match key_column(table) {
+        Some(column) => column,
+        None => {
+            let Logical::Scan { with_key, .. } = &mut plan else { return Ok((plan, namespace)) };
+            *with_key = true;
+            let (mut expressions, data_type) = (columns(plan.types()), DataType::of(TypeKind::Text));
+            let (position, arguments) = (expressions.len(), Vec::from_iter(expressions.last().cloned()));
+            expressions.push(Expr::Call { function: find_internal(ROW_IDENTITY)?, arguments, data_type });
+            plan = plan.projected(expressions);
+            plain(SourceText::ROW_IDENTITY, position, data_type, None)
+        }
+    };
+    if let Some(own) = namespace.tables.first_mut() {
+        own.hidden.push(column);
+    }
+    Ok((plan, namespace))
 }
 
 /// The primary key under the name `ctid`, if it has one column.

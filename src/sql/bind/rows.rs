@@ -1,6 +1,6 @@
 //! Values of row types: their fields, and conversions between them.
 
-use super::Binder;
+use super::{Binder, errors::no_cast, share::repeat};
 use crate::{
     base::{
         fiber,
@@ -125,7 +125,7 @@ impl Binder<'_> {
         for (position, field) in fields.iter().enumerate().filter(|(_, field)| is_known(field, row.data_type())) {
             let value = match field.dropped {
                 true => Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Text) },
-                false => field_at(self.repeat(&row)?, position, field.data_type)?,
+                false => field_at(repeat(self.context, &row)?, position, field.data_type)?,
             };
             expanded.push((position, field.name.clone(), self.settle(value, span)?));
         }
@@ -141,7 +141,7 @@ impl Binder<'_> {
         let value = match inner {
             [] => self.assign(value, &field.name, field.data_type, span)?,
             _ => {
-                let old = field_at(self.repeat(&row)?, position, field.data_type)?;
+                let old = field_at(repeat(self.context, &row)?, position, field.data_type)?;
                 fiber::recurse(|| self.assign_field(old, inner, value, span))?
             }
         };
@@ -156,7 +156,7 @@ impl Binder<'_> {
     pub(super) fn composite_of(&mut self, values: Vec<Expr>, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         let fields = self.fields_of(to, "a cast", span)?;
         let refused = |binder: &Self, detail: String| {
-            binder.no_cast(DataType::of(TypeKind::Record), to, span).with_detail(detail)
+            no_cast(binder.source, DataType::of(TypeKind::Record), to, span).with_detail(detail)
         };
         let mut values = values.into_iter().zip(1..);
         let mut converted = Vec::with_capacity(fields.len());

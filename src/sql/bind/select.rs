@@ -74,7 +74,7 @@ impl Binder<'_> {
         }
         plan = self.windowed(plan, windows, arrangement.expressions_with(&mut outputs))?;
         if !arrangement.precedes_set_calls(&outputs) {
-            plan = self.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
+            plan = self.select.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
         }
         let arranged = self.arranged(plan, outputs, arrangement)?;
         self.with_row_locks(arranged, tail.locks, select.from, &namespace)

@@ -2,22 +2,8 @@
 //!
 //! Until the SELECT is laid out, a column beyond [`AGGREGATE_BASE`] stands for each aggregate, window call and GROUPING.
 
-use super::{
-    Binder,
-    call::AGGREGATE_BASE,
-    scope::{Clause, Scope},
-    window::Windows,
-};
-use crate::{
-    base::sqlstate::SqlState,
-    error::Result,
-    sql::{
-        expr::Expr,
-        names,
-        plan::{expressions::any, window::SIGNATURES},
-    },
-};
-use sqlparser::ast::{self, Spanned};
+use super::{call::AGGREGATE_BASE, scope::Clause, window::Windows};
+use crate::sql::{expr::Expr, plan::expressions::any};
 
 /// Columns from this position on stand for window calls.
 pub(super) const WINDOW_BASE: usize = 2 * AGGREGATE_BASE;
@@ -43,25 +29,6 @@ pub(super) struct SelectState {
 /// Whether an expression has a call of the kind whose columns begin at `base`.
 pub(super) fn has_call_of(expr: &Expr, base: usize) -> bool {
     any(expr, &|part| matches!(part, Expr::Column { position, .. } if (base..base + AGGREGATE_BASE).contains(position)))
-}
-
-impl Binder<'_> {
-    /// Binds a call with OVER or of GROUPING; `None` for any other.
-    pub(super) fn query_call(&mut self, call: &ast::Function, scope: Scope<'_>) -> Result<Option<Expr>> {
-        if let Some(over) = &call.over {
-            return self.window_call(call, over, scope).map(Some);
-        }
-        let [ast::ObjectNamePart::Identifier(written)] = call.name.0.as_slice() else { return Ok(None) };
-        if written.value == "grouping" && written.quote_style.is_none() {
-            return self.grouping_call(call, scope).map(Some);
-        }
-        let is_window_function = SIGNATURES.iter().any(|signature| signature.name == written.value);
-        if is_window_function && call.within_group.is_empty() && self.lookup_routines(None, &written.value).is_empty() {
-            let message = format!("window function {} requires an OVER clause", names::fold(written));
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, call.name.span()));
-        }
-        Ok(None)
-    }
 }
 
 /// Whether a clause is computed from the rows that are left after grouping.

@@ -2,9 +2,8 @@
 //! operator below the expressions.
 
 use super::{
-    Binder,
     scope::{Clause, Scope},
-    select_state::is_output_clause,
+    select_state::{SelectState, is_output_clause},
     size::check_depth,
 };
 use crate::{
@@ -19,7 +18,6 @@ use crate::{
         },
     },
 };
-use sqlparser::tokenizer::Span;
 
 fn is_set_call(expr: &Expr) -> bool {
     matches!(expr, Expr::Call { function, .. } if function.returns_set())
@@ -46,41 +44,24 @@ pub(super) fn set_call(expr: Expr) -> SetCall {
     }
 }
 
-impl Binder<'_> {
+impl SelectState {
     /// Checks that a call may stand in its clause if it returns a set.
-    pub(super) fn take_set_call(&mut self, bound: Expr, scope: Scope<'_>, span: Span) -> Result<Expr> {
+    pub(super) fn take_set_call(&mut self, bound: Expr, scope: Scope<'_>) -> Result<Expr> {
         if !is_set_call(&bound) || scope.clause == Clause::FromFunction {
             return Ok(bound);
         }
-        let is_in_insert = scope.clause == Clause::Values && self.select.values_allow_sets;
+        let is_in_insert = scope.clause == Clause::Values && self.values_allow_sets;
         if !is_output_clause(scope.clause) && scope.clause != Clause::GroupBy && !is_in_insert {
-            return Err(self.at(misplaced_set_call(scope.clause.name()), span));
+            return Err(misplaced_set_call(scope.clause.name()));
         }
-        self.select.has_set_calls = true;
+        self.has_set_calls = true;
         Ok(bound)
-    }
-
-    /// Binds the only row of an INSERT. If it calls set-returning functions, it is over the rows of the plan that comes with it.
-    pub(super) fn with_set_calls(
-        &mut self,
-        bind: impl FnOnce(&mut Self) -> Result<Vec<Expr>>,
-    ) -> Result<(Vec<Expr>, Option<Logical>)> {
-        let outer = std::mem::take(&mut self.select);
-        self.select.values_allow_sets = true;
-        let bound = bind(self).and_then(|mut row| {
-            let unfolded =
-                self.select.has_set_calls.then(|| self.unfolded(Logical::one_row(), row.iter_mut().collect()));
-            let input = unfolded.transpose()?;
-            Ok((row, input))
-        });
-        self.select = outer;
-        bound
     }
 
     /// The rows of a plan with the results of the set-returning calls in some expressions, which read those from then on. Calls
     /// within the arguments of others come first.
     pub(super) fn unfolded(&self, mut plan: Logical, mut expressions: Vec<&mut Expr>) -> Result<Logical> {
-        if !self.select.has_set_calls {
+        if !self.has_set_calls {
             return Ok(plan);
         }
         expressions.iter().try_for_each(|expr| check_unconditional(expr))?;

@@ -3,7 +3,7 @@
 //! The parser gives a chain of them as a tree that is as deep as the chain is long. It is bound in a loop, and into a plan whose
 //! depth does not depend on the number of arms: all arms are appended, each row marked with its arm, and equal rows are grouped.
 
-use super::{Binder, Query, size::check_depth};
+use super::{Binder, Query, collation::require_equality, errors::no_common_type, size::check_depth};
 use crate::{
     base::{
         fiber,
@@ -118,7 +118,7 @@ impl Binder<'_> {
 
     /// EXCEPT ALL or INTERSECT ALL of two arms: each distinct row, repeated as often as its counts in the two say.
     fn counted(&mut self, arms: Vec<Arm<'_>>, types: &[DataType], operator: Operator) -> Result<Query> {
-        types.iter().try_for_each(|&data_type| self.require_equality(data_type, Span::empty()))?;
+        types.iter().try_for_each(|&data_type| require_equality(self.source, data_type, Span::empty()))?;
         let marked = |number: usize, _, plan: Logical| {
             let expressions = columns(plan.types()).into_iter().chain([integer(number)]).collect();
             plan.projected(expressions)
@@ -200,7 +200,7 @@ impl Binder<'_> {
             // Within a UNION, a later arm may still give a type to a column of untyped literals.
             _ if is_unknown(left) && is_unknown(right) && name == "UNION" => Ok(left),
             Some(common) => Ok(common),
-            None => Err(self.no_common_type(name, left, right, arm.tree.span())),
+            None => Err(no_common_type(self.source, name, left, right, arm.tree.span())),
         };
         so_far.iter().zip(arm.query.fields.iter().map(|field| field.data_type)).map(common).collect()
     }
@@ -231,7 +231,7 @@ impl Binder<'_> {
 
     /// The distinct rows that a chain of INTERSECT, or of UNION and EXCEPT, gives.
     fn without_duplicates(&mut self, arms: Vec<Arm<'_>>, types: &[DataType]) -> Result<Query> {
-        types.iter().try_for_each(|&data_type| self.require_equality(data_type, Span::empty()))?;
+        types.iter().try_for_each(|&data_type| require_equality(self.source, data_type, Span::empty()))?;
         let has = |operator| arms.iter().any(|arm| arm.operator == operator);
         let (intersects, excepts, count) = (has(Operator::Intersect), has(Operator::Except), arms.len());
         if !intersects && !excepts {

@@ -4,7 +4,7 @@
 //! nesting. So the operand becomes a value of an [`Expr::Let`]. Columns and constants stay as they are: they cost nothing, and
 //! the optimizer looks for them to choose an index.
 
-use super::{Binder, size::count_implied};
+use super::{BindContext, size::count_implied};
 use crate::{
     base::fiber,
     error::Result,
@@ -50,13 +50,11 @@ impl Shared {
     }
 }
 
-impl Binder<'_> {
-    /// One more use of what [`Shared`] gave, or of a table's columns as a row.
-    pub(super) fn repeat(&mut self, expr: &Expr) -> Result<Expr> {
-        // The text of each use pays for one node.
-        count_implied(self.context, size(expr) - 1)?;
-        Ok(expr.clone())
-    }
+/// One more use of what [`Shared`] gave, or of a table's columns as a row.
+pub(super) fn repeat(context: &BindContext<'_>, expr: &Expr) -> Result<Expr> {
+    // The text of each use pays for one node.
+    count_implied(context, size(expr) - 1)?;
+    Ok(expr.clone())
 }
 
 /// It includes everything whose type is still undecided, which each use decides for itself.

@@ -7,6 +7,7 @@
 
 use super::{
     Binder, Query, call,
+    collation::collated_sides,
     compare::symbol,
     position::Start,
     query::subquery_columns,
@@ -24,13 +25,13 @@ use crate::{
         expr::{
             Aggregate, Comparison, Expr,
             function::{AggregateFunction, Function},
+            functions::strings,
             operator,
         },
         plan::{
             SubplanKind, SubplanRuns,
             coordinated::{Batching, Lateral},
-            expressions,
-            expressions::BOOL,
+            expressions::{self, BOOL},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -219,11 +220,12 @@ impl Binder<'_> {
             if common == DataType::of(TypeKind::Citext) {
                 // Rows compare text by its bytes.
                 let data_type = DataType::of(TypeKind::Text);
-                let lower = |text| Expr::Call { function: Function::Lower, arguments: vec![text], data_type };
+                let lower =
+                    |text| Expr::Call { function: Function::of(&strings::LOWER), arguments: vec![text], data_type };
                 left = lower(self.explicit(left, data_type, span)?);
                 right = lower(self.explicit(right, data_type, span)?);
             }
-            let [left, right] = self.collated_sides(comparison, [left, right], span)?;
+            let [left, right] = collated_sides(self.source, comparison, [left, right], span)?;
             lefts.push(left);
             rights.push(right);
         }
@@ -308,18 +310,11 @@ impl Binder<'_> {
         let captured = &self.around[depth].captured;
         let known = captured.iter().find(|(other, ..)| other.is_same(&expression)).map(|(.., slot)| *slot);
         let number = known.unwrap_or_else(|| {
-            let slot = self.new_slot();
+            let slot = new_slot(&mut self.subplans);
             self.around[depth].captured.push((expression, name, slot));
             slot
         });
         Expr::Subplan { number, data_type }
-    }
-
-    /// A subplan that gets its value from whatever runs the plans that read it.
-    pub(super) fn new_slot(&mut self) -> usize {
-        let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Slot);
-        self.subplans.push(BoundSubplan { plan: Logical::one_row(), kind, runs, is_volatile: false });
-        self.subplans.len() - 1
     }
 
     /// Binds the right side of a join, and tells what its LATERAL items read of the left side.
@@ -475,4 +470,11 @@ impl Binder<'_> {
             true => Expr::Correlated { number, slots, keys, data_type },
         }
     }
+}
+
+/// A subplan that gets its value from whatever runs the plans that read it.
+pub(super) fn new_slot(subplans: &mut Vec<BoundSubplan>) -> usize {
+    let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Slot);
+    subplans.push(BoundSubplan { plan: Logical::one_row(), kind, runs, is_volatile: false });
+    subplans.len() - 1
 }

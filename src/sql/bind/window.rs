@@ -2,6 +2,7 @@
 
 use super::{
     Binder,
+    collation::{collate_keys, derived_type, require_equality},
     position::Start,
     scope::{Clause, Namespace, Scope},
     select_state::{WINDOW_BASE, has_call_of, is_output_clause},
@@ -124,6 +125,23 @@ pub(super) fn numbered(
 }
 
 impl Binder<'_> {
+    /// Binds a call with OVER or of GROUPING; `None` for any other.
+    pub(super) fn query_call(&mut self, call: &ast::Function, scope: Scope<'_>) -> Result<Option<Expr>> {
+        if let Some(over) = &call.over {
+            return self.window_call(call, over, scope).map(Some);
+        }
+        let [ast::ObjectNamePart::Identifier(written)] = call.name.0.as_slice() else { return Ok(None) };
+        if written.value == "grouping" && written.quote_style.is_none() {
+            return self.grouping_call(call, scope).map(Some);
+        }
+        let is_window_function = SIGNATURES.iter().any(|signature| signature.name == written.value);
+        if is_window_function && call.within_group.is_empty() && self.lookup_routines(None, &written.value).is_empty() {
+            let message = format!("window function {} requires an OVER clause", names::fold(written));
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, call.name.span()));
+        }
+        Ok(None)
+    }
+
     /// Binds the WINDOW clause. From then on window functions may be called.
     pub(super) fn open_windows(&mut self, trees: &[ast::NamedWindowDefinition], namespace: &Namespace) -> Result<()> {
         self.select.windows = Some(Windows::default());
@@ -165,13 +183,13 @@ impl Binder<'_> {
         for tree in partition_by {
             let bound = self.expression(tree, scope)?;
             let expression = self.settle(bound, tree.start())?;
-            self.require_equality(expression.data_type(), tree.start())?;
+            require_equality(self.source, expression.data_type(), tree.start())?;
             definition.partition.push(SortKey { expression, descending: false, nulls_first: false });
         }
         for key in order_by {
             definition.order.push(self.sort_key_of(key, scope)?);
         }
-        self.collate_keys(&mut definition.order)?;
+        collate_keys(self.context.catalog, &mut definition.order)?;
         if definition.partition.iter().chain(&definition.order).any(|key| has_call_of(&key.expression, WINDOW_BASE)) {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,
@@ -265,11 +283,12 @@ impl Binder<'_> {
             Err(_) => function::unresolved(&name, &types, failure),
         });
         let resolved = resolved.map_err(|error| self.at(error, span))?;
+        self.context.need_built_in(&name, resolved.declared);
         if is_unknown(resolved.result) {
             let message = "could not determine polymorphic type because input has type unknown";
             return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span));
         }
-        let data_type = self.derived_type(resolved.result, &bound)?;
+        let data_type = derived_type(resolved.result, &bound)?;
         let converted =
             bound.into_iter().zip(resolved.arguments).map(|(argument, to)| self.implicit(argument, to, span));
         Ok((Computed::Function(resolved.function, converted.collect::<Result<_>>()?), data_type))
@@ -280,7 +299,7 @@ impl Binder<'_> {
         if windows.used.is_empty() {
             return Ok(plan);
         }
-        let mut plan = self.unfolded(plan, windows.inputs_mut())?;
+        let mut plan = self.select.unfolded(plan, windows.inputs_mut())?;
         // Keys are read by the sort and by the window, and arguments for each frame that has their row: all become columns.
         let mut computed = columns(plan.types());
         let width = computed.len();

@@ -6,6 +6,7 @@
 use super::{
     Binder, Bound, Query, Returning,
     dispatch::bind_sql,
+    planning::plan_query,
     target::Target,
     write_rules::{may_run_statements, program},
 };
@@ -24,7 +25,6 @@ use crate::{
             logical::{BoundSubplan, Logical},
             write::{Change, ChangeSource, Conflict, ConflictPrograms, RowProgram},
         },
-        prepare::plan_query,
     },
 };
 use sqlparser::{

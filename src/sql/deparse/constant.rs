@@ -13,8 +13,9 @@ use crate::{
     },
     sql::{
         bind::{assignment::row_fields, lookup::recorded},
+        builtin::relations,
         expr::Expr,
-        system, types,
+        resolve::types,
     },
 };
 use sqlparser::ast;
@@ -57,7 +58,7 @@ impl Printer<'_> {
     }
 
     /// A row constructor with the fields that its type has now, if some were added or dropped since.
-    fn refitted_row(&self, tree: &ast::Expr, to: DataType) -> Option<Piece> {
+    pub(super) fn refitted_row(&self, tree: &ast::Expr, to: DataType) -> Option<Piece> {
         let (known, fields) = (self.meanings.columns_of(to.oid())?, self.names.catalog.row_fields(to)?);
         let live = || (0..).map(ColumnId).zip(fields.iter()).filter(|(_, field)| !field.dropped).map(|(id, _)| id);
         let is_changed = !live().eq(known.iter().map(|(id, _)| *id));
@@ -190,7 +191,7 @@ impl Printer<'_> {
 
     fn system_relation(&self, oid: u32) -> Option<String> {
         self.words.iter().flat_map(|word| word.trim_matches('\'').rsplit('.').next()).find_map(|name| {
-            system::relation(Some("pg_catalog"), name)
+            relations::relation(Some("pg_catalog"), name)
                 .filter(|found| found.oid == oid)
                 .map(|found| found.name.to_owned())
         })

@@ -7,10 +7,11 @@ mod call;
 mod constant;
 mod expression;
 mod from;
-mod names;
+mod modify;
 mod query;
 mod routine;
 
+pub use super::resolve::Names;
 use super::{
     BindContext,
     actor::Actor,
@@ -23,10 +24,9 @@ use super::{
 };
 use crate::{
     base::{ids::TableId, types::DataType},
-    catalog::{Meanings, StoredSql, View},
+    catalog::{Meanings, Routine, StoredSql, View},
     error::Result,
 };
-pub use names::Names;
 pub use routine::body;
 use std::{
     cell::{Cell, RefCell},
@@ -34,11 +34,17 @@ use std::{
 };
 
 /// The state of printing one text.
+#[derive(Clone)]
 struct Printer<'a> {
     names: Names<'a>,
     trace: &'a Trace,
     source: &'a SourceText,
+    stored: &'a StoredSql,
     meanings: &'a Meanings,
+    /// The routine whose body the text is.
+    routine: Option<&'a Routine>,
+    /// Whether columns are in scope, which could hide a parameter.
+    has_tables: Cell<bool>,
     /// Every name in the text.
     words: BTreeSet<String>,
     /// The WITH queries in scope.
@@ -118,13 +124,28 @@ impl<'a> Printer<'a> {
             names,
             trace,
             source,
+            stored,
             meanings,
+            routine: None,
+            has_tables: Cell::new(false),
             words,
             with_names: RefCell::default(),
             row,
             is_pretty,
             indent: Cell::new(0),
         }
+    }
+
+    /// A printer for another tree of the same text.
+    fn with_trace(&self, trace: &'a Trace) -> Printer<'a> {
+        Printer { trace, ..self.clone() }
+    }
+
+    fn with_tables<T>(&self, has_tables: bool, print: impl FnOnce() -> T) -> T {
+        let outer = self.has_tables.replace(has_tables || self.has_tables.get());
+        let printed = print();
+        self.has_tables.set(outer);
+        printed
     }
 
     /// A line break, and so many spaces beyond the present indentation.

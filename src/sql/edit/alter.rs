@@ -1,15 +1,16 @@
 //! RENAME TO, SET SCHEMA and OWNER TO, for every kind of object.
 
-use super::{CatalogEdit, Editor, require_create, target::is_missing};
+use super::{CatalogEdit, Editor, require_create};
 use crate::{
     base::{
         ids::{SchemaId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Database, Object, PartKind, Privileges, Relation, Schema, Table, Trigger},
+    catalog::{Database, Object, PartKind, Privileges, Relation, Routine, Schema, Table, Trigger},
     error::{Error, Result},
     sql::{
         access::check_transfer,
+        resolve::objects::is_missing,
         syntax::{
             access::RoleName,
             objects::{Action, AlterObject},
@@ -40,7 +41,11 @@ impl CatalogEdit for AlterObject {
         edit.require_changeable(object.oid())?;
         match (&self.action, object) {
             (Action::Rename(name), _) if object.oid() != oid => rename_part(edit, object, oid, name),
-            (Action::Rename(name), Object::Database(id)) => rename_database(edit, Database { id, name: name.clone() }),
+            (Action::Rename(name), Object::Database(id)) => {
+                let old = edit.catalog.databases().find(|it| it.id == id);
+                let secured_functions = old.map(|it| it.secured_functions.clone()).unwrap_or_default();
+                rename_database(edit, Database { id, name: name.clone(), secured_functions })
+            }
             (Action::Rename(name), Object::Schema(id)) => rename_schema(edit, id, name),
             (Action::Rename(name), _) => rename(edit, object, name),
             (_, _) if object.oid() != oid => self.refuse_for_index(edit),
@@ -102,12 +107,19 @@ fn move_object(edit: &mut Editor<'_>, oid: u32, schema: SchemaId, name: &str) ->
             let message = format!("function {name} already exists in schema \"{schema}\" with the same argument types");
             return Err(Error::new(SqlState::DUPLICATE_FUNCTION, message));
         }
+        let mut routine = Routine::clone(routine);
+        if let Some(meanings) = &mut routine.meanings {
+            let written = meanings.routine_name.take().unwrap_or_else(|| routine.name.clone());
+            meanings.routine_name = Some(written).filter(|written| written != name);
+            edit.catalog.put_routine(routine);
+        }
     } else if catalog.relation_by_oid(oid).is_some() {
         edit.require_free_relation(schema, name)?;
     } else if catalog.user_type(oid).is_some() {
         edit.require_free_type(schema, name)?;
     }
     edit.catalog.rename_object(oid, schema, name);
+    super::dependent_indexes::follow_name(edit, oid);
     Ok(())
 }
 
@@ -120,7 +132,7 @@ fn set_schema(edit: &mut Editor<'_>, object: Object, schema: &str) -> Result<()>
             "cannot move objects into or out of temporary schemas",
         ));
     }
-    let new = super::creation_schema(&edit.bind(), Some(schema), &name, false)?;
+    let new = super::creation_schema(&edit.catalog, edit.session().scope(), Some(schema), &name, false)?;
     edit.catalog.require(edit.role(), Object::Schema(new), Privileges::CREATE)?;
     if new == old {
         return Ok(());

@@ -1,33 +1,56 @@
 //! Maps syntax nodes to the code that carries them out.
 
-use super::CatalogEdit;
-use crate::sql::syntax::Edit;
-use std::sync::Arc;
+use super::{CatalogEdit, Editor};
+use crate::{
+    error::Result,
+    sql::{define::EditStatement, syntax::Edit},
+};
+
+impl EditStatement {
+    /// The command tag.
+    pub fn tag(&self) -> &'static str {
+        executable(self).tag()
+    }
+}
+
+impl CatalogEdit for EditStatement {
+    fn tag(&self) -> &'static str {
+        executable(self).tag()
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        executable(self).apply(edit)
+    }
+}
 
 /// The edit that a statement asks for.
-pub fn executable(statement: &Edit) -> Arc<dyn CatalogEdit> {
-    match statement {
-        Edit::AlterComposite(node) => node.clone(),
-        Edit::AlterDomain(node) => node.clone(),
-        Edit::AlterEnum(node) => node.clone(),
-        Edit::AlterObject(node) => node.clone(),
-        Edit::AlterRoutine(node) => node.clone(),
-        Edit::AlterSequence(node) => node.clone(),
-        Edit::AlterSettings(node) => node.clone(),
-        Edit::AlterView(node) => node.clone(),
-        Edit::Comment(node) => node.clone(),
-        Edit::CreateComposite(node) => node.clone(),
-        Edit::CreateDomain(node) => node.clone(),
-        Edit::CreateEnum(node) => node.clone(),
-        Edit::CreateExtension(node) => node.clone(),
-        Edit::CreateRoutine(node) => node.clone(),
-        Edit::CreateSequence(node) => node.clone(),
-        Edit::CreateTrigger(node) => node.clone(),
-        Edit::CreateView(node) => node.clone(),
-        Edit::DropAbsent(node) => node.clone(),
-        Edit::DropDatabaseByForce(node) => node.clone(),
-        Edit::DropObjects(node) => node.clone(),
-        Edit::Refresh(node) => node.clone(),
-        Edit::SchemaScript(node) => node.clone(),
+fn executable(statement: &EditStatement) -> &dyn CatalogEdit {
+    let plain = match statement {
+        EditStatement::Plain(plain) => plain,
+        EditStatement::FromQuery(node) => return &**node,
+    };
+    match plain {
+        Edit::AlterComposite(node) => &**node,
+        Edit::AlterDomain(node) => &**node,
+        Edit::AlterEnum(node) => &**node,
+        Edit::AlterObject(node) => &**node,
+        Edit::AlterRoutine(node) => &**node,
+        Edit::AlterSequence(node) => &**node,
+        Edit::AlterSettings(node) => &**node,
+        Edit::AlterView(node) => &**node,
+        Edit::Comment(node) => &**node,
+        Edit::CreateComposite(node) => &**node,
+        Edit::CreateDomain(node) => &**node,
+        Edit::CreateEnum(node) => &**node,
+        Edit::CreateExtension(node) => &**node,
+        Edit::CreateRoutine(node) => &**node,
+        Edit::CreateSequence(node) => &**node,
+        Edit::CreateTrigger(node) => &**node,
+        Edit::CreateView(node) => &**node,
+        Edit::DropAbsent(node) => &**node,
+        Edit::DropDatabaseByForce(node) => &**node,
+        Edit::DropObjects(node) => &**node,
+        Edit::Refresh(node) => &**node,
+        Edit::SchemaScript(node) => &**node,
     }
 }

@@ -1,6 +1,6 @@
 //! DROP of everything but roles, and of databases only by force.
 
-use super::{CatalogEdit, Editor, target::is_missing};
+use super::{CatalogEdit, Editor};
 use crate::{
     base::{
         fiber,
@@ -9,10 +9,13 @@ use crate::{
     },
     catalog::{Node, Object, PartKind},
     error::{Error, Result},
-    sql::syntax::{
-        name::QualifiedName,
-        objects::{DropAbsent, DropDatabaseByForce, DropObjects},
-        target::{Kind, Target},
+    sql::{
+        resolve::objects::is_missing,
+        syntax::{
+            name::QualifiedName,
+            objects::{DropAbsent, DropDatabaseByForce, DropObjects},
+            target::{Kind, Target},
+        },
     },
 };
 
@@ -32,7 +35,13 @@ impl CatalogEdit for DropObjects {
                 Err(error) => return Err(error),
             }
         }
-        edit.drop_objects(&nodes, self.cascade)
+        edit.drop_objects(&nodes, self.cascade)?;
+        for node in nodes {
+            if let Node::Object(oid) = node {
+                super::dependent_indexes::follow_name(edit, oid);
+            }
+        }
+        Ok(())
     }
 }
 

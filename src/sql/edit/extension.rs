@@ -43,7 +43,8 @@ impl CatalogEdit for CreateExtension {
             );
         }
         edit.catalog.require(edit.role(), Object::Database(database), Privileges::CREATE)?;
-        let schema = super::creation_schema(&edit.bind(), self.schema.as_deref(), name, false)?;
+        let schema =
+            super::creation_schema(&edit.catalog, edit.session().scope(), self.schema.as_deref(), name, false)?;
         if schema == super::MISSING_TEMPORARY_SCHEMA || edit.catalog.is_temporary(schema) {
             return Err(Error::unsupported("an extension in a temporary schema").with_hint("Name another with SCHEMA."));
         }

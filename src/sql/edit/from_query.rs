@@ -13,10 +13,9 @@ use crate::{
     catalog::{Catalog, Index, Object, StoredSql, View},
     error::{Error, Result},
     sql::{
-        bind::stored::store_query,
+        bind::{self, stored::store_query},
         names::quote,
         parse::{CreateFromQuery, Parsed},
-        prepare,
         syntax::{
             target::{Kind, Target},
             view::Refresh,
@@ -57,7 +56,8 @@ impl CatalogEdit for CreateFromQuery {
         let (stored, fields) = match self.is_materialized_view {
             true => store_query(&self.query.text, &edit.bind()).map(|(stored, fields)| (Some(stored), fields))?,
             false => {
-                (None, prepare(&self.query, &edit.bind(), &edit.parameters).map_err(Error::without_position)?.fields)
+                let query = bind::statement(&self.query, &edit.bind(), &edit.parameters);
+                (None, query.map_err(Error::without_position)?.bound.take_fields())
             }
         };
         let (schema, name) = (edit.creation_schema(&self.name, self.is_temporary)?, &self.name.name);

@@ -6,6 +6,7 @@
 pub mod alter;
 mod cascade;
 pub mod comment;
+pub(crate) mod dependent_indexes;
 mod describe;
 mod dispatch;
 pub mod drop;
@@ -13,19 +14,16 @@ pub mod extension;
 pub mod from_query;
 pub mod schema;
 pub mod settings;
-pub mod target;
 pub mod view;
 
+pub use super::resolve::{Finder, schemas::MISSING_TEMPORARY_SCHEMA};
 pub use cascade::drop_nodes;
-pub use dispatch::executable;
-pub use target::Finder;
 
 use super::{
     BindContext,
-    deparse::Names,
     expr::Context,
+    resolve::{Names, schemas::creation_schema},
     syntax::{name::QualifiedName, objects::SchemaScript},
-    system,
 };
 use crate::{
     base::{
@@ -33,14 +31,11 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
     },
-    catalog::{Catalog, Object, Privileges, Relation, TEMPORARY_PREFIX, Table, temporary_alias},
+    catalog::{Catalog, Object, Privileges, Relation, Table},
     error::{Error, Result},
 };
 use sqlparser::ast;
 use std::{fmt, sync::Arc};
-
-/// Stands for the temporary schema of a session that has none yet. The coordinator creates it and runs the statement again.
-pub const MISSING_TEMPORARY_SCHEMA: SchemaId = SchemaId(1);
 
 /// A statement that only edits the catalog.
 pub trait CatalogEdit: fmt::Debug + Send + Sync {
@@ -163,7 +158,8 @@ impl<'a> Editor<'a> {
     /// The schema that a new object goes to, if the role may create it there.
     pub fn creation_schema(&mut self, name: &QualifiedName, is_temporary: bool) -> Result<SchemaId> {
         self.finder().check_database(name)?;
-        let schema = creation_schema(&self.bind(), name.schema.as_deref(), &name.name, is_temporary)?;
+        let schema =
+            creation_schema(&self.catalog, self.session.scope(), name.schema.as_deref(), &name.name, is_temporary)?;
         require_create(&self.catalog, self.session.scope(), schema)?;
         self.effects.needs_temporary_schema |= schema == MISSING_TEMPORARY_SCHEMA;
         self.effects.creates_temporary |= self.catalog.is_temporary(schema);
@@ -226,44 +222,10 @@ impl<'a> Editor<'a> {
     }
 }
 
-/// The schema that a new object of this name goes to.
-pub(super) fn creation_schema(
-    session: &BindContext<'_>,
-    schema: Option<&str>,
-    name: &str,
-    is_temporary: bool,
-) -> Result<SchemaId> {
-    let find = |schema: &str| session.catalog.resolve_schema(session.database, schema).map(|schema| schema.id);
-    let own = temporary_alias("pg_temp", session.search_path);
-    let temporary = || find(own).unwrap_or(MISSING_TEMPORARY_SCHEMA);
-    let invalid = |message| Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
-    match schema {
-        Some(schema) if schema == "pg_temp" || schema == own => Ok(temporary()),
-        None if is_temporary => Ok(temporary()),
-        Some(schema) if find(schema).is_none() && system::namespace_oid(schema).is_none() => Err(no_schema(schema)),
-        Some(schema) if schema.starts_with(TEMPORARY_PREFIX) => {
-            invalid("cannot create relations in temporary schemas of other sessions")
-        }
-        Some(_) if is_temporary => invalid("cannot create temporary relation in non-temporary schema"),
-        Some(schema) => find(schema).ok_or_else(|| {
-            Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied to create \"{schema}.{name}\""))
-        }),
-        None => {
-            let mut path = session.search_path.iter().filter(|schema| !schema.starts_with(TEMPORARY_PREFIX));
-            let found = path.find_map(|schema| if schema == "pg_temp" { Some(temporary()) } else { find(schema) });
-            found.ok_or_else(|| Error::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in"))
-        }
-    }
-}
-
 /// Fails with 42501 unless the role may create an object in a schema.
 pub(super) fn require_create(catalog: &Catalog, scope: super::access::Scope<'_>, schema: SchemaId) -> Result<()> {
     match schema == MISSING_TEMPORARY_SCHEMA || catalog.is_temporary(schema) {
         true => catalog.require(scope.actor.role, Object::Database(scope.database), Privileges::TEMPORARY),
         false => catalog.require(scope.actor.role, Object::Schema(schema), Privileges::CREATE),
     }
-}
-
-fn no_schema(name: &str) -> Error {
-    Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))
 }

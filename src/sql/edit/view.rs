@@ -1,6 +1,6 @@
 //! CREATE VIEW and ALTER VIEW.
 
-use super::{CatalogEdit, Editor, target::is_missing};
+use super::{CatalogEdit, Editor};
 use crate::{
     base::{
         ids::TableId,
@@ -18,6 +18,7 @@ use crate::{
             view_target::updatable_columns,
         },
         plan::Field,
+        resolve::objects::is_missing,
         syntax::{
             target::Target,
             view::{AlterView, CreateView, ViewAction, ViewOption},

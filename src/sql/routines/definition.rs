@@ -13,16 +13,16 @@ use crate::{
     sql::{
         access::Need,
         bind::{self, Bound, overloads, routine_sql},
-        edit::{CatalogEdit, Editor},
+        edit::{CatalogEdit, Editor, dependent_indexes},
         expr::cast::is_assignable,
         parse::{self, body},
         plan::Field,
+        resolve::types,
         settings,
         syntax::{
             routine::{AlterRoutine, CreateRoutine, RoutineOptions, SettingClause, WrittenParameter, WrittenType},
             variables::Resolution,
         },
-        types,
         utility::Utility,
     },
 };
@@ -74,7 +74,7 @@ impl CatalogEdit for CreateRoutine {
                 edit.catalog.put_routine(bound);
             }
         }
-        super::dependent_indexes::rebuild_dependent_indexes(edit, oid);
+        dependent_indexes::follow_definition(edit, oid);
         Ok(())
     }
 }
@@ -137,7 +137,7 @@ impl CatalogEdit for AlterRoutine {
         self.options.apply(edit, &mut routine)?;
         let oid = routine.oid;
         edit.catalog.put_routine(routine);
-        super::dependent_indexes::rebuild_dependent_indexes(edit, oid);
+        dependent_indexes::follow_definition(edit, oid);
         Ok(())
     }
 }
@@ -318,11 +318,11 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
     if routine.language == RoutineLanguage::PlPgSql {
         return body::program(routine).map(|_| Vec::new());
     }
-    let statements = body::statements_with(routine, Resolution::Checked)?;
+    let statements = body::statements_with(routine, Resolution::Defining)?;
     let Some(types) = body::input_types(routine) else { return Ok(Vec::new()) };
     let (mut uses, mut last) = (Vec::new(), None);
     for parsed in &statements {
-        let statement = crate::sql::prepare(parsed, &edit.bind(), &types)?;
+        let mut statement = bind::statement(parsed, &edit.bind(), &types)?;
         if statement.parameters.len() > types.len() {
             let message = format!("there is no parameter ${}", statement.parameters.len());
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
@@ -330,7 +330,7 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
         uses.extend(statement.dependencies.iter().map(|(table, _)| table.0));
         let called = |need: &Need| if let Need::Routine { oid, .. } = *need { Some(oid) } else { None };
         uses.extend(statement.needs.iter().filter_map(called).filter(|oid| *oid != routine.oid));
-        last = Some(statement.fields);
+        last = Some(statement.bound.take_fields());
     }
     check_result(edit, routine, &last.unwrap_or_default()).map(|()| uses)
 }
@@ -342,9 +342,7 @@ fn with_meanings(edit: &Editor<'_>, routine: Routine) -> Result<Routine> {
     let Some(meanings) = routine_sql::record_body(&body::statements(&routine)?, &types, &edit.bind())? else {
         return Ok(routine);
     };
-    let mut uses: Vec<u32> = meanings.uses.iter().map(|used| used.oid).filter(|oid| *oid != routine.oid).collect();
-    uses.dedup();
-    Ok(Routine { uses, meanings: Some(meanings), ..routine })
+    Ok(routine.with_meanings(meanings))
 }
 
 /// Whether the last statement of a SQL body gives what the function returns.

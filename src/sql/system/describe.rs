@@ -6,7 +6,7 @@
 use super::{
     PG_CATALOG_OID, Viewer,
     class::{self, Class, Source},
-    constraints, definitions, functions, privileges, relations, resolve, routines,
+    constraints, definitions, functions, privileges, relations, routines,
 };
 use crate::{
     base::{
@@ -17,7 +17,7 @@ use crate::{
     },
     catalog::{Catalog, Table},
     error::Result,
-    sql::{expr::Context, names::quote},
+    sql::{expr::Context, names::quote, resolve::reg},
 };
 
 /// What of a relation a size is asked for.
@@ -52,7 +52,7 @@ pub fn constraint_definition(context: &Context, oid: u32) -> Option<String> {
 
 /// The oid of a relation by its name as SQL writes it.
 pub fn relation_oid(context: &Context, written: &str) -> Option<u32> {
-    resolve::relation(Viewer::of(context).names(), written).ok()
+    reg::relation(Viewer::of(context).names(), written).ok()
 }
 
 /// Whether a relation is found by its name alone: its schema is in the search path, and none before it has the name too.
@@ -63,7 +63,7 @@ pub fn is_visible(context: &Context, oid: u32) -> Option<bool> {
 }
 
 pub(super) fn is_class_visible(viewer: &Viewer<'_>, class: &Class<'_>) -> bool {
-    resolve::find_relation(viewer.names(), None, class.name) == Some(class.oid)
+    reg::find_relation(viewer.names(), None, class.name) == Some(class.oid)
 }
 
 /// The same for a type.

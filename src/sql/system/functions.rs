@@ -5,23 +5,24 @@ use super::{
     row::{Row, row},
 };
 use crate::{
-    base::{ids::SchemaId, types::TypeKind},
-    catalog::Extension,
-    sql::expr::{
-        function,
-        registry::{self, Definition, Kind},
-        resolve::{Slot, Volatility},
+    base::{ids::SchemaId, types::TypeKind, value::Value},
+    catalog::{Extension, Object},
+    sql::{
+        builtin::functions::{BuiltIn, PLPGSQL_HANDLER_OID, UNCALLABLE, pseudo_type, slot_oid},
+        expr::{
+            function,
+            registry::{self, Definition, Kind},
+            resolve::{Slot, Volatility},
+        },
     },
 };
-use std::sync::LazyLock;
 
-/// What built-in functions and operators are numbered from; the numbers mean nothing outside of the running program.
-const FIRST_OID: u32 = 1 << 28;
+pub(super) use crate::sql::builtin::functions::{built_in, find, signature_of};
+
 pub(super) const INTERNAL_LANGUAGE_OID: u32 = 12;
 const C_LANGUAGE_OID: u32 = 13;
 pub(super) const SQL_LANGUAGE_OID: u32 = 14;
 pub(super) const PLPGSQL_LANGUAGE_OID: u32 = 13_564;
-const PLPGSQL_HANDLER_OID: u32 = 13_561;
 pub(super) const LANGUAGES: [(u32, &str); 4] = [
     (INTERNAL_LANGUAGE_OID, "internal"),
     (C_LANGUAGE_OID, "c"),
@@ -32,35 +33,15 @@ pub(super) const LANGUAGES: [(u32, &str); 4] = [
 pub(super) const ROWS: &[Provider] =
     &[("pg_proc", procs), ("pg_operator", operator_rows), ("pg_aggregate", aggregates), ("pg_language", languages)];
 
-static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| registry::definitions().collect());
-
-/// A built-in function or operator.
-#[derive(Clone, Copy)]
-pub(crate) struct BuiltIn {
-    pub oid: u32,
-    pub definition: &'static Definition,
-}
-
-/// All of them, also those of extensions that are not installed.
-pub(super) fn built_in() -> impl Iterator<Item = BuiltIn> {
-    DEFINITIONS.iter().zip(FIRST_OID..).map(|(definition, oid)| BuiltIn { oid, definition })
-}
-
-pub(crate) fn find(oid: u32) -> Option<BuiltIn> {
-    Some(BuiltIn { oid, definition: DEFINITIONS.get(oid.checked_sub(FIRST_OID)? as usize)? })
-}
-
 impl BuiltIn {
-    pub fn name(self) -> &'static str {
-        self.definition.signature.name
+    /// What the catalog knows it by.
+    pub fn key(self) -> String {
+        registry::key(self.name(), self.definition.signature.arguments)
     }
 
-    pub fn is_operator(self) -> bool {
-        self.definition.kind == Kind::Operator
-    }
-
-    pub fn argument_oids(self) -> Vec<u32> {
-        self.definition.signature.arguments.iter().copied().map(slot_oid).collect()
+    /// The object that has its privileges, if they were changed.
+    pub fn secured(self, viewer: &Viewer<'_>) -> Option<Object> {
+        viewer.catalog.secured_function(viewer.database, || self.key())
     }
 
     /// The installed extension that it belongs to.
@@ -75,27 +56,6 @@ impl BuiltIn {
             Some(_) => self.extension(viewer).map(|extension| extension.schema),
         }
     }
-}
-
-/// A function that other catalogs refer to. It has a signature, but no code.
-pub(super) struct Uncallable {
-    pub oid: u32,
-    pub name: String,
-    pub arguments: Vec<u32>,
-    pub result: u32,
-}
-
-pub(super) static UNCALLABLE: LazyLock<Vec<Uncallable>> = LazyLock::new(|| {
-    let (name, result) = ("plpgsql_call_handler".into(), TypeKind::Internal.oid());
-    super::types::io_functions()
-        .chain([Uncallable { oid: PLPGSQL_HANDLER_OID, name, arguments: Vec::new(), result }])
-        .collect()
-});
-
-/// The name and argument types of a function or operator of the system.
-pub(super) fn signature_of(oid: u32) -> Option<(String, Vec<u32>)> {
-    let uncallable = || UNCALLABLE.iter().find(|it| it.oid == oid).map(|it| (it.name.clone(), it.arguments.clone()));
-    find(oid).map(|found| (found.name().to_owned(), found.argument_oids())).or_else(uncallable)
 }
 
 /// What a built-in function with this oid takes, as `pg_get_function_arguments` shows it.
@@ -115,17 +75,6 @@ pub fn result(oid: u32) -> Option<String> {
     Some(format!("{}{}", if *kind == Kind::Table { "SETOF " } else { "" }, slot_name(signature.result)))
 }
 
-fn pseudo_type(slot: Slot) -> TypeKind {
-    match slot {
-        Slot::AnyElement => TypeKind::AnyElement,
-        Slot::AnyArray => TypeKind::AnyArray,
-        Slot::AnyCompatible => TypeKind::AnyCompatible,
-        Slot::AnyEnum => TypeKind::AnyEnum,
-        Slot::AsText => TypeKind::AnyNonArray,
-        _ => TypeKind::Any,
-    }
-}
-
 fn slot_name(slot: Slot) -> String {
     if let Slot::Exact(data_type) = slot {
         function::type_name(data_type)
@@ -134,13 +83,9 @@ fn slot_name(slot: Slot) -> String {
     }
 }
 
-fn slot_oid(slot: Slot) -> u32 {
-    if let Slot::Exact(data_type) = slot { data_type.oid() } else { pseudo_type(slot).oid() }
-}
-
 fn procs(viewer: &Viewer<'_>) -> Vec<Row> {
     let functions = built_in().filter(|found| !found.is_operator());
-    let functions = functions.filter_map(|found| Some(proc_row(found, found.schema(viewer)?)));
+    let functions = functions.filter_map(|found| Some(proc_row(viewer, found, found.schema(viewer)?)));
     // Drivers join `pg_type.typinput` and `typreceive` with these.
     let of_types = UNCALLABLE.iter().map(|it| {
         row! {
@@ -161,7 +106,7 @@ fn procs(viewer: &Viewer<'_>) -> Vec<Row> {
     functions.chain(of_types).chain(viewer.routines().map(|routine| routines::proc_row(viewer, routine))).collect()
 }
 
-fn proc_row(found: BuiltIn, schema: SchemaId) -> Row {
+fn proc_row(viewer: &Viewer<'_>, found: BuiltIn, schema: SchemaId) -> Row {
     let Definition { signature, kind, columns, .. } = found.definition;
     let (inputs, has_outputs) = (signature.arguments.iter(), !columns.is_empty());
     let types = inputs.clone().chain(columns.iter().map(|(_, slot)| slot)).copied().map(slot_oid);
@@ -197,6 +142,7 @@ fn proc_row(found: BuiltIn, schema: SchemaId) -> Row {
         proargmodes: has_outputs.then(|| Vec::from_iter(modes)),
         proargnames: has_outputs.then(|| Vec::from_iter(names)),
         prosrc: found.name(),
+        proacl: found.secured(viewer).map_or(Value::Null, |object| viewer.acl(object)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The catalog as tables: `pg_catalog` and `information_schema`, made from the [`Catalog`] when they are read.
 //!
-//! `relations.txt` declares each relation with its columns as in PostgreSQL 15. A module provides its rows in its `ROWS`; the
+//! `sql/builtin/relations.txt` declares each relation with its columns. A module provides its rows in its `ROWS`; the
 //! relations of features that do not exist here are empty. The coordinator provides those that show the running cluster.
 //! Nothing is stored. Start with [`relation`] and [`rows`].
 
@@ -16,10 +16,8 @@ pub mod describe;
 mod entries;
 pub mod functions;
 pub(crate) mod information;
-pub(crate) mod placement;
 pub(crate) mod privileges;
 pub(crate) mod relations;
-pub(crate) mod resolve;
 mod roles;
 pub(crate) mod routines;
 pub(crate) mod row;
@@ -28,10 +26,12 @@ mod statistics;
 pub(crate) mod types;
 mod viewer;
 
+pub(crate) use super::builtin::placement;
+pub use super::builtin::relations::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, Relation, namespace_oid, relation};
 pub(crate) use cache::Cache;
 pub(crate) use viewer::Viewer;
 
-use super::expr::Context;
+use super::{builtin::relations::all, expr::Context};
 use crate::{
     base::{
         batch::Batch,
@@ -39,23 +39,16 @@ use crate::{
         ids::{DatabaseId, RoleId},
         limits::BATCH_ROWS,
         sqlstate::SqlState,
-        types::{DataType, KINDS, TypeKind},
+        types::{DataType, TypeKind},
         value::Value,
     },
     catalog::Catalog,
     error::{Error, Result},
 };
 use row::Row;
-use std::{collections::BTreeMap, sync::LazyLock};
 
-/// The oid of `pg_catalog`.
-pub const PG_CATALOG_OID: u32 = 11;
-/// The oid of `information_schema`.
-pub const INFORMATION_SCHEMA_OID: u32 = 13_000;
 /// The owner of the system's objects.
 pub const OWNER_OID: u32 = RoleId::ADMINISTRATOR.0;
-/// PostgreSQL's catalog tables have lower oids than its views.
-const FIRST_VIEW_OID: u32 = 12_000;
 /// The `xmin` of every row. Rows have no versions, so they count as frozen.
 const FROZEN_XID: u32 = 2;
 
@@ -80,43 +73,19 @@ const PROVIDERS: &[&[Provider]] = &[
     types::ROWS,
 ];
 
-/// A relation of the system.
-pub struct Relation {
-    pub oid: u32,
-    pub schema: &'static str,
-    pub name: &'static str,
-    pub columns: &'static [(&'static str, DataType)],
-    rows: fn(&Viewer<'_>) -> Vec<Row>,
-}
-
 impl Relation {
-    /// Whether it shows password verifiers, or values of every table.
-    pub fn is_for_superusers(&self) -> bool {
-        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
-    }
-
-    /// Whether PostgreSQL stores it as a table.
-    fn is_table(&self) -> bool {
-        self.oid < FIRST_VIEW_OID
-    }
-
-    /// The error for a statement that would change its definition, or its rows.
-    pub(crate) fn refusal(&self, changes_rows: bool) -> Error {
-        let name = self.name;
-        match changes_rows {
-            _ if self.is_table() => Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("permission denied: \"{name}\" is a system catalog"),
-            ),
-            true => Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot change view \"{name}\"")),
-            false => Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is a system view")),
-        }
-        .with_hint("System relations follow from the catalog. Change the objects that they show.")
-    }
-
     /// Its rows for a session.
     pub(crate) fn rows(&self, context: &Context) -> Vec<Row> {
-        (self.rows)(&Viewer::of(context))
+        self.rows_for(&Viewer::of(context))
+    }
+
+    fn rows_for(&self, viewer: &Viewer<'_>) -> Vec<Row> {
+        // `system.tables` has the name of a view of `information_schema`.
+        if self.schema == placement::SCHEMA {
+            return Vec::new();
+        }
+        let provider = PROVIDERS.iter().copied().flatten().find(|provider| provider.0 == self.name);
+        provider.map_or_else(Vec::new, |provider| provider.1(viewer))
     }
 
     /// Some of its rows as batches of all its columns, followed by `tableoid` and `xmin`.
@@ -149,72 +118,16 @@ impl Relation {
     }
 }
 
-static RELATIONS: LazyLock<Vec<Relation>> = LazyLock::new(|| {
-    let mut relations = Vec::new();
-    let lines = include_str!("relations.txt").lines().filter(|line| !line.starts_with('#'));
-    let mut words = lines.flat_map(str::split_ascii_whitespace).peekable();
-    while let (Some(oid), Some(name)) = (words.next(), words.next()) {
-        let columns = std::iter::from_fn(|| words.next_if(|word| word.contains(':'))?.split_once(':'));
-        let columns = columns.map(|(name, of)| (name, type_named(of))).collect::<Vec<_>>().leak();
-        let (schema, name) = name.split_once('.').unwrap_or_default();
-        let provider = PROVIDERS.iter().copied().flatten().find(|provider| provider.0 == name);
-        let rows = provider.map_or(no_rows as fn(&Viewer<'_>) -> Vec<Row>, |provider| provider.1);
-        relations.push(Relation { oid: oid.parse().unwrap_or(0), schema, name, columns, rows });
-    }
-    relations
-});
-
-static BY_NAME: LazyLock<BTreeMap<&'static str, Vec<&'static Relation>>> = LazyLock::new(|| {
-    let mut by_name = BTreeMap::<_, Vec<_>>::new();
-    all().chain(placement::ALL).for_each(|relation| by_name.entry(relation.name).or_default().push(relation));
-    by_name
-});
-
-fn no_rows(_: &Viewer<'_>) -> Vec<Row> {
-    Vec::new()
-}
-
-/// A type by its `typname`. One that does not exist here reads as text.
-fn type_named(name: &str) -> DataType {
-    let kind = |name: &str| KINDS.iter().copied().find(|kind| kind.name() == name).unwrap_or(TypeKind::Text);
-    match (name.strip_prefix('_'), name.strip_suffix("vector")) {
-        (Some(element), _) => DataType::array_of(kind(element)),
-        (_, Some(element)) => DataType::vector_of(kind(element)),
-        _ => DataType::of(kind(name)),
-    }
-}
-
-/// The relations of `pg_catalog` and `information_schema`.
-fn all() -> impl Iterator<Item = &'static Relation> {
-    RELATIONS.iter()
-}
-
-/// A system relation by name; without a schema those of `pg_catalog` are found.
-pub fn relation(schema: Option<&str>, name: &str) -> Option<&'static Relation> {
-    // PostgreSQL has the views of an extension in the schema that it was installed in.
-    let schema = schema.filter(|schema| *schema != "public" || !name.starts_with("pg_stat_statements"));
-    BY_NAME.get(name)?.iter().copied().find(|relation| relation.schema == schema.unwrap_or("pg_catalog"))
-}
-
 /// A system relation by its name as `schema.name`.
 pub(crate) fn find(name: &str) -> Result<&'static Relation> {
     let found = name.split_once('.').and_then(|(schema, name)| relation(Some(schema), name));
     found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
 }
 
-/// The oid of a system schema.
-pub fn namespace_oid(name: &str) -> Option<u32> {
-    match name {
-        "pg_catalog" => Some(PG_CATALOG_OID),
-        "information_schema" => Some(INFORMATION_SCHEMA_OID),
-        _ => None,
-    }
-}
-
 /// All rows of a relation, named `schema.name`, as a session in `database` sees them.
 pub fn rows(relation: &str, catalog: &Catalog, database: DatabaseId, context: &Context) -> Result<Vec<Vec<Value>>> {
     let found = find(relation)?;
-    let rows = (found.rows)(&Viewer::new(catalog, database, context));
+    let rows = found.rows_for(&Viewer::new(catalog, database, context));
     rows.into_iter().map(|row| row.into_values(found, found.unset_values())).collect()
 }
 

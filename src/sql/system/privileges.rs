@@ -3,7 +3,7 @@
 use super::{
     Viewer,
     class::{self, Source},
-    describe, functions, namespace_oid, resolve,
+    describe, functions, namespace_oid,
 };
 use crate::{
     base::{
@@ -14,7 +14,7 @@ use crate::{
     },
     catalog::{Catalog, HeldPrivileges, Object, Privileges},
     error::{Error, Result},
-    sql::{access::find_role, expr::Context},
+    sql::{access::find_role, expr::Context, resolve::reg},
 };
 
 /// The kind of object that a privilege is asked for.
@@ -138,7 +138,7 @@ fn oid(object: &Value) -> u32 {
 /// The oid of an object that is given by its oid or by its name.
 fn named_oid(context: &Context, object: &Value, kind: TypeKind) -> Result<u32> {
     let Some(name) = object.as_text() else { return Ok(oid(object)) };
-    resolve::reg_oid(Viewer::of(context).names(), context.session.login_name(), kind, name)
+    reg::reg_oid(Viewer::of(context).names(), context.session.login_name(), kind, name)
 }
 
 fn sequence(context: &Context, object: &Value) -> Result<Option<Target>> {
@@ -153,6 +153,7 @@ fn sequence(context: &Context, object: &Value) -> Result<Option<Target>> {
 fn function_or_type(context: &Context, object: &Value, kind: TypeKind, public: Privileges) -> Result<Option<Target>> {
     let oid = named_oid(context, object, kind)?;
     let own = context.session.catalog.object(oid).filter(|it| matches!(it, Object::Routine(_) | Object::Type(_)));
+    let own = own.or_else(|| functions::find(oid)?.secured(&Viewer::of(context)));
     Ok(describe::object_name(context, oid, kind)
         .filter(|_| oid != 0)
         .map(|_| own.map_or(Target::System(public), Target::Object)))

@@ -16,15 +16,6 @@ use crate::{
     sql::{names::quote, utility::Listing},
 };
 
-/// The names of the result's columns, which are all text.
-pub fn columns(listing: &Listing) -> &'static [&'static str] {
-    match listing {
-        Listing::Databases => &["database_name"],
-        Listing::Tables { .. } => &["schema_name", "table_name"],
-        Listing::CreateTable(_) => &["table_name", "create_statement"],
-    }
-}
-
 /// The rows for a session in this database, sorted.
 pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Result<Vec<Vec<String>>> {
     let mut rows: Vec<Vec<String>> = match listing {

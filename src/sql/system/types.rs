@@ -4,7 +4,6 @@ use super::{
     OWNER_OID, PG_CATALOG_OID, Provider, Viewer,
     class::{self, Source},
     definitions::StoredAt,
-    functions::Uncallable,
     row::{Row, row},
 };
 use crate::{
@@ -14,6 +13,7 @@ use crate::{
     },
     catalog::{Object, TypeDefinition, UserType},
     sql::{
+        builtin::type_io::{SHARED_IO, io_oid, plain_types},
         expr::cast::{self, CastContext},
         names,
     },
@@ -30,13 +30,6 @@ pub(super) const ROWS: &[Provider] = &[
     ("pg_opfamily", |_| CLASSES.iter().map(OperatorClass::family_row).collect()),
 ];
 
-/// Oids of the input and output functions of types are counted from here. They have names, but cannot be called.
-const IO_OID_BASE: u32 = 1 << 27;
-/// In the order of the columns of `pg_type`.
-const IO_SUFFIXES: [&str; 4] = ["in", "out", "recv", "send"];
-/// The input and output functions that whole classes of types share, numbered like those of a type with this oid.
-const SHARED_IO: [(u32, &str, TypeKind); 3] =
-    [(0, "array_", TypeKind::AnyArray), (1, "enum_", TypeKind::AnyEnum), (2, "domain_", TypeKind::Any)];
 /// pg_dump takes casts and operator classes with oids below 16384 for built-in ones.
 const FIRST_CAST_OID: u32 = 10_000;
 const FIRST_CLASS_OID: u32 = 14_000;
@@ -73,50 +66,6 @@ pub(super) fn storage(data_type: DataType) -> char {
         TypeKind::Numeric | TypeKind::Inet | TypeKind::Cidr if !data_type.array => 'm',
         _ => 'x',
     }
-}
-
-fn plain_types() -> impl Iterator<Item = DataType> {
-    let vectors = [TypeKind::Int2, TypeKind::Oid].map(DataType::vector_of);
-    KINDS.iter().copied().map(DataType::of).chain(vectors)
-}
-
-fn io_stem(data_type: DataType) -> String {
-    use TypeKind as K;
-    let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
-    let is_joined = is_joined || matches!(data_type.kind, K::Tid | K::Xid | K::Cid);
-    let separator = if is_joined || data_type.is_vector() || data_type.kind == K::Bytea { "" } else { "_" };
-    data_type.catalog_name() + separator
-}
-
-/// The input and output functions of all types.
-pub(super) fn io_functions() -> impl Iterator<Item = Uncallable> {
-    use TypeKind as K;
-    let shared = SHARED_IO.map(|(number, stem, kind)| (number, stem.to_owned(), DataType::of(kind)));
-    let own = plain_types().map(|data_type| (data_type.oid(), io_stem(data_type), data_type));
-    shared.into_iter().chain(own).flat_map(|(number, stem, data_type)| {
-        // Input functions of types with elements or modifiers are also given those.
-        let more: &[K] = match data_type.kind {
-            K::AnyEnum => &[K::Oid],
-            K::AnyArray | K::Any | K::Record | K::Bpchar | K::Varchar | K::Numeric | K::Bit | K::Varbit => {
-                &[K::Oid, K::Int4]
-            }
-            K::Time | K::Timetz | K::Timestamp | K::Timestamptz | K::Interval => &[K::Oid, K::Int4],
-            _ => &[],
-        };
-        let input = |from: K| (Vec::from_iter([from].iter().chain(more).map(|kind| kind.oid())), data_type.oid());
-        let output = |to: K| (vec![data_type.oid()], to.oid());
-        let signatures = [input(K::Cstring), output(K::Cstring), input(K::Internal), output(K::Bytea)];
-        (0..).zip(IO_SUFFIXES).zip(signatures).map(move |((which, suffix), (arguments, result))| Uncallable {
-            oid: io_oid(number, which),
-            name: format!("{stem}{suffix}"),
-            arguments,
-            result,
-        })
-    })
-}
-
-fn io_oid(number: u32, which: u32) -> u32 {
-    IO_OID_BASE + 4 * number + which
 }
 
 /// The columns that follow from how values are stored. `io` numbers its input and output functions.

@@ -106,7 +106,7 @@ impl<'a> Viewer<'a> {
     }
 
     pub fn type_name(&self, declared: DeclaredType) -> String {
-        crate::sql::types::format_type(self.catalog, self.database, self.search_path(), declared)
+        crate::sql::resolve::types::format_type(self.catalog, self.database, self.search_path(), declared)
     }
 
     /// Whether the session's role owns it or has some privilege on it, as `information_schema` requires.

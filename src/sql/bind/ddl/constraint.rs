@@ -12,6 +12,7 @@ use crate::{
     sql::{
         bind::{
             BindContext, Binder,
+            collation::column_type_with_collation,
             refusal::reject_feature,
             relation::{Name, located},
         },
@@ -67,7 +68,7 @@ pub(super) fn column_type(
 ) -> Result<DeclaredType> {
     let behind = if span.start.line == 0 { span } else { binder.behind(span) };
     let declared = binder.declared_type(tree).map_err(|error| binder.at(error, behind))?;
-    crate::sql::types::require_usage(binder.context.catalog, binder.context.actor.role, declared)?;
+    crate::sql::resolve::types::require_usage(binder.context.catalog, binder.context.actor.role, declared)?;
     with_column_collation(binder, declared, collation)
 }
 
@@ -77,7 +78,10 @@ fn with_column_collation(
     collation: Option<&ast::ObjectName>,
 ) -> Result<DeclaredType> {
     let Some(collation) = collation else { return Ok(declared) };
-    Ok(DeclaredType { data_type: binder.with_collation(declared.data_type, collation)?, ..declared })
+    Ok(DeclaredType {
+        data_type: column_type_with_collation(binder.source, declared.data_type, collation)?,
+        ..declared
+    })
 }
 
 /// The integer type that `serial` or one of its relatives stands for.

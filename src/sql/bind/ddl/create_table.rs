@@ -14,8 +14,9 @@ use crate::{
     sql::{
         bind::{BindContext, Binder, relation::Name},
         define::{CreateTable, Define},
-        edit, keys,
+        keys,
         parse::SourceText,
+        resolve::schemas,
         syntax::{
             table::{CreateTableTree, Element, Persistence, TableOptions},
             table_change::{AlterTable, ColumnDefinition, KeyDefinition},
@@ -163,6 +164,6 @@ fn is_same_key(one: &KeyDefinition, other: &KeyDefinition) -> bool {
 
 /// The schema that a new object goes to.
 fn schema_for_new(context: &BindContext<'_>, source: &SourceText, name: &Name, is_temporary: bool) -> Result<SchemaId> {
-    edit::creation_schema(context, name.schema.as_deref(), &name.name, is_temporary)
+    schemas::creation_schema(context.catalog, context.scope(), name.schema.as_deref(), &name.name, is_temporary)
         .map_err(|error| source.at(error, name.span))
 }

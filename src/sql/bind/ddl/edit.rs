@@ -5,9 +5,9 @@ use crate::{
     error::{Error, Result},
     sql::{
         bind::{self, Binder, Bound, dispatch::bind_tree},
-        define::Define,
-        edit::{Finder, executable},
+        define::{Define, EditStatement},
         parse::{CreateFromQuery, Tree},
+        resolve::Finder,
         syntax::{
             Edit,
             target::Kind,
@@ -18,7 +18,7 @@ use crate::{
 use std::sync::Arc;
 
 pub(in crate::sql::bind) fn catalog_edit(statement: &Edit) -> Bound {
-    Bound::Define(Define::Edit(executable(statement)))
+    Bound::Define(Define::Edit(Arc::new(EditStatement::Plain(statement.clone()))))
 }
 
 /// The query is bound again when the statement runs, but the types of its parameters are needed now.
@@ -31,7 +31,7 @@ pub(in crate::sql::bind) fn create_from_query(
             bind::statement(&statement.query, binder.context, &binder.parameters).map_err(Error::without_position)?;
         binder.parameters = bound.parameters.into_iter().map(Some).collect();
     }
-    Ok(Bound::Define(Define::Edit(statement.clone())))
+    Ok(Bound::Define(Define::Edit(Arc::new(EditStatement::FromQuery(statement.clone())))))
 }
 
 /// ALTER TABLE, which as in PostgreSQL also takes a view.
@@ -41,15 +41,12 @@ pub(in crate::sql::bind) fn table_or_view(
     view: &Arc<AlterView>,
 ) -> Result<Bound> {
     match (Finder { catalog: binder.context.catalog, session: binder.context.scope() }).relation(&view.name) {
-        Ok(Some(Relation::View(_))) => Ok(Bound::Define(Define::Edit(view.clone()))),
+        Ok(Some(Relation::View(_))) => Ok(catalog_edit(&Edit::AlterView(view.clone()))),
         Ok(Some(Relation::Table(id)))
             if binder.context.catalog.materialized_view(id).is_some()
                 && matches!(view.actions[..], [ViewAction::RenameColumn(..)]) =>
         {
-            Ok(Bound::Define(Define::Edit(Arc::new(AlterView {
-                kind: Kind::MaterializedView,
-                ..AlterView::clone(view)
-            }))))
+            Ok(catalog_edit(&AlterView { kind: Kind::MaterializedView, ..AlterView::clone(view) }.into()))
         }
         _ => bind_tree(binder, table),
     }

@@ -16,6 +16,7 @@ use crate::{
     sql::{
         bind::{
             Binder,
+            collation::collation_named,
             compare::unnested,
             new_values::key_name,
             relation::{Name, located},
@@ -131,7 +132,7 @@ fn add_index_key(binder: &Binder<'_>, table: &Table, index: &mut Index, tree: &I
             (column, data_type, name, Span::empty())
         }
     };
-    let collation = tree.collation.as_ref().map(|name| binder.collation_named(name, data_type)).transpose()?;
+    let collation = tree.collation.as_ref().map(|name| collation_named(binder.source, name, data_type)).transpose()?;
     let collation = collation.map(|it| it.oid()).filter(|oid| *oid != data_type.collation_oid());
     let class =
         operator_class(binder, tree.class.as_ref(), index.method, data_type).map_err(|it| binder.at(it, span))?;

@@ -9,8 +9,9 @@ use crate::{
     catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode},
     error::{Error, Result},
     sql::{
-        bind::{BindContext, relation::located, types},
+        bind::{BindContext, relation::located},
         bounds::BoundColumn,
+        builtin::type_names,
         define::CreateTable,
         names,
         parse::{self, SourceText},
@@ -294,7 +295,7 @@ fn without_cast(tree: &ast::Expr, to: DataType) -> &ast::Expr {
 }
 
 fn is_of_type(written: &ast::DataType, wanted: DataType) -> bool {
-    types::data_type(written).is_ok_and(|written| written.with_modifier(-1) == wanted)
+    type_names::data_type(written).is_ok_and(|written| written.with_modifier(-1) == wanted)
 }
 
 pub(super) fn invalid(message: String, hint: impl Into<String>) -> Error {

@@ -17,10 +17,12 @@ use crate::{
         bind::{
             Binder, Query,
             clauses::{Alias, QueryClauses, Tail, query_clauses},
-            collation::without_length,
+            collation::{require_equality, without_length},
+            errors::no_common_type,
             relation::Name,
             scope::{Namespace, ScopeColumn, plain},
             size::{check_depth, count_implied},
+            subquery::new_slot,
         },
         expr::{
             Expr,
@@ -157,7 +159,7 @@ impl Binder<'_> {
             initial.fields.iter().enumerate().map(|(place, it)| plain(&it.name, place, settled(it.data_type), None));
         let columns = self.aliased_columns(columns.collect(), alias)?;
         let clauses = self.search_and_cycle(clauses, &columns)?;
-        let (slot, depth) = (self.new_slot(), self.around.len());
+        let (slot, depth) = (new_slot(&mut self.subplans), self.around.len());
         self.with.unfinished[own] = Unfinished::Recursing(WorkTable { slot, columns, clauses, depth, is_read: false });
         // A level of its own makes the WITH queries inside that read the work table depend on it.
         let (step, _) = self.beside_left(&mut Namespace::default(), |binder| binder.set_expression(tree))?;
@@ -196,7 +198,7 @@ impl Binder<'_> {
         for (number, (&own, field)) in (1..).zip(types.iter().zip(&step.fields)) {
             self.check_recursive_type((own, field.data_type), (&name, number), span)?;
             if is_distinct {
-                self.require_equality(own, span)?;
+                require_equality(self.source, own, span)?;
             }
         }
         let cast = |binder: &mut Self, position: usize, expr| binder.implicit(expr, types[position], span);
@@ -220,7 +222,8 @@ impl Binder<'_> {
         (name, number): (&str, usize),
         span: Span,
     ) -> Result<()> {
-        let common = common_type(&[first, next]).ok_or_else(|| self.no_common_type("UNION", first, next, span))?;
+        let common =
+            common_type(&[first, next]).ok_or_else(|| no_common_type(self.source, "UNION", first, next, span))?;
         if (common.kind, common.array) == (first.kind, first.array) {
             return Ok(());
         }

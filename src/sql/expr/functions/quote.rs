@@ -16,6 +16,9 @@ use crate::{
     },
 };
 
+#[doc(hidden)]
+pub use crate::sql::names::literal;
+
 pub(crate) const QUOTE_LITERAL: Entry = overloaded(
     "QuoteLiteral",
     &[overload(133, "quote_literal", &[TEXT], TEXT), overload(134, "quote_literal", &[ANY], TEXT).stable()],
@@ -222,15 +225,6 @@ pub fn identifier(name: &str) -> String {
         && name.bytes().all(|byte| plain(byte) || byte.is_ascii_digit())
         && RESERVED.binary_search(&name).is_err();
     if safe { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
-}
-
-/// A string as SQL text.
-pub fn literal(text: &str) -> String {
-    let quoted = text.replace('\'', "''");
-    match text.contains('\\') {
-        true => format!("E'{}'", quoted.replace('\\', "\\\\")),
-        false => format!("'{quoted}'"),
-    }
 }
 
 /// A qualified name taken apart; names without quotes become lower case.

@@ -4,13 +4,14 @@ mod catalog;
 mod reflection;
 mod type_facts;
 
-use super::{describe, resolve::reg_oid};
+use super::describe;
 use crate::{
     base::types::TypeKind,
     error::Result,
     sql::{
         deparse::Names,
         expr::{Context, context::SystemCatalog, registry::Entry},
+        resolve::reg::reg_oid,
     },
 };
 

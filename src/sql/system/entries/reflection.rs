@@ -18,13 +18,14 @@ use crate::{
             resolve::Slot,
         },
         keywords::{self, Category},
+        resolve::reg,
         system::{
             Viewer, acl, class, constraints,
             database::TABLESPACES,
             definitions::{self, StoredAt},
             dependencies, describe, functions,
             privileges::{Securable, has_privilege},
-            resolve, routines,
+            routines,
             types::METHODS,
         },
     },
@@ -201,7 +202,7 @@ fn trigger_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 
 fn view_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
     let viewer = viewer(call);
-    let oid = values[0].as_text().map_or(Ok(oid(values)), |name| resolve::relation(viewer.names(), name))?;
+    let oid = values[0].as_text().map_or(Ok(oid(values)), |name| reg::relation(viewer.names(), name))?;
     printed(StoredAt::Query(oid).print(&viewer, is_pretty(values)))
 }
 
@@ -259,7 +260,7 @@ fn is_function_visible(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 
 fn serial_sequence(call: &Call<'_>, values: &[Value]) -> Result<Value> {
     let (viewer, name) = (viewer(call), text(values, 1)?);
-    let Some(class) = class::find(&viewer, resolve::relation(viewer.names(), text(values, 0)?)?) else {
+    let Some(class) = class::find(&viewer, reg::relation(viewer.names(), text(values, 0)?)?) else {
         return Ok(Value::Null);
     };
     let Some(column) = class.live_attributes().find(|attribute| attribute.name == name) else {
@@ -289,7 +290,7 @@ fn description(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 
 fn to_reg(call: &Call<'_>, values: &[Value]) -> Result<Value> {
     let name = text(values, 0)?;
-    match resolve::reg_oid(viewer(call).names(), call.context.session.login_name(), call.result.kind, name) {
+    match reg::reg_oid(viewer(call).names(), call.context.session.login_name(), call.result.kind, name) {
         // A number is a name here.
         Ok(oid) if oid != 0 && name.trim().parse::<u32>().is_err() => Ok(Value::Oid(oid)),
         Err(error) if !matches!(error.state().as_str(), "42P01" | "42704" | "42883" | "42725" | "3F000") => Err(error),

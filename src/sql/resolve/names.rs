@@ -1,5 +1,6 @@
 //! The names of objects as SQL: quoted where needed, and with their schema unless the search path finds them.
 
+use super::types;
 use crate::{
     base::{
         ids::{DatabaseId, RoleId, SchemaId},
@@ -7,10 +8,10 @@ use crate::{
         types::{Collation, DataType, DeclaredType},
     },
     catalog::Catalog,
-    sql::{actor::Scope, names::quote, types},
+    sql::{actor::Scope, names::quote},
 };
 
-/// What printing depends on.
+/// What reading and printing a name depend on.
 #[derive(Clone, Copy)]
 pub struct Names<'a> {
     pub catalog: &'a Catalog,

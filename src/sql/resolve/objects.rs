@@ -1,6 +1,6 @@
 //! The objects that DROP, ALTER, COMMENT and GRANT name.
 
-use super::no_schema;
+use super::{Names, schemas::no_schema, types};
 use crate::{
     base::{
         ids::{ColumnId, SchemaId, TableId},
@@ -8,24 +8,32 @@ use crate::{
         types::DeclaredType,
     },
     catalog::{
-        Address, Catalog, Object, PartKind, Privileges, Relation, TypeDefinition, key_constraint_oid, temporary_alias,
+        Address, Catalog, Object, PartKind, Privileges, Relation, Role, TypeDefinition, key_constraint_oid,
+        temporary_alias,
     },
     error::{Error, Result},
     sql::{
-        access::{Scope, find_role},
-        deparse::Names,
+        actor::Scope,
+        builtin::relations,
         syntax::{
             name::QualifiedName,
             target::{Kind, Target},
         },
-        system, types,
     },
 };
 use sqlparser::ast;
 
 /// Whether an error of [`Finder::find`] is one that IF EXISTS suppresses.
-pub(super) fn is_missing(error: &Error) -> bool {
+pub fn is_missing(error: &Error) -> bool {
     ["3D000", "3F000", "42P01", "42704", "42883"].contains(&error.state().as_str())
+}
+
+/// The role that a name means to a session, or 42704.
+pub fn find_role<'c>(catalog: &'c Catalog, name: &str, session_name: &str) -> Result<&'c Role> {
+    catalog.roles().resolve(name, session_name).ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+            .with_hint("Create it with CREATE ROLE; pg_roles lists the roles.")
+    })
 }
 
 /// Looks up names for a session.
@@ -57,7 +65,7 @@ impl Finder<'_> {
     pub fn schemas_for(&self, name: &QualifiedName) -> Result<Vec<SchemaId>> {
         self.check_database(name)?;
         match name.schema.as_deref() {
-            Some(schema) if system::namespace_oid(schema).is_some() => Ok(Vec::new()),
+            Some(schema) if relations::namespace_oid(schema).is_some() => Ok(Vec::new()),
             Some(schema) => {
                 let schema = self.schema(schema)?;
                 self.catalog
@@ -80,7 +88,7 @@ impl Finder<'_> {
     /// The same for one that must exist and be no system catalog.
     pub fn existing_relation(&self, name: &QualifiedName) -> Result<Relation> {
         self.schemas_for(name)?;
-        self.relation(name)?.ok_or_else(|| match system::relation(name.schema.as_deref(), &name.name) {
+        self.relation(name)?.ok_or_else(|| match relations::relation(name.schema.as_deref(), &name.name) {
             Some(found) => found.refusal(false),
             None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
         })
@@ -98,7 +106,7 @@ impl Finder<'_> {
             Kind::Function | Kind::Procedure | Kind::Routine => self.find_routine(target)?,
             Kind::Trigger | Kind::Constraint => self.find_part(target)?,
             Kind::Column => return self.find_column(&target.name, &target.member),
-            Kind::Schema if system::namespace_oid(name).is_some() => return Err(required("schema", name)),
+            Kind::Schema if relations::namespace_oid(name).is_some() => return Err(required("schema", name)),
             Kind::Schema => self.schema(name)?.0,
             Kind::Database => catalog.database(name).ok_or_else(|| missing(SqlState::INVALID_CATALOG_NAME))?.id.0,
             Kind::Extension if name == "plpgsql" => return Err(required("extension", name)),
@@ -111,7 +119,7 @@ impl Finder<'_> {
     }
 
     /// The object whose owner also owns what has this OID.
-    pub(super) fn owning_object(&self, oid: u32) -> Result<Object> {
+    pub fn owning_object(&self, oid: u32) -> Result<Object> {
         let key = oid.wrapping_sub(key_constraint_oid(0));
         let holder = self.catalog.holder_of(oid).or_else(|| self.catalog.holder_of(key));
         self.catalog.object(holder.unwrap_or(oid)).ok_or_else(|| Error::internal("an object has no owner"))
@@ -146,7 +154,7 @@ impl Finder<'_> {
         self.oid_of(relation)
     }
 
-    pub(super) fn oid_of(&self, relation: Relation) -> Result<u32> {
+    pub fn oid_of(&self, relation: Relation) -> Result<u32> {
         self.catalog.relation_oid(relation).ok_or_else(|| Error::internal("a relation has no descriptor"))
     }
 
@@ -237,7 +245,7 @@ impl Finder<'_> {
     }
 
     /// A column of a table, view or composite type.
-    pub(super) fn find_column(&self, relation: &QualifiedName, name: &str) -> Result<Address> {
+    pub fn find_column(&self, relation: &QualifiedName, name: &str) -> Result<Address> {
         let (catalog, oid) = (self.catalog, self.oid_of(self.existing_relation(relation)?)?);
         let position =
             match (catalog.table(TableId(oid)), catalog.view(oid), catalog.user_type(oid).map(|it| &it.definition)) {

@@ -1,6 +1,6 @@
 //! Reads the names that stand for objects in `regclass` and the other `reg*` types.
 
-use super::{functions, namespace_oid};
+use super::{Names, objects::find_role, types::parse_type};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -8,7 +8,13 @@ use crate::{
     },
     catalog::temporary_alias,
     error::{Error, Result},
-    sql::{access::find_role, deparse::Names, names, types::parse_type},
+    sql::{
+        builtin::{
+            functions,
+            relations::{self, namespace_oid},
+        },
+        names,
+    },
 };
 
 /// Splits a text at a character, except within double quotes or parentheses.
@@ -39,10 +45,10 @@ fn qualified(scope: Names<'_>, written: &str) -> Result<(Option<String>, String)
     Ok((schema, name))
 }
 
-pub(super) fn find_relation(scope: Names<'_>, schema: Option<&str>, name: &str) -> Option<u32> {
+pub fn find_relation(scope: Names<'_>, schema: Option<&str>, name: &str) -> Option<u32> {
     match scope.catalog.resolve_relation(scope.database, scope.search_path, schema, name) {
         Some(relation) => scope.catalog.relation_oid(relation),
-        None => super::relation(schema, name).map(|relation| relation.oid),
+        None => relations::relation(schema, name).map(|relation| relation.oid),
     }
 }
 

@@ -1,14 +1,13 @@
-//! Type names in the syntax tree → types.
+//! Type names in the syntax tree → built-in types.
 
-use super::Binder;
 use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::{DataType, DeclaredType, TypeKind},
+        types::{DataType, TypeKind},
     },
     error::{Error, Result},
-    sql::{self, names},
+    sql::names,
 };
 use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, ExactNumberInfo, TimezoneInfo};
 
@@ -24,15 +23,6 @@ const MODIFIER_OFFSET: i32 = 4;
 const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
     tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange,\
     anyrange,anymultirange,regdictionary,pg_snapshot,txid_snapshot";
-
-impl Binder<'_> {
-    /// The type that a type name means, built in or user-defined.
-    pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        let found =
-            sql::types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))?;
-        self.context.catalog.nameable_type(self.naming_role(), found)
-    }
-}
 
 /// The built-in type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
@@ -96,7 +86,7 @@ fn alias(tree: &ast::DataType) -> Result<DataType> {
 
 /// The plain type of one with a modifier of another database, which would have no effect. Earlier versions took such modifiers, so
 /// stored defaults may have them.
-pub(super) fn without_foreign_modifier(tree: &ast::DataType) -> Option<DataType> {
+pub fn without_foreign_modifier(tree: &ast::DataType) -> Option<DataType> {
     use ast::DataType as T;
     let kind = match tree {
         T::SmallInt(Some(_)) | T::Int2(Some(_)) | T::TinyInt(Some(_)) => TypeKind::Int2,
@@ -208,7 +198,7 @@ fn time(digits: Option<u64>, zone: &TimezoneInfo, without: TypeKind, with: TypeK
 }
 
 /// interval with its fields and the digits of its seconds, if they are written.
-pub(super) fn interval(fields: Option<String>, digits: Option<u64>) -> Result<DataType> {
+pub fn interval(fields: Option<String>, digits: Option<u64>) -> Result<DataType> {
     let fitting = digits.map(|digits| digits.min(FRACTION_DIGITS_MAX) as u32);
     DataType::interval(fields.as_deref(), fitting).ok_or_else(|| {
         let digits = digits.map(|digits| format!("({digits})")).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The views of schema `system`, which show where tables lie. Their rows come from the running cluster, so the coordinator makes
 //! them. A user's table of the same name takes precedence.
 
-use super::Relation;
+use super::relations::Relation;
 use crate::base::types::{DataType, TypeKind};
 
 /// The schema of these views.
@@ -72,5 +72,5 @@ pub(super) const ALL: &[Relation] = &[
 ];
 
 const fn view(oid: u32, name: &'static str, columns: &'static [(&'static str, DataType)]) -> Relation {
-    Relation { oid, schema: SCHEMA, name, columns, rows: |_| Vec::new() }
+    Relation { oid, schema: SCHEMA, name, columns }
 }

@@ -1,0 +1,87 @@
+//! Gives the optimizer what only the binding context knows: how tables are partitioned, and the bound expressions of indexes.
+
+use super::{BindContext, index_zones, new_values};
+use crate::{
+    catalog::{Index, Table, TableStatistics},
+    sql::{
+        expr::Expr,
+        optimize,
+        plan::{
+            Node,
+            logical::Logical,
+            statistics::{Parallelism, Statistics},
+        },
+    },
+};
+
+/// A lookup in a local index takes a key range in each bucket for each key, and these must fit in memory.
+const LOOKUP_BUCKETS_PER_CORE_MAX: usize = 32;
+
+/// The physical plan of a query that is no statement of its own.
+pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
+    optimize::query(plan, &WithCatalog::new(bind)).0
+}
+
+/// The same for one batch of a constraint's keys. Estimates miss recent rows and the transaction's own, and a scan for each batch
+/// would take quadratic time, so it uses an index wherever one fits.
+pub(super) fn plan_lookup(plan: Logical, bind: &BindContext<'_>) -> Node {
+    optimize::query(plan, &WithCatalog { bind, is_lookup: true }).0
+}
+
+/// Adds to statistics what the catalog says about partitioning and indexes.
+pub(in crate::sql) struct WithCatalog<'a> {
+    bind: &'a BindContext<'a>,
+    /// See [`plan_lookup`].
+    is_lookup: bool,
+}
+
+impl<'a> WithCatalog<'a> {
+    pub fn new(bind: &'a BindContext<'a>) -> WithCatalog<'a> {
+        WithCatalog { bind, is_lookup: false }
+    }
+}
+
+impl Statistics for WithCatalog<'_> {
+    fn rows(&self, table: &Table) -> Option<f64> {
+        self.bind.statistics.rows(table)
+    }
+
+    fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
+        self.bind.statistics.analyzed(table)
+    }
+
+    fn cores(&self) -> usize {
+        self.bind.statistics.cores()
+    }
+
+    fn parallelism(&self) -> Parallelism {
+        self.bind.statistics.parallelism()
+    }
+
+    fn has_application_sql(&self) -> bool {
+        self.bind.statistics.has_application_sql()
+    }
+
+    fn has_bound_definitions(&self) -> bool {
+        self.0.statistics.has_bound_definitions()
+    }
+
+    fn is_filled(&self, index: &Index) -> bool {
+        self.bind.statistics.is_filled(index)
+    }
+
+    fn prefers_keys(&self, table: &Table) -> bool {
+        let buckets = || self.bind.catalog.keyspace(table.keyspace).map_or(1, |it| it.partitioner().buckets());
+        self.is_lookup && usize::from(buckets()) <= LOOKUP_BUCKETS_PER_CORE_MAX * self.cores()
+    }
+
+    fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
+        index_zones::require_same_rules(table, index, self.bind).ok()?;
+        // They are only compared with the expressions of the statement.
+        self.bind.state.unevaluated(|| new_values::index_sql(table, index, self.bind)).ok()
+    }
+
+    fn is_range_partitioned(&self, table: &Table) -> bool {
+        self.bind.catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
+    }
+}
