@@ -5,7 +5,7 @@
 
 use super::{
     Comparison,
-    functions::{arithmetic, arrays, bytes, datetime, math, strings},
+    functions::{arithmetic, arrays, bytes, strings},
     registry::{self, Entry, Kernel, Kind, Registered},
     resolve::{Failure, Resolved, Signature, select},
 };
@@ -20,7 +20,7 @@ pub use super::resolve::{Slot, Volatility};
 /// Declares [`Function`] with a variant for each of these entries.
 macro_rules! variants {
     ($($variant:ident => $entry:path,)*) => {
-        /// A scalar function or operator. It has a variant of its own only if the optimizer or a vector kernel matches on it.
+        /// A scalar function or operator. It has a variant of its own only if the planner or a shared kernel matches on it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Function {
             $($variant,)*
@@ -61,35 +61,12 @@ variants! {
     Remainder => arithmetic::REMAINDER,
     Modulo => arithmetic::MODULO,
     Negate => arithmetic::NEGATE,
-    Absolute => arithmetic::ABSOLUTE,
-    BitAnd => arithmetic::BIT_AND,
-    BitOr => arithmetic::BIT_OR,
-    Ceiling => math::CEILING,
-    Floor => math::FLOOR,
-    Round => math::ROUND,
-    Truncate => math::TRUNCATE,
-    SquareRoot => math::SQUARE_ROOT,
     Concatenate => strings::CONCATENATE,
     Like => strings::LIKE,
     NotLike => strings::NOT_LIKE,
     InsensitiveLike => strings::INSENSITIVE_LIKE,
     NotInsensitiveLike => strings::NOT_INSENSITIVE_LIKE,
-    StartsWith => strings::STARTS_WITH,
-    Length => strings::LENGTH,
-    OctetLength => strings::OCTET_LENGTH,
-    Lower => strings::LOWER,
-    Upper => strings::UPPER,
-    Substring => strings::SUBSTRING,
-    TrimBoth => strings::TRIM_BOTH,
-    TrimLeft => strings::TRIM_LEFT,
-    TrimRight => strings::TRIM_RIGHT,
-    Position => strings::POSITION,
-    Left => strings::LEFT,
-    Right => strings::RIGHT,
     JsonField => bytes::JSON_FIELD,
-    Extract => datetime::EXTRACT,
-    DatePart => datetime::DATE_PART,
-    DateTrunc => datetime::DATE_TRUNC,
 }
 
 impl Function {

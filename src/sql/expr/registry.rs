@@ -9,6 +9,7 @@
 use super::{
     aggregate,
     context::{Context, SystemCatalog},
+    evaluate::kernel::VectorKernel,
     function::{self, Function},
     functions::{self, Call},
     kinds,
@@ -125,6 +126,8 @@ pub(crate) struct Entry {
     pub signature: Signature<()>,
     pub kind: Kind,
     pub kernel: Kernel,
+    /// Computes whole columns, with the same results as `kernel`.
+    pub vector: Option<VectorKernel>,
     /// The signatures of an [`overloaded`] entry, whose `signature` has only its wire name, strictness and volatility.
     pub overloads: &'static [Signature<Listing>],
     /// Names and types of its OUT parameters, if it has any.
@@ -149,6 +152,7 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         signature: signature(name, (), arguments, result),
         kind,
         kernel,
+        vector: None,
         columns: &[],
         extension: None,
         overloads: &[],
@@ -249,6 +253,11 @@ pub(crate) const fn aggregate(
 }
 
 impl Entry {
+    /// The evaluator tries this kernel on a batch before it goes row by row. Only for strict functions.
+    pub const fn vectorized(self, kernel: VectorKernel) -> Entry {
+        Entry { vector: Some(kernel), ..self }
+    }
+
     /// The last `count` arguments may be left out.
     pub const fn optional(self, count: usize) -> Entry {
         Entry { signature: self.signature.optional(count), ..self }
@@ -336,8 +345,13 @@ impl Registered {
     }
 
     fn key(self) -> String {
-        format!("{} {:?}", self.0.signature.name, SlotNames(self.0.signature.arguments))
+        key(self.0.signature.name, self.0.signature.arguments)
     }
+}
+
+/// Names an overload in messages between nodes, and in the stored privileges of built-in functions.
+pub(crate) fn key(name: &str, arguments: &'static [Slot]) -> String {
+    format!("{name} {:?}", SlotNames(arguments))
 }
 
 /// Prints argument types in a form that stays the same from one release to the next.
@@ -483,7 +497,10 @@ pub(crate) fn definitions() -> impl Iterator<Item = Definition> {
     let aggregates = aggregate::SIGNATURES.iter().map(|signature| plain(signature, Kind::Aggregate));
     let operators = numbered(Kind::Operator).map(|signature| plain(signature, Kind::Operator));
     let windows = crate::sql::plan::window::SIGNATURES.iter().map(|signature| plain(signature, Kind::Window));
-    scalars.chain(aggregates).chain(windows).chain(operators).chain(registered)
+    // The binder makes subplans of these, so they have no kernel.
+    let signals = ["pg_cancel_backend", "pg_terminate_backend"]
+        .map(|name| plain(&signature(name, (), &[kinds::INT4], kinds::BOOL).volatile(), Kind::Scalar));
+    scalars.chain(aggregates).chain(windows).chain(operators).chain(registered).chain(signals)
 }
 
 pub(super) fn with_function<F, G>(signature: &Signature<F>, function: G) -> Signature<G> {

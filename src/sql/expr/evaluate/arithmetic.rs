@@ -4,7 +4,7 @@
 
 use super::{
     kernel::{Rows, Vectors},
-    operand::{Float8Kind, Int4Kind, Side, zip},
+    operand::{Float8Kind, Int4Kind, Operand, Side, zip},
 };
 use crate::{
     base::{
@@ -57,8 +57,6 @@ macro_rules! operators {
                 }),
                 Function::Divide => rows.each(|row| left.at(row).checked_div(right.at(row)))?,
                 Function::Remainder | Function::Modulo => rows.each(|row| left.at(row).checked_rem(right.at(row)))?,
-                Function::BitAnd => zip(left, right, rows.count, |a, b| a & b),
-                Function::BitOr => zip(left, right, rows.count, |a, b| a | b),
                 _ => return None,
             };
             (overflow >= 0).then_some(values)
@@ -69,21 +67,35 @@ macro_rules! operators {
 operators!(operator_32, i32);
 operators!(operator_64, i64);
 
-/// The kernel of the functions that give an integer from integers. Mixed and 16-bit ones are computed in 64 bits.
-pub(super) fn integers(call: &Vectors<'_>) -> Option<ColumnData> {
+/// An operator on integers. Mixed and 16-bit ones are computed in 64 bits.
+pub(super) fn integers(call: &Vectors<'_>, left: &Operand<'_>, right: &Operand<'_>) -> Option<ColumnData> {
     let &Vectors { function, rows, .. } = call;
-    let wide = match (function, call.operands) {
-        (Function::Negate, [operand]) => rows.map(operand.integers()?.side(), i64::checked_neg)?,
-        (Function::Absolute, [operand]) => rows.map(operand.integers()?.side(), i64::checked_abs)?,
-        (_, [left, right]) => match (left.side::<Int4Kind>(), right.side::<Int4Kind>()) {
-            (Some(left), Some(right)) if call.result.kind == TypeKind::Int4 => {
-                return operator_32(function, left, right, rows).map(ColumnData::Int4);
-            }
-            _ => operator_64(function, left.integers()?.side(), right.integers()?.side(), rows)?,
-        },
-        _ => return None,
-    };
+    if let (Some(left), Some(right), TypeKind::Int4) =
+        (left.side::<Int4Kind>(), right.side::<Int4Kind>(), call.result.kind)
+    {
+        return operator_32(function, left, right, rows).map(ColumnData::Int4);
+    }
+    let wide = operator_64(function, left.integers()?.side(), right.integers()?.side(), rows)?;
     narrowed(wide, call.result.kind, rows)
+}
+
+/// Combines two integers bit by bit, so that the result fits their type.
+pub(crate) fn bitwise(call: &Vectors<'_>, combine: impl Fn(i64, i64) -> i64) -> Option<ColumnData> {
+    let [left, right] = call.operands else { return None };
+    if let (Some(left), Some(right)) = (left.side::<Int4Kind>(), right.side::<Int4Kind>()) {
+        return Some(ColumnData::Int4(zip(left, right, call.rows.count, |a, b| {
+            combine(i64::from(a), i64::from(b)) as i32
+        })));
+    }
+    let wide = zip(left.integers()?.side(), right.integers()?.side(), call.rows.count, combine);
+    narrowed(wide, call.result.kind, call.rows)
+}
+
+/// A function from one integer to another; `None` for other arguments.
+pub(crate) fn map_integers(call: &Vectors<'_>, compute: impl Fn(i64) -> Option<i64>) -> Option<ColumnData> {
+    let [operand] = call.operands else { return None };
+    let wide = call.rows.map(operand.integers()?.side(), compute)?;
+    narrowed(wide, call.result.kind, call.rows)
 }
 
 /// Integers as a vector of an integer type, if they fit.
@@ -96,33 +108,16 @@ pub(super) fn narrowed(wide: Vec<i64>, kind: TypeKind, rows: Rows<'_>) -> Option
     }
 }
 
-/// The kernel of the functions that give `double precision` from the same.
-pub(super) fn floats(call: &Vectors<'_>) -> Option<ColumnData> {
-    let values = match call.operands {
-        [operand] => float_function(call.function, operand.side::<Float8Kind>()?, call.rows),
-        [left, right] => {
-            float_operator(call.function, left.side::<Float8Kind>()?, right.side::<Float8Kind>()?, call.rows)
-        }
-        _ => None,
-    };
-    values.map(ColumnData::Float8)
+/// A function from one `double precision` to another; `None` for other arguments.
+pub(crate) fn map_floats(call: &Vectors<'_>, compute: fn(f64) -> Option<f64>) -> Option<ColumnData> {
+    let [operand] = call.operands else { return None };
+    call.rows.map(operand.side::<Float8Kind>()?, compute).map(ColumnData::Float8)
 }
 
-fn float_function(function: Function, values: Side<'_, f64>, rows: Rows<'_>) -> Option<Vec<f64>> {
-    let compute: fn(f64) -> Option<f64> = match function {
-        Function::Negate => |x| Some(-x),
-        Function::Absolute => |x| Some(x.abs()),
-        Function::Round => |x| Some(x.round_ties_even()),
-        Function::Truncate => |x| Some(x.trunc()),
-        Function::Floor => |x| Some(x.floor()),
-        Function::Ceiling => |x| Some(x.ceil()),
-        Function::SquareRoot => |x| (x >= 0.0).then(|| x.sqrt()),
-        _ => return None,
-    };
-    rows.map(values, compute)
-}
-
-fn float_operator(function: Function, left: Side<'_, f64>, right: Side<'_, f64>, rows: Rows<'_>) -> Option<Vec<f64>> {
+/// An operator on `double precision`.
+pub(super) fn floats(call: &Vectors<'_>, left: &Operand<'_>, right: &Operand<'_>) -> Option<ColumnData> {
+    let &Vectors { function, rows, .. } = call;
+    let (left, right) = (left.side::<Float8Kind>()?, right.side::<Float8Kind>()?);
     let values = match function {
         Function::Add => zip(left, right, rows.count, |a, b| a + b),
         Function::Subtract => zip(left, right, rows.count, |a, b| a - b),
@@ -136,7 +131,7 @@ fn float_operator(function: Function, left: Side<'_, f64>, right: Side<'_, f64>,
             && !rows.is_null(row)
             && check_float(function, left.at(row), right.at(row), value).is_err()
     };
-    if values.iter().enumerate().any(fails) { None } else { Some(values) }
+    if values.iter().enumerate().any(fails) { None } else { Some(ColumnData::Float8(values)) }
 }
 
 /// PostgreSQL's rules for float results: infinite only from infinite operands, 0 only where mathematics says so.

@@ -20,8 +20,8 @@ use crate::{
     sql::expr::function::Function,
 };
 
-/// The kernel of the functions that take a date or a timestamp.
-pub(super) fn call(call: &Vectors<'_>) -> Option<ColumnData> {
+/// A sum or difference with a date or a timestamp.
+pub(super) fn operate(call: &Vectors<'_>) -> Option<ColumnData> {
     match (call.function, call.operands) {
         (Function::Add, [moments, Operand::Constant(Value::Interval(interval))])
         | (Function::Add, [Operand::Constant(Value::Interval(interval)), moments]) => moved(call, moments, interval),
@@ -34,19 +34,18 @@ pub(super) fn call(call: &Vectors<'_>) -> Option<ColumnData> {
             call.rows.each(|row| date_difference(left.at(row), right.at(row)).ok()).map(ColumnData::Int4)
         }
         (Function::Add | Function::Subtract, [dates, days]) => with_days(call, dates, days),
-        (Function::Extract | Function::DatePart, [Operand::Constant(Value::Text(field)), moments]) => {
-            extracted(call, Extraction::named(field)?, moments)
-        }
-        (Function::DateTrunc, [Operand::Constant(Value::Text(unit)), moments]) => {
-            let unit = Truncation::named(unit)?;
-            if let Some(local) = moments.side::<TimestampKind>() {
-                return call.rows.map(local, |micros| unit.timestamp(micros).ok()).map(ColumnData::Timestamp);
-            }
-            let instants = moments.side::<TimestamptzKind>()?;
-            call.rows.map(instants, |micros| unit.timestamptz(micros, call.zone).ok()).map(ColumnData::Timestamptz)
-        }
         _ => None,
     }
+}
+
+pub(crate) fn date_trunc(call: &Vectors<'_>) -> Option<ColumnData> {
+    let [Operand::Constant(Value::Text(unit)), moments] = call.operands else { return None };
+    let unit = Truncation::named(unit)?;
+    if let Some(local) = moments.side::<TimestampKind>() {
+        return call.rows.map(local, |micros| unit.timestamp(micros).ok()).map(ColumnData::Timestamp);
+    }
+    let instants = moments.side::<TimestamptzKind>()?;
+    call.rows.map(instants, |micros| unit.timestamptz(micros, call.zone).ok()).map(ColumnData::Timestamptz)
 }
 
 fn with_days(call: &Vectors<'_>, dates: &Operand<'_>, days: &Operand<'_>) -> Option<ColumnData> {
@@ -67,9 +66,10 @@ fn moved(call: &Vectors<'_>, moments: &Operand<'_>, interval: &Interval) -> Opti
     call.rows.map(instants, |micros| timestamptz_add(micros, interval, call.zone).ok()).map(ColumnData::Timestamptz)
 }
 
-fn extracted(call: &Vectors<'_>, field: Extraction, moments: &Operand<'_>) -> Option<ColumnData> {
-    let Operand::Column(column) = moments else { return None };
-    let is_float = call.function == Function::DatePart;
+/// `extract`, or `date_part` if the result is `double precision`.
+pub(crate) fn extract(call: &Vectors<'_>) -> Option<ColumnData> {
+    let [Operand::Constant(Value::Text(field)), Operand::Column(column)] = call.operands else { return None };
+    let (field, is_float) = (Extraction::named(field)?, call.result.kind == TypeKind::Float8);
     let of_row = |row: usize| match &column.data {
         // Unlike `extract`, `date_part` takes a date for its midnight.
         ColumnData::Date(days) if is_float => field.of_timestamp(date_to_timestamp(days[row]).ok()?),

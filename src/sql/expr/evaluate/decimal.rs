@@ -86,33 +86,19 @@ fn bits(numbers: Side<'_, i64>) -> u32 {
     i64::BITS - all.leading_zeros()
 }
 
-/// The kernel of the functions that give NUMERIC from NUMERIC.
-pub(super) fn call(call: &Vectors<'_>) -> Option<ColumnData> {
-    let (first, rest) = call.operands.split_first()?;
-    let first = Numbers::of(first)?;
-    match rest {
-        [] => unary(call, first, 0),
-        [Operand::Constant(Value::Int4(scale))] => unary(call, first, u8::try_from(*scale).ok()?),
-        [second] => binary(call, first, Numbers::of(second)?),
-        _ => None,
-    }
-}
-
-/// `scale` is the second argument of `round` and `trunc`.
-fn unary(call: &Vectors<'_>, numbers: Numbers<'_>, scale: u8) -> Option<ColumnData> {
-    let compute: fn(Decimal, u8) -> Option<Decimal> = match call.function {
-        Function::Negate => |number, _| Some(Decimal { digits: number.digits.checked_neg()?, ..number }),
-        Function::Absolute => |number, _| Some(Decimal { digits: number.digits.checked_abs()?, ..number }),
-        Function::Round => Decimal::round,
-        Function::Truncate => Decimal::truncate,
-        Function::Floor => |number, _| Some(number.floor()),
-        Function::Ceiling => |number, _| Some(number.ceiling()),
+/// A function from one NUMERIC to another; `None` for other arguments. `compute` also gets the scale that is the second argument
+/// of `round` and `trunc`, or 0.
+pub(crate) fn map_decimals(call: &Vectors<'_>, compute: fn(Decimal, u8) -> Option<Decimal>) -> Option<ColumnData> {
+    let (numbers, scale) = match call.operands {
+        [numbers] => (Numbers::of(numbers)?, 0),
+        [numbers, Operand::Constant(Value::Int4(scale))] => (Numbers::of(numbers)?, u8::try_from(*scale).ok()?),
         _ => return None,
     };
     call.rows.decimals(&|row| compute(numbers.at(row), scale))
 }
 
-fn binary(call: &Vectors<'_>, left: Numbers<'_>, right: Numbers<'_>) -> Option<ColumnData> {
+/// An operator on NUMERIC.
+pub(super) fn operate(call: &Vectors<'_>, left: Numbers<'_>, right: Numbers<'_>) -> Option<ColumnData> {
     if let Some(decimals) = unchecked(call.function, left, right, call.rows.count) {
         return Some(ColumnData::Decimal(decimals));
     }

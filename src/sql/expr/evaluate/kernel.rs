@@ -1,4 +1,4 @@
-//! Which calls have a typed loop, and what those loops share.
+//! Vector kernels: the typed loops that registry entries name with `vectorized`, and what those loops share.
 //!
 //! A kernel raises no error. Where a row would fail, or its data is not of the common form, the kernel gives up and the call
 //! is made row by row, so there is one source of errors and of special cases.
@@ -6,7 +6,6 @@
 use super::{
     arithmetic, datetime, decimal,
     operand::{Operand, Side, either_null},
-    text,
 };
 use crate::{
     base::{
@@ -18,8 +17,18 @@ use crate::{
     sql::expr::function::Function,
 };
 
+pub(crate) use super::{
+    arithmetic::{bitwise, map_floats, map_integers},
+    datetime::{date_trunc, extract},
+    decimal::map_decimals,
+    text::{change_case, left, length, like, octet_length, position, right, split_part, starts_with, substring, trim},
+};
+
+/// Computes a function for all rows of a batch, or gives up.
+pub(crate) type VectorKernel = fn(&Vectors<'_>) -> Option<ColumnData>;
+
 /// A call of a strict function for all rows of a batch. No operand is the constant NULL.
-pub(super) struct Vectors<'a> {
+pub(crate) struct Vectors<'a> {
     pub function: Function,
     pub operands: &'a [Operand<'a>],
     pub types: &'a [DataType],
@@ -37,21 +46,27 @@ pub(super) fn run(
     count: usize,
     zone: &Zone,
 ) -> Option<Column> {
-    let kernel: fn(&Vectors<'_>) -> Option<ColumnData> = match (function, result.kind) {
-        _ if result.array || types.iter().any(|data_type| data_type.array) => return None,
-        (Function::Registered(_), _) => return None,
-        _ if types.iter().any(|data_type| is_point_in_time(data_type.kind)) => datetime::call,
-        _ if types.first()?.kind.is_textual() => text::call,
-        (_, TypeKind::Numeric) => decimal::call,
-        (_, TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8) => arithmetic::integers,
-        (_, TypeKind::Float8) => arithmetic::floats,
-        _ => return None,
-    };
+    let kernel = function.implementation().vector?;
+    if result.array || types.iter().any(|data_type| data_type.array) {
+        return None;
+    }
     let nulls =
         operands.iter().fold(None, |nulls: Option<Bitmap>, operand| either_null(nulls.as_ref(), operand.nulls()));
     let data =
         kernel(&Vectors { function, operands, types, result, rows: Rows { count, nulls: nulls.as_ref() }, zone })?;
     Some(Column { data, nulls })
+}
+
+/// The kernel of `+`, `-`, `*`, `/` and `%`.
+pub(crate) fn operate(call: &Vectors<'_>) -> Option<ColumnData> {
+    let [left, right] = call.operands else { return None };
+    match call.result.kind {
+        _ if call.types.iter().any(|data_type| is_point_in_time(data_type.kind)) => datetime::operate(call),
+        TypeKind::Numeric => decimal::operate(call, decimal::Numbers::of(left)?, decimal::Numbers::of(right)?),
+        TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8 => arithmetic::integers(call, left, right),
+        TypeKind::Float8 => arithmetic::floats(call, left, right),
+        _ => None,
+    }
 }
 
 fn is_point_in_time(kind: TypeKind) -> bool {
@@ -60,7 +75,7 @@ fn is_point_in_time(kind: TypeKind) -> bool {
 
 /// The rows of a batch, for loops that must not look at the data under a NULL.
 #[derive(Clone, Copy)]
-pub(super) struct Rows<'a> {
+pub(crate) struct Rows<'a> {
     pub count: usize,
     pub nulls: Option<&'a Bitmap>,
 }

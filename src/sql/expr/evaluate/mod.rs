@@ -20,7 +20,7 @@ mod decimal;
 pub(crate) mod elements;
 mod fold;
 mod in_list;
-mod kernel;
+pub(crate) mod kernel;
 pub mod like;
 mod logic;
 mod meter;

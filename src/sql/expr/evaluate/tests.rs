@@ -17,12 +17,12 @@ use crate::{
         convert::convert,
         function::Function as F,
         functions::{self, Call, Scratch},
-        registry::{Kind, numbered},
-        resolve::Slot,
+        registry::{self, Entry, Kind, numbered},
+        resolve::{Signature, Slot},
         testing,
     },
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 const KINDS: [K; 12] = [
     K::Bool,
@@ -39,41 +39,8 @@ const KINDS: [K; 12] = [
     K::Timestamptz,
 ];
 
-const FUNCTIONS: [F; 33] = [
-    F::Add,
-    F::Subtract,
-    F::Multiply,
-    F::Divide,
-    F::Remainder,
-    F::Modulo,
-    F::Negate,
-    F::Absolute,
-    F::BitAnd,
-    F::BitOr,
-    F::Round,
-    F::Truncate,
-    F::Floor,
-    F::Ceiling,
-    F::Concatenate,
-    F::Like,
-    F::NotLike,
-    F::InsensitiveLike,
-    F::StartsWith,
-    F::Length,
-    F::OctetLength,
-    F::Lower,
-    F::Upper,
-    F::Substring,
-    F::TrimBoth,
-    F::TrimLeft,
-    F::TrimRight,
-    F::Position,
-    F::Left,
-    F::Right,
-    F::Extract,
-    F::DatePart,
-    F::DateTrunc,
-];
+/// Their scalar kernels take long for extreme values of NUMERIC, which their vector kernels do not take.
+const SLOW_ON_NUMERIC: [&str; 3] = ["SquareRoot", "Exponential", "NaturalLogarithm"];
 
 const COMPARISONS: [Comparison; 8] = [
     Comparison::Equal,
@@ -151,6 +118,17 @@ fn negated(value: Value, negated: bool) -> Value {
     if let Value::Bool(truth) = value { Value::Bool(truth != negated) } else { value }
 }
 
+/// The signatures of all entries that have a vector kernel.
+fn vectorized() -> impl Iterator<Item = Signature<F>> {
+    let single = registry::entries().map(|entry| entry.signature(F::Registered(entry)));
+    let all = numbered(Kind::Scalar).chain(numbered(Kind::Operator)).copied().chain(single);
+    all.filter(|signature| signature.function.implementation().vector.is_some())
+}
+
+fn name_of(function: F) -> &'static str {
+    function.implementation().signature.name
+}
+
 /// Makes expressions and rows. The batch has two columns of each of [`KINDS`].
 struct Maker {
     random: Generator,
@@ -169,10 +147,11 @@ impl Maker {
         };
         let is_made = |data_type: &DataType| KINDS.contains(&data_type.kind) || data_type.kind == K::Interval;
         let mut calls = Vec::new();
-        for signature in numbered(Kind::Scalar).chain(numbered(Kind::Operator)) {
+        for signature in vectorized().chain(F::Concatenate.overloads()) {
             let arguments: Option<Vec<DataType>> = signature.arguments.iter().map(exact).collect();
             let (Some(arguments), Some(result)) = (arguments, exact(&signature.result)) else { continue };
-            if FUNCTIONS.contains(&signature.function) && arguments.iter().all(is_made) {
+            let is_slow = result.kind == K::Numeric && SLOW_ON_NUMERIC.contains(&name_of(signature.function));
+            if !is_slow && arguments.iter().all(is_made) {
                 let counts = arguments.len() - signature.optional..=arguments.len();
                 calls.extend(counts.map(|count| (signature.function, arguments[..count].to_vec(), result)));
             }
@@ -312,9 +291,12 @@ impl Maker {
             return self.leaf(kind);
         }
         let chosen = self.one_of(&fitting);
-        let (function, types, data_type) = self.calls[chosen].clone();
-        let argument = |(position, argument): (usize, &DataType)| match (function, position) {
-            (F::Extract | F::DatePart | F::DateTrunc, 0) => {
+        self.call_of(self.calls[chosen].clone(), depth)
+    }
+
+    fn call_of(&mut self, (function, types, data_type): (F, Vec<DataType>, DataType), depth: usize) -> Expr {
+        let argument = |(position, argument): (usize, &DataType)| match (name_of(function), position) {
+            ("Extract" | "DatePart" | "DateTrunc", 0) => {
                 Expr::Literal { value: Value::text(self.one_of(&FIELDS)), data_type: *argument }
             }
             (_, 1..) if self.random.below(2) == 0 => self.literal(argument.kind),
@@ -378,6 +360,52 @@ fn vectors_give_what_single_rows_give() {
             }
         }
     }
+}
+
+/// Whether a call's vector kernel gives what its scalar kernel gives; `None` if it gives up. The arguments are leaves.
+fn kernels_agree(call: &Expr, batch: &Batch, context: &Context) -> Option<bool> {
+    let Expr::Call { function, arguments, data_type } = call else { panic!("{call:?} is no call") };
+    let operand = |argument: &Expr| match argument {
+        Expr::Column { position, .. } => Operand::Column(Cow::Borrowed(&batch.columns[*position])),
+        literal => Operand::Constant(interpret(literal, &[], context).unwrap()),
+    };
+    let operands: Vec<Operand> = arguments.iter().map(operand).collect();
+    let types: Vec<DataType> = arguments.iter().map(Expr::data_type).collect();
+    let column = kernel::run(*function, &operands, &types, *data_type, batch.rows, context.zone())?;
+    let scalar = |row: usize| interpret(call, &batch.row(row), context);
+    Some((0..batch.rows).all(|row| format!("{:?}", scalar(row)) == format!("Ok({:?})", column.value(row))))
+}
+
+#[test]
+fn every_vector_kernel_agrees_with_its_scalar_kernel() {
+    let (mut maker, context) = (Maker::new(1), Context::default());
+    let mut unproven: Vec<F> = vectorized().map(|signature| signature.function).collect();
+    assert!(vectorized().all(|signature| signature.strict), "the evaluator ignores the kernels of other functions");
+    for _ in 0..300 {
+        maker.extreme = maker.one_of(&[usize::MAX, usize::MAX, 4]);
+        let batch = maker.batch(3);
+        for signature in maker.calls.clone() {
+            let function = signature.0;
+            let call = maker.call_of(signature, 0);
+            if let Some(agree) = kernels_agree(&call, &batch, &context) {
+                assert!(agree, "{call:?} over {batch:?}");
+                unproven.retain(|other| *other != function);
+            }
+        }
+    }
+    assert!(unproven.is_empty(), "these kernels gave up on every batch: {unproven:?}");
+}
+
+#[test]
+fn the_comparison_notices_a_wrong_vector_kernel() {
+    static WRONG: Entry = registry::internal("identity", |_, arguments| Ok(arguments[0].clone()))
+        .vectorized(|call| kernel::map_integers(call, i64::checked_abs));
+    let (data_type, context) = (DataType::of(K::Int4), Context::default());
+    let arguments = vec![Expr::Column { position: 0, data_type }];
+    let call = Expr::Call { function: F::of(&WRONG), arguments, data_type };
+    let batch = |number: i32| Batch::from_columns(vec![Column::constant(data_type, &Value::Int4(number), 2)]);
+    assert_eq!([1, -1, i32::MIN].map(|it| kernels_agree(&call, &batch(it), &context)), [Some(true), Some(false), None]);
+    assert_eq!(evaluate(&call, &batch(-1), &context).unwrap().value(0), Value::Int4(1), "the evaluator uses it");
 }
 
 #[test]

@@ -10,81 +10,100 @@ use crate::{
     sql::expr::{function::Function, functions::strings::has_locale},
 };
 
-/// The kernel of the functions that take a column of text, and constants after it.
-pub(super) fn call(call: &Vectors<'_>) -> Option<ColumnData> {
+/// The first operand if it is a column of text, and the others.
+fn text_and_rest<'a>(call: &Vectors<'a>) -> Option<(&'a Strings, &'a [Operand<'a>])> {
     let [Operand::Column(column), rest @ ..] = call.operands else { return None };
     let ColumnData::Text(strings) = &column.data else { return None };
-    match rest {
-        [] => unary(call, strings),
-        [Operand::Constant(Value::Text(text))] => with_text(call.function, strings, text),
-        [Operand::Constant(Value::Int4(number))] => with_number(call.function, strings, *number),
-        [Operand::Constant(Value::Int4(start)), Operand::Constant(Value::Int4(count @ 0..))]
-            if call.function == Function::Substring =>
-        {
-            Some(substring(strings, *start, i64::from(*start) + i64::from(*count)))
-        }
-        _ => None,
+    call.types.first()?.kind.is_textual().then_some((strings, rest))
+}
+
+pub(crate) fn length(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, _) = text_and_rest(call)?;
+    Some(match call.types[0].kind {
+        TypeKind::Bpchar => counts(strings, |text| characters(trim_blanks(text))),
+        _ if strings.bytes.is_ascii() => counts(strings, <[u8]>::len),
+        _ => counts(strings, characters),
+    })
+}
+
+pub(crate) fn octet_length(call: &Vectors<'_>) -> Option<ColumnData> {
+    Some(counts(text_and_rest(call)?.0, <[u8]>::len))
+}
+
+/// Only ASCII letters have a case in the C collation, so lengths stay.
+pub(crate) fn change_case(call: &Vectors<'_>, change: fn(&[u8]) -> Vec<u8>) -> Option<ColumnData> {
+    let (strings, _) = text_and_rest(call).filter(|_| !has_locale(call.result))?;
+    Some(ColumnData::Text(Strings { ends: strings.ends.clone(), bytes: change(&strings.bytes) }))
+}
+
+/// Removes blanks at the start, at the end, or both.
+pub(crate) fn trim(call: &Vectors<'_>, start: bool, end: bool) -> Option<ColumnData> {
+    let (strings, []) = text_and_rest(call)? else { return None };
+    Some(parts(strings, |text| {
+        let text = if start { trim_leading_blanks(text) } else { text };
+        if end { trim_blanks(text) } else { text }
+    }))
+}
+
+/// LIKE, ILIKE and their negations.
+pub(crate) fn like(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Text(pattern))]) = text_and_rest(call)? else { return None };
+    let insensitive = matches!(call.function, Function::InsensitiveLike | Function::NotInsensitiveLike);
+    let mut matches = Pattern::new(pattern, Some('\\'), insensitive).ok()?.matches_each(strings);
+    if matches!(call.function, Function::NotLike | Function::NotInsensitiveLike) {
+        matches.iter_mut().for_each(|found| *found = !*found);
     }
+    Some(ColumnData::Bool(matches))
 }
 
-fn unary(call: &Vectors<'_>, strings: &Strings) -> Option<ColumnData> {
-    Some(match call.function {
-        Function::Length if call.types[0].kind == TypeKind::Bpchar => {
-            counts(strings, |text| characters(trim_blanks(text)))
-        }
-        Function::Length if !strings.bytes.is_ascii() => counts(strings, characters),
-        Function::Length | Function::OctetLength => counts(strings, <[u8]>::len),
-        Function::Lower | Function::Upper if has_locale(call.result) => return None,
-        // Only ASCII letters have a case in the C collation, so lengths stay.
-        Function::Lower => {
-            ColumnData::Text(Strings { ends: strings.ends.clone(), bytes: strings.bytes.to_ascii_lowercase() })
-        }
-        Function::Upper => {
-            ColumnData::Text(Strings { ends: strings.ends.clone(), bytes: strings.bytes.to_ascii_uppercase() })
-        }
-        Function::TrimBoth => parts(strings, |text| trim_blanks(trim_leading_blanks(text))),
-        Function::TrimLeft => parts(strings, trim_leading_blanks),
-        Function::TrimRight => parts(strings, trim_blanks),
-        _ => return None,
-    })
+pub(crate) fn starts_with(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Text(prefix))]) = text_and_rest(call)? else { return None };
+    Some(ColumnData::Bool(strings.iter_bytes().map(|text| text.starts_with(prefix.as_bytes())).collect()))
 }
 
-fn with_text(function: Function, strings: &Strings, other: &str) -> Option<ColumnData> {
-    Some(match function {
-        Function::Like | Function::NotLike | Function::InsensitiveLike | Function::NotInsensitiveLike => {
-            let insensitive = matches!(function, Function::InsensitiveLike | Function::NotInsensitiveLike);
-            let mut matches = Pattern::new(other, Some('\\'), insensitive).ok()?.matches_each(strings);
-            if matches!(function, Function::NotLike | Function::NotInsensitiveLike) {
-                matches.iter_mut().for_each(|found| *found = !*found);
-            }
-            ColumnData::Bool(matches)
-        }
-        Function::StartsWith => {
-            ColumnData::Bool(strings.iter_bytes().map(|text| text.starts_with(other.as_bytes())).collect())
-        }
-        Function::Position => {
-            let finder = memchr::memmem::Finder::new(other.as_bytes());
-            counts(strings, |text| finder.find(text).map_or(0, |at| characters(&text[..at]) + 1))
-        }
-        _ => return None,
-    })
+pub(crate) fn position(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Text(part))]) = text_and_rest(call)? else { return None };
+    let finder = memchr::memmem::Finder::new(part.as_bytes());
+    Some(counts(strings, |text| finder.find(text).map_or(0, |at| characters(&text[..at]) + 1)))
 }
 
-fn with_number(function: Function, strings: &Strings, number: i32) -> Option<ColumnData> {
-    let size = number.unsigned_abs() as usize;
-    let from_end = |text: &[u8]| byte_of(text, characters(text).saturating_sub(size));
-    Some(match (function, number < 0) {
-        (Function::Substring, _) => substring(strings, number, i64::MAX),
-        (Function::Left, false) => parts(strings, |text| &text[..byte_of(text, size)]),
-        (Function::Left, true) => parts(strings, |text| &text[..from_end(text)]),
-        (Function::Right, false) => parts(strings, |text| &text[from_end(text)..]),
-        (Function::Right, true) => parts(strings, |text| &text[byte_of(text, size)..]),
+/// For a delimiter of one byte, and parts that are counted from the left.
+pub(crate) fn split_part(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, rest) = text_and_rest(call)?;
+    let [Operand::Constant(Value::Text(delimiter)), Operand::Constant(Value::Int4(number @ 1..))] = rest else {
+        return None;
+    };
+    let [delimiter] = delimiter.as_bytes() else { return None };
+    Some(parts(strings, |text| text.split(|byte| byte == delimiter).nth(*number as usize - 1).unwrap_or_default()))
+}
+
+pub(crate) fn left(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Int4(count))]) = text_and_rest(call)? else { return None };
+    Some(parts(strings, |text| &text[..boundary(text, count.unsigned_abs() as usize, *count < 0)]))
+}
+
+pub(crate) fn right(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Int4(count))]) = text_and_rest(call)? else { return None };
+    Some(parts(strings, |text| &text[boundary(text, count.unsigned_abs() as usize, *count >= 0)..]))
+}
+
+/// The byte that is `count` characters from the start, or from the end.
+fn boundary(text: &[u8], count: usize, from_end: bool) -> usize {
+    byte_of(text, if from_end { characters(text).saturating_sub(count) } else { count })
+}
+
+pub(crate) fn substring(call: &Vectors<'_>) -> Option<ColumnData> {
+    let (strings, [Operand::Constant(Value::Int4(start)), rest @ ..]) = text_and_rest(call)? else { return None };
+    let end = match rest {
+        [] => i64::MAX,
+        [Operand::Constant(Value::Int4(count @ 0..))] => i64::from(*start) + i64::from(*count),
         _ => return None,
-    })
+    };
+    Some(between(strings, *start, end))
 }
 
 /// The characters from number `start` up to number `end`, counted from 1.
-fn substring(strings: &Strings, start: i32, end: i64) -> ColumnData {
+fn between(strings: &Strings, start: i32, end: i64) -> ColumnData {
     let first = i64::from(start.max(1));
     let (skip, take) = ((first - 1) as usize, (end.max(first) - first) as usize);
     let is_ascii = strings.bytes.is_ascii();

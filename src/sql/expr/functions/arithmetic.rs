@@ -1,9 +1,9 @@
-//! Arithmetic and bitwise operators on single values. Their vector kernels are in [`mod@crate::sql::expr::evaluate`].
+//! Arithmetic and bitwise operators.
 
 use super::{Call, datetime_operators, integer, mismatch};
 use crate::{
     base::{
-        numeric::Numeric,
+        numeric::{Decimal, Numeric},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -11,7 +11,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         convert::to_numeric,
-        evaluate::{check_float, out_of_range, whole_values},
+        evaluate::{check_float, kernel, out_of_range, whole_values},
         function::Function as F,
         kinds::{DATE, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NUMERIC, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ},
         registry::{Entry, overload, overloaded, symbol},
@@ -54,7 +54,8 @@ pub(crate) static ADD: Entry = overloaded(
         symbol(30, "+", &[INTERVAL, INTERVAL], INTERVAL),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static SUBTRACT: Entry = overloaded(
     "Subtract",
@@ -86,7 +87,8 @@ pub(crate) static SUBTRACT: Entry = overloaded(
         symbol(61, "-", &[INTERVAL, INTERVAL], INTERVAL),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static MULTIPLY: Entry = overloaded(
     "Multiply",
@@ -109,7 +111,8 @@ pub(crate) static MULTIPLY: Entry = overloaded(
         symbol(84, "*", &[FLOAT8, INTERVAL], INTERVAL),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static DIVIDE: Entry = overloaded(
     "Divide",
@@ -131,7 +134,8 @@ pub(crate) static DIVIDE: Entry = overloaded(
         symbol(99, "/", &[INTERVAL, FLOAT8], INTERVAL),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static REMAINDER: Entry = overloaded(
     "Remainder",
@@ -142,7 +146,8 @@ pub(crate) static REMAINDER: Entry = overloaded(
         symbol(103, "%", &[NUMERIC, NUMERIC], NUMERIC),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static MODULO: Entry = overloaded(
     "Modulo",
@@ -153,7 +158,8 @@ pub(crate) static MODULO: Entry = overloaded(
         overload(21, "mod", &[NUMERIC, NUMERIC], NUMERIC),
     ],
     operate,
-);
+)
+.vectorized(kernel::operate);
 
 pub(crate) static NEGATE: Entry = overloaded(
     "Negate",
@@ -167,48 +173,57 @@ pub(crate) static NEGATE: Entry = overloaded(
         symbol(68, "-", &[INTERVAL], INTERVAL),
     ],
     operate,
-);
-
-pub(crate) static ABSOLUTE: Entry = overloaded(
-    "Absolute",
-    &[
-        overload(0, "abs", &[INT2], INT2),
-        overload(1, "abs", &[INT4], INT4),
-        overload(2, "abs", &[INT8], INT8),
-        overload(3, "abs", &[FLOAT4], FLOAT4),
-        overload(4, "abs", &[FLOAT8], FLOAT8),
-        overload(5, "abs", &[NUMERIC], NUMERIC),
-        symbol(108, "@", &[INT2], INT2),
-        symbol(109, "@", &[INT4], INT4),
-        symbol(110, "@", &[INT8], INT8),
-        symbol(111, "@", &[FLOAT4], FLOAT4),
-        symbol(112, "@", &[FLOAT8], FLOAT8),
-        symbol(113, "@", &[NUMERIC], NUMERIC),
-    ],
-    |call, arguments| absolute(&arguments[0], call.result)?.ok_or_else(|| mismatch(call)),
-);
-
-pub(crate) static BIT_AND: Entry = overloaded(
-    "BitAnd",
-    &[
-        symbol(114, "&", &[INT2, INT2], INT2),
-        symbol(115, "&", &[INT4, INT4], INT4),
-        symbol(116, "&", &[INT8, INT8], INT8),
-    ],
-    |call, arguments| narrow(integer(arguments, 0)? & integer(arguments, 1)?, call.result),
-);
-
-pub(crate) static BIT_OR: Entry = overloaded(
-    "BitOr",
-    &[
-        symbol(117, "|", &[INT2, INT2], INT2),
-        symbol(118, "|", &[INT4, INT4], INT4),
-        symbol(119, "|", &[INT8, INT8], INT8),
-    ],
-    |call, arguments| narrow(integer(arguments, 0)? | integer(arguments, 1)?, call.result),
-);
+)
+.vectorized(|call| {
+    kernel::map_integers(call, i64::checked_neg)
+        .or_else(|| kernel::map_floats(call, |x| Some(-x)))
+        .or_else(|| kernel::map_decimals(call, |x, _| Some(Decimal { digits: x.digits.checked_neg()?, ..x })))
+});
 
 pub(crate) const ENTRIES: &[Entry] = &[
+    overloaded(
+        "Absolute",
+        &[
+            overload(0, "abs", &[INT2], INT2),
+            overload(1, "abs", &[INT4], INT4),
+            overload(2, "abs", &[INT8], INT8),
+            overload(3, "abs", &[FLOAT4], FLOAT4),
+            overload(4, "abs", &[FLOAT8], FLOAT8),
+            overload(5, "abs", &[NUMERIC], NUMERIC),
+            symbol(108, "@", &[INT2], INT2),
+            symbol(109, "@", &[INT4], INT4),
+            symbol(110, "@", &[INT8], INT8),
+            symbol(111, "@", &[FLOAT4], FLOAT4),
+            symbol(112, "@", &[FLOAT8], FLOAT8),
+            symbol(113, "@", &[NUMERIC], NUMERIC),
+        ],
+        |call, arguments| absolute(&arguments[0], call.result)?.ok_or_else(|| mismatch(call)),
+    )
+    .vectorized(|call| {
+        kernel::map_integers(call, i64::checked_abs)
+            .or_else(|| kernel::map_floats(call, |x| Some(x.abs())))
+            .or_else(|| kernel::map_decimals(call, |x, _| Some(Decimal { digits: x.digits.checked_abs()?, ..x })))
+    }),
+    overloaded(
+        "BitAnd",
+        &[
+            symbol(114, "&", &[INT2, INT2], INT2),
+            symbol(115, "&", &[INT4, INT4], INT4),
+            symbol(116, "&", &[INT8, INT8], INT8),
+        ],
+        |call, arguments| narrow(integer(arguments, 0)? & integer(arguments, 1)?, call.result),
+    )
+    .vectorized(|call| kernel::bitwise(call, |a, b| a & b)),
+    overloaded(
+        "BitOr",
+        &[
+            symbol(117, "|", &[INT2, INT2], INT2),
+            symbol(118, "|", &[INT4, INT4], INT4),
+            symbol(119, "|", &[INT8, INT8], INT8),
+        ],
+        |call, arguments| narrow(integer(arguments, 0)? | integer(arguments, 1)?, call.result),
+    )
+    .vectorized(|call| kernel::bitwise(call, |a, b| a | b)),
     // Unary plus.
     overloaded(
         "Identity",
@@ -230,12 +245,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
             symbol(122, "#", &[INT8, INT8], INT8),
         ],
         |call, arguments| narrow(integer(arguments, 0)? ^ integer(arguments, 1)?, call.result),
-    ),
+    )
+    .vectorized(|call| kernel::bitwise(call, |a, b| a ^ b)),
     overloaded(
         "BitNot",
         &[symbol(123, "~", &[INT2], INT2), symbol(124, "~", &[INT4], INT4), symbol(125, "~", &[INT8], INT8)],
         |call, arguments| narrow(!integer(arguments, 0)?, call.result),
-    ),
+    )
+    .vectorized(|call| kernel::map_integers(call, |x| Some(!x))),
     overloaded(
         "ShiftLeft",
         &[

@@ -17,6 +17,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         convert::to_numeric,
+        evaluate::kernel,
         kinds::{
             BOOL, DATE, FLOAT4, FLOAT8, INT4, INT8, INTERVAL, NUMERIC, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
         },
@@ -24,49 +25,49 @@ use crate::{
     },
 };
 
-/// extract(field FROM x): numeric.
-pub(crate) static EXTRACT: Entry = overloaded(
-    "Extract",
-    &[
-        overload(165, "extract", &[TEXT, DATE], NUMERIC),
-        overload(166, "extract", &[TEXT, TIME], NUMERIC),
-        overload(167, "extract", &[TEXT, TIMETZ], NUMERIC),
-        overload(168, "extract", &[TEXT, TIMESTAMP], NUMERIC),
-        overload(169, "extract", &[TEXT, TIMESTAMPTZ], NUMERIC).stable(),
-        overload(170, "extract", &[TEXT, INTERVAL], NUMERIC),
-    ],
-    |call, arguments| {
-        let part = extract::extract(text(arguments, 0)?, &arguments[1], call.context.zone())?;
-        Ok(part.map_or(Value::Null, Value::Numeric))
-    },
-);
-
-/// date_part(field, x): float8.
-pub(crate) static DATE_PART: Entry = overloaded(
-    "DatePart",
-    &[
-        overload(171, "date_part", &[TEXT, DATE], FLOAT8),
-        overload(172, "date_part", &[TEXT, TIME], FLOAT8),
-        overload(173, "date_part", &[TEXT, TIMETZ], FLOAT8),
-        overload(174, "date_part", &[TEXT, TIMESTAMP], FLOAT8),
-        overload(175, "date_part", &[TEXT, TIMESTAMPTZ], FLOAT8).stable(),
-        overload(176, "date_part", &[TEXT, INTERVAL], FLOAT8),
-    ],
-    date_part,
-);
-
-pub(crate) static DATE_TRUNC: Entry = overloaded(
-    "DateTrunc",
-    &[
-        overload(177, "date_trunc", &[TEXT, TIMESTAMP], TIMESTAMP),
-        overload(178, "date_trunc", &[TEXT, TIMESTAMPTZ], TIMESTAMPTZ).stable(),
-        overload(179, "date_trunc", &[TEXT, TIMESTAMPTZ, TEXT], TIMESTAMPTZ).stable(),
-        overload(180, "date_trunc", &[TEXT, INTERVAL], INTERVAL),
-    ],
-    date_trunc,
-);
-
 pub(crate) const ENTRIES: &[Entry] = &[
+    // extract(field FROM x): numeric.
+    overloaded(
+        "Extract",
+        &[
+            overload(165, "extract", &[TEXT, DATE], NUMERIC),
+            overload(166, "extract", &[TEXT, TIME], NUMERIC),
+            overload(167, "extract", &[TEXT, TIMETZ], NUMERIC),
+            overload(168, "extract", &[TEXT, TIMESTAMP], NUMERIC),
+            overload(169, "extract", &[TEXT, TIMESTAMPTZ], NUMERIC).stable(),
+            overload(170, "extract", &[TEXT, INTERVAL], NUMERIC),
+        ],
+        |call, arguments| {
+            let part = extract::extract(text(arguments, 0)?, &arguments[1], call.context.zone())?;
+            Ok(part.map_or(Value::Null, Value::Numeric))
+        },
+    )
+    .vectorized(kernel::extract),
+    // date_part(field, x): float8.
+    overloaded(
+        "DatePart",
+        &[
+            overload(171, "date_part", &[TEXT, DATE], FLOAT8),
+            overload(172, "date_part", &[TEXT, TIME], FLOAT8),
+            overload(173, "date_part", &[TEXT, TIMETZ], FLOAT8),
+            overload(174, "date_part", &[TEXT, TIMESTAMP], FLOAT8),
+            overload(175, "date_part", &[TEXT, TIMESTAMPTZ], FLOAT8).stable(),
+            overload(176, "date_part", &[TEXT, INTERVAL], FLOAT8),
+        ],
+        date_part,
+    )
+    .vectorized(kernel::extract),
+    overloaded(
+        "DateTrunc",
+        &[
+            overload(177, "date_trunc", &[TEXT, TIMESTAMP], TIMESTAMP),
+            overload(178, "date_trunc", &[TEXT, TIMESTAMPTZ], TIMESTAMPTZ).stable(),
+            overload(179, "date_trunc", &[TEXT, TIMESTAMPTZ, TEXT], TIMESTAMPTZ).stable(),
+            overload(180, "date_trunc", &[TEXT, INTERVAL], INTERVAL),
+        ],
+        date_trunc,
+    )
+    .vectorized(kernel::date_trunc),
     overloaded(
         "Now",
         &[

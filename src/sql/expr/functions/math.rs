@@ -7,66 +7,19 @@ use super::{
 };
 use crate::{
     base::{
-        numeric::{Numeric, arithmetic::factorial},
+        numeric::{Decimal, Numeric, arithmetic::factorial},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
     },
     error::{Error, Result},
     sql::expr::{
-        evaluate::{float_overflow, float_underflow, out_of_range},
+        evaluate::{float_overflow, float_underflow, kernel, out_of_range},
         kinds::{COMPATIBLE, FLOAT8, INT4, INT8, NUMERIC},
         registry::{Entry, overload, overloaded, symbol},
     },
 };
 use std::{cmp::Ordering, ops::RangeInclusive};
-
-pub(crate) static CEILING: Entry = overloaded(
-    "Ceiling",
-    &[
-        overload(6, "ceil", &[FLOAT8], FLOAT8),
-        overload(7, "ceil", &[NUMERIC], NUMERIC),
-        overload(8, "ceiling", &[FLOAT8], FLOAT8),
-        overload(9, "ceiling", &[NUMERIC], NUMERIC),
-    ],
-    |_, arguments| on_number(arguments, Numeric::ceiling, |x| Ok(x.ceil())),
-);
-
-pub(crate) static FLOOR: Entry = overloaded(
-    "Floor",
-    &[overload(10, "floor", &[FLOAT8], FLOAT8), overload(11, "floor", &[NUMERIC], NUMERIC)],
-    |_, arguments| on_number(arguments, Numeric::floor, |x| Ok(x.floor())),
-);
-
-pub(crate) static ROUND: Entry = overloaded(
-    "Round",
-    &[
-        overload(12, "round", &[FLOAT8], FLOAT8),
-        overload(13, "round", &[NUMERIC], NUMERIC),
-        overload(14, "round", &[NUMERIC, INT4], NUMERIC),
-    ],
-    |_, arguments| on_number(arguments, |number| number.round(wanted_scale(arguments)), |x| Ok(x.round_ties_even())),
-);
-
-pub(crate) static TRUNCATE: Entry = overloaded(
-    "Truncate",
-    &[
-        overload(15, "trunc", &[FLOAT8], FLOAT8),
-        overload(16, "trunc", &[NUMERIC], NUMERIC),
-        overload(17, "trunc", &[NUMERIC, INT4], NUMERIC),
-    ],
-    |_, arguments| on_number(arguments, |number| number.truncate(wanted_scale(arguments)), |x| Ok(x.trunc())),
-);
-
-pub(crate) static SQUARE_ROOT: Entry = overloaded(
-    "SquareRoot",
-    &[
-        overload(27, "sqrt", &[FLOAT8], FLOAT8),
-        overload(28, "sqrt", &[NUMERIC], NUMERIC),
-        symbol(106, "|/", &[FLOAT8], FLOAT8),
-    ],
-    |_, arguments| on_number(arguments, Numeric::square_root, square_root),
-);
 
 pub(crate) const GREATEST: Entry = overloaded(
     "Greatest",
@@ -81,6 +34,63 @@ pub(crate) const LEAST: Entry = overloaded(
 );
 
 pub(crate) const ENTRIES: &[Entry] = &[
+    overloaded(
+        "Ceiling",
+        &[
+            overload(6, "ceil", &[FLOAT8], FLOAT8),
+            overload(7, "ceil", &[NUMERIC], NUMERIC),
+            overload(8, "ceiling", &[FLOAT8], FLOAT8),
+            overload(9, "ceiling", &[NUMERIC], NUMERIC),
+        ],
+        |_, arguments| on_number(arguments, Numeric::ceiling, |x| Ok(x.ceil())),
+    )
+    .vectorized(|call| {
+        kernel::map_floats(call, |x| Some(x.ceil())).or_else(|| kernel::map_decimals(call, |x, _| Some(x.ceiling())))
+    }),
+    overloaded(
+        "Floor",
+        &[overload(10, "floor", &[FLOAT8], FLOAT8), overload(11, "floor", &[NUMERIC], NUMERIC)],
+        |_, arguments| on_number(arguments, Numeric::floor, |x| Ok(x.floor())),
+    )
+    .vectorized(|call| {
+        kernel::map_floats(call, |x| Some(x.floor())).or_else(|| kernel::map_decimals(call, |x, _| Some(x.floor())))
+    }),
+    overloaded(
+        "Round",
+        &[
+            overload(12, "round", &[FLOAT8], FLOAT8),
+            overload(13, "round", &[NUMERIC], NUMERIC),
+            overload(14, "round", &[NUMERIC, INT4], NUMERIC),
+        ],
+        |_, arguments| {
+            on_number(arguments, |number| number.round(wanted_scale(arguments)), |x| Ok(x.round_ties_even()))
+        },
+    )
+    .vectorized(|call| {
+        kernel::map_floats(call, |x| Some(x.round_ties_even())).or_else(|| kernel::map_decimals(call, Decimal::round))
+    }),
+    overloaded(
+        "Truncate",
+        &[
+            overload(15, "trunc", &[FLOAT8], FLOAT8),
+            overload(16, "trunc", &[NUMERIC], NUMERIC),
+            overload(17, "trunc", &[NUMERIC, INT4], NUMERIC),
+        ],
+        |_, arguments| on_number(arguments, |number| number.truncate(wanted_scale(arguments)), |x| Ok(x.trunc())),
+    )
+    .vectorized(|call| {
+        kernel::map_floats(call, |x| Some(x.trunc())).or_else(|| kernel::map_decimals(call, Decimal::truncate))
+    }),
+    overloaded(
+        "SquareRoot",
+        &[
+            overload(27, "sqrt", &[FLOAT8], FLOAT8),
+            overload(28, "sqrt", &[NUMERIC], NUMERIC),
+            symbol(106, "|/", &[FLOAT8], FLOAT8),
+        ],
+        |_, arguments| on_number(arguments, Numeric::square_root, square_root),
+    )
+    .vectorized(|call| kernel::map_floats(call, |x| square_root(x).ok())),
     GREATEST,
     LEAST,
     overloaded("IntegerDivide", &[overload(22, "div", &[NUMERIC, NUMERIC], NUMERIC)], |_, arguments| {
@@ -109,12 +119,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
         "Exponential",
         &[overload(30, "exp", &[FLOAT8], FLOAT8), overload(31, "exp", &[NUMERIC], NUMERIC)],
         |_, arguments| on_number(arguments, Numeric::exponential, exponential),
-    ),
+    )
+    .vectorized(|call| kernel::map_floats(call, |x| exponential(x).ok())),
     overloaded(
         "NaturalLogarithm",
         &[overload(32, "ln", &[FLOAT8], FLOAT8), overload(33, "ln", &[NUMERIC], NUMERIC)],
         |_, arguments| on_number(arguments, Numeric::natural_logarithm, |x| Ok(logarithm(x)?.ln())),
-    ),
+    )
+    .vectorized(|call| kernel::map_floats(call, |x| logarithm(x).ok().map(f64::ln))),
     // log(x) base 10, or log(b, x).
     overloaded(
         "Logarithm",

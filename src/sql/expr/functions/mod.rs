@@ -1,6 +1,6 @@
 //! Scalar functions by theme. Each file has entries of the [`registry`](super::registry), and the code that they share.
 //!
-//! Functions here work on single values; those worth a typed loop over a column have one in [`mod@super::evaluate`].
+//! Functions here work on single values; those worth a typed loop over a column also have a [vector kernel](super::evaluate::kernel).
 //! Arguments have the types of the signature that the binder chose; a value of another type is a bug of the server and
 //! gives XX000. Results are bounded by [`RESULT_BYTES_MAX`].
 

@@ -6,7 +6,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         convert::to_text,
-        evaluate::like,
+        evaluate::{kernel, like},
         function::Function as F,
         kinds::{ANY, BOOL, BPCHAR, BYTEA, INT4, NAME, TEXT},
         registry::{Entry, overload, overloaded, symbol},
@@ -18,80 +18,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-pub(crate) static LENGTH: Entry = overloaded(
-    "Length",
-    &[
-        overload(73, "length", &[TEXT], INT4),
-        overload(74, "length", &[BPCHAR], INT4),
-        overload(76, "char_length", &[TEXT], INT4),
-        overload(77, "char_length", &[BPCHAR], INT4),
-        overload(78, "character_length", &[TEXT], INT4),
-        overload(79, "character_length", &[BPCHAR], INT4),
-    ],
-    |call, arguments| Ok(Value::Int4(length(call, arguments)?)),
-);
-
-pub(crate) static OCTET_LENGTH: Entry = overloaded(
-    "OctetLength",
-    &[
-        overload(75, "length", &[BYTEA], INT4),
-        overload(80, "octet_length", &[TEXT], INT4),
-        overload(81, "octet_length", &[BPCHAR], INT4),
-        overload(82, "octet_length", &[BYTEA], INT4),
-    ],
-    |_, arguments| Ok(Value::Int4(octets(arguments)?)),
-);
-
-pub(crate) static LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
+pub(crate) const LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
     let text = text(arguments, 0)?;
     Ok(Value::text(if has_locale(call.result) { text.to_lowercase() } else { text.to_ascii_lowercase() }))
-});
-
-pub(crate) static UPPER: Entry = overloaded("Upper", &[overload(86, "upper", &[TEXT], TEXT)], |call, arguments| {
-    let text = text(arguments, 0)?;
-    Ok(Value::text(if has_locale(call.result) { text.to_uppercase() } else { text.to_ascii_uppercase() }))
-});
-
-/// substring(text, from [, count]).
-pub(crate) static SUBSTRING: Entry = overloaded(
-    "Substring",
-    &[
-        overload(88, "substr", &[TEXT, INT4, INT4], TEXT).optional(1),
-        overload(89, "substr", &[BYTEA, INT4, INT4], BYTEA).optional(1),
-        overload(90, "substring", &[TEXT, INT4, INT4], TEXT).optional(1),
-        overload(91, "substring", &[BYTEA, INT4, INT4], BYTEA).optional(1),
-    ],
-    |_, arguments| substring(arguments),
-);
-
-pub(crate) static TRIM_BOTH: Entry = overloaded(
-    "TrimBoth",
-    &[overload(93, "btrim", &[TEXT, TEXT], TEXT).optional(1), overload(94, "btrim", &[BYTEA, BYTEA], BYTEA)],
-    |_, arguments| trim(arguments, true, true),
-);
-
-pub(crate) static TRIM_LEFT: Entry = overloaded(
-    "TrimLeft",
-    &[overload(95, "ltrim", &[TEXT, TEXT], TEXT).optional(1), overload(96, "ltrim", &[BYTEA, BYTEA], BYTEA)],
-    |_, arguments| trim(arguments, true, false),
-);
-
-pub(crate) static TRIM_RIGHT: Entry = overloaded(
-    "TrimRight",
-    &[overload(97, "rtrim", &[TEXT, TEXT], TEXT).optional(1), overload(98, "rtrim", &[BYTEA, BYTEA], BYTEA)],
-    |_, arguments| trim(arguments, false, true),
-);
-
-/// position(string, part).
-pub(crate) static POSITION: Entry = overloaded(
-    "Position",
-    &[
-        overload(100, "position", &[TEXT, TEXT], INT4),
-        overload(101, "position", &[BYTEA, BYTEA], INT4),
-        overload(102, "strpos", &[TEXT, TEXT], INT4),
-    ],
-    |_, arguments| position(arguments),
-);
+})
+.vectorized(|call| kernel::change_case(call, <[u8]>::to_ascii_lowercase));
 
 /// `||` on strings and bytea, and text with anything.
 pub(crate) static CONCATENATE: Entry = overloaded(
@@ -103,20 +34,6 @@ pub(crate) static CONCATENATE: Entry = overloaded(
         symbol(135, "||", &[BYTEA, BYTEA], BYTEA),
     ],
     |_, arguments| concatenate(arguments),
-);
-
-pub(crate) static LEFT: Entry = overloaded("Left", &[overload(105, "left", &[TEXT, INT4], TEXT)], |_, arguments| {
-    Ok(Value::text(left(text(arguments, 0)?, integer(arguments, 1)?)))
-});
-
-pub(crate) static RIGHT: Entry = overloaded("Right", &[overload(106, "right", &[TEXT, INT4], TEXT)], |_, arguments| {
-    Ok(Value::text(right(text(arguments, 0)?, integer(arguments, 1)?)))
-});
-
-pub(crate) static STARTS_WITH: Entry = overloaded(
-    "StartsWith",
-    &[overload(137, "starts_with", &[TEXT, TEXT], BOOL), symbol(165, "^@", &[TEXT, TEXT], BOOL)],
-    |_, arguments| Ok(Value::Bool(text(arguments, 0)?.starts_with(text(arguments, 1)?))),
 );
 
 pub(crate) const FORMAT: Entry = overloaded(
@@ -139,7 +56,8 @@ pub(crate) static LIKE: Entry = overloaded(
         symbol(142, "~~", &[BYTEA, BYTEA], BOOL),
     ],
     |call, arguments| like(call.function, arguments),
-);
+)
+.vectorized(kernel::like);
 
 pub(crate) static NOT_LIKE: Entry = overloaded(
     "NotLike",
@@ -151,7 +69,8 @@ pub(crate) static NOT_LIKE: Entry = overloaded(
         symbol(146, "!~~", &[BYTEA, BYTEA], BOOL),
     ],
     |call, arguments| like(call.function, arguments),
-);
+)
+.vectorized(kernel::like);
 
 pub(crate) static INSENSITIVE_LIKE: Entry = overloaded(
     "InsensitiveLike",
@@ -161,7 +80,8 @@ pub(crate) static INSENSITIVE_LIKE: Entry = overloaded(
         symbol(149, "~~*", &[NAME, TEXT], BOOL),
     ],
     |call, arguments| like(call.function, arguments),
-);
+)
+.vectorized(kernel::like);
 
 pub(crate) static NOT_INSENSITIVE_LIKE: Entry = overloaded(
     "NotInsensitiveLike",
@@ -171,9 +91,95 @@ pub(crate) static NOT_INSENSITIVE_LIKE: Entry = overloaded(
         symbol(152, "!~~*", &[NAME, TEXT], BOOL),
     ],
     |call, arguments| like(call.function, arguments),
-);
+)
+.vectorized(kernel::like);
 
 pub(crate) const ENTRIES: &[Entry] = &[
+    overloaded(
+        "Length",
+        &[
+            overload(73, "length", &[TEXT], INT4),
+            overload(74, "length", &[BPCHAR], INT4),
+            overload(76, "char_length", &[TEXT], INT4),
+            overload(77, "char_length", &[BPCHAR], INT4),
+            overload(78, "character_length", &[TEXT], INT4),
+            overload(79, "character_length", &[BPCHAR], INT4),
+        ],
+        |call, arguments| Ok(Value::Int4(length(call, arguments)?)),
+    )
+    .vectorized(kernel::length),
+    overloaded(
+        "OctetLength",
+        &[
+            overload(75, "length", &[BYTEA], INT4),
+            overload(80, "octet_length", &[TEXT], INT4),
+            overload(81, "octet_length", &[BPCHAR], INT4),
+            overload(82, "octet_length", &[BYTEA], INT4),
+        ],
+        |_, arguments| Ok(Value::Int4(octets(arguments)?)),
+    )
+    .vectorized(kernel::octet_length),
+    // substring(text, from [, count]).
+    overloaded(
+        "Substring",
+        &[
+            overload(88, "substr", &[TEXT, INT4, INT4], TEXT).optional(1),
+            overload(89, "substr", &[BYTEA, INT4, INT4], BYTEA).optional(1),
+            overload(90, "substring", &[TEXT, INT4, INT4], TEXT).optional(1),
+            overload(91, "substring", &[BYTEA, INT4, INT4], BYTEA).optional(1),
+        ],
+        |_, arguments| substring(arguments),
+    )
+    .vectorized(kernel::substring),
+    // position(string, part).
+    overloaded(
+        "Position",
+        &[
+            overload(100, "position", &[TEXT, TEXT], INT4),
+            overload(101, "position", &[BYTEA, BYTEA], INT4),
+            overload(102, "strpos", &[TEXT, TEXT], INT4),
+        ],
+        |_, arguments| position(arguments),
+    )
+    .vectorized(kernel::position),
+    overloaded("Left", &[overload(105, "left", &[TEXT, INT4], TEXT)], |_, arguments| {
+        Ok(Value::text(left(text(arguments, 0)?, integer(arguments, 1)?)))
+    })
+    .vectorized(kernel::left),
+    overloaded("Right", &[overload(106, "right", &[TEXT, INT4], TEXT)], |_, arguments| {
+        Ok(Value::text(right(text(arguments, 0)?, integer(arguments, 1)?)))
+    })
+    .vectorized(kernel::right),
+    overloaded(
+        "StartsWith",
+        &[overload(137, "starts_with", &[TEXT, TEXT], BOOL), symbol(165, "^@", &[TEXT, TEXT], BOOL)],
+        |_, arguments| Ok(Value::Bool(text(arguments, 0)?.starts_with(text(arguments, 1)?))),
+    )
+    .vectorized(kernel::starts_with),
+    LOWER,
+    overloaded("Upper", &[overload(86, "upper", &[TEXT], TEXT)], |call, arguments| {
+        let text = text(arguments, 0)?;
+        Ok(Value::text(if has_locale(call.result) { text.to_uppercase() } else { text.to_ascii_uppercase() }))
+    })
+    .vectorized(|call| kernel::change_case(call, <[u8]>::to_ascii_uppercase)),
+    overloaded(
+        "TrimBoth",
+        &[overload(93, "btrim", &[TEXT, TEXT], TEXT).optional(1), overload(94, "btrim", &[BYTEA, BYTEA], BYTEA)],
+        |_, arguments| trim(arguments, true, true),
+    )
+    .vectorized(|call| kernel::trim(call, true, true)),
+    overloaded(
+        "TrimLeft",
+        &[overload(95, "ltrim", &[TEXT, TEXT], TEXT).optional(1), overload(96, "ltrim", &[BYTEA, BYTEA], BYTEA)],
+        |_, arguments| trim(arguments, true, false),
+    )
+    .vectorized(|call| kernel::trim(call, true, false)),
+    overloaded(
+        "TrimRight",
+        &[overload(97, "rtrim", &[TEXT, TEXT], TEXT).optional(1), overload(98, "rtrim", &[BYTEA, BYTEA], BYTEA)],
+        |_, arguments| trim(arguments, false, true),
+    )
+    .vectorized(|call| kernel::trim(call, false, true)),
     FORMAT,
     overloaded(
         "BitLength",
@@ -211,7 +217,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     overloaded("SplitPart", &[overload(111, "split_part", &[TEXT, TEXT, INT4], TEXT)], |_, arguments| {
         split_part(arguments)
-    }),
+    })
+    .vectorized(kernel::split_part),
     overloaded("Character", &[overload(112, "chr", &[INT4], TEXT)], |_, arguments| character(integer(arguments, 0)?)),
     overloaded("CodePoint", &[overload(113, "ascii", &[TEXT], INT4)], |_, arguments| {
         Ok(Value::Int4(text(arguments, 0)?.chars().next().map_or(0, |first| first as i32)))
