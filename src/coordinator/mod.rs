@@ -18,6 +18,7 @@ mod dml;
 mod execution;
 mod jobs;
 mod key_value;
+mod lost_writes;
 mod monitor;
 mod partitions;
 pub(crate) mod routines;
@@ -241,9 +242,10 @@ impl Coordinator {
         start_auto_analyze(&self.0);
     }
 
-    /// Starts the partition and time zone jobs of this core; they run until it stops.
+    /// Starts this core's jobs for partitions, lost writes and time zones; they run until it stops.
     pub fn reshape(&self) {
         jobs::start_partition_jobs(&self.0);
+        lost_writes::start(&self.0);
         self.0.shard.env().spawn(TaskClass::Background, time_zones::run(Rc::downgrade(&self.0))).detach();
     }
 }

@@ -6,14 +6,12 @@ pub mod analyze;
 pub mod auto_analyze;
 mod catalog_transaction;
 mod cleanup;
-mod divergent;
 pub mod hot_spots;
 pub mod load;
 mod migration;
 mod multi_migration;
 mod outcomes;
 pub mod placement;
-mod salvage;
 mod sizes;
 mod tablet;
 mod temporary;
@@ -38,10 +36,10 @@ use std::{
 use tablet::TabletClient;
 
 /// How often a core looks for work.
-const POLL: Duration = Duration::from_millis(250);
+pub(super) const POLL: Duration = Duration::from_millis(250);
 
 /// How long until a job that has failed is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 /// A long schema change must not keep a job from being tried again.
 const CATALOG_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,8 +52,6 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
-    env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
-    env.spawn(TaskClass::Background, salvage::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
@@ -63,7 +59,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();
 }
 
-fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
+pub(super) fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
     core.upgrade().filter(|core| !core.stopping.get())
 }
 
@@ -130,7 +126,7 @@ async fn reopen_multi(core: &Rc<Core>, closed_since: &mut Option<Duration>) -> R
 }
 
 /// The pause after a failure. It varies, so that two jobs that collide do not do so for ever.
-fn retry_after(core: &Core, error: &Error) -> Duration {
+pub(super) fn retry_after(core: &Core, error: &Error) -> Duration {
     if !core.stopping.get() && !error.is_retryable() {
         tracing::warn!(%error, "a partition job has failed and will be tried again");
     }

@@ -1,4 +1,4 @@
-//! Finds the acknowledged writes that replication can no longer deliver, for `coordinator/jobs/salvage.rs`:
+//! Finds the acknowledged writes that replication can no longer deliver, for `coordinator/lost_writes/salvage.rs`:
 //!
 //! - those of a replica that the topology has *evicted* while it was away, and that no peer listens to any more;
 //! - those to a storage that a schema change has retired meanwhile (`catalog/retired.rs`).

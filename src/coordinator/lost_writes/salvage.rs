@@ -4,7 +4,7 @@
 //! and late writes to a retired storage, go to `system.divergent_ops`. So does a notice of what damage has made unreadable.
 //! Every step may be repeated.
 
-use super::{divergent, retry_after, running};
+use super::divergent;
 use crate::{
     base::{
         ids::{StorageId, TabletId},
@@ -14,7 +14,10 @@ use crate::{
     },
     catalog::Catalog,
     cluster::proto::Proto,
-    coordinator::state::shared::Core,
+    coordinator::{
+        jobs::{POLL, RETRY, retry_after, running},
+        state::shared::Core,
+    },
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
@@ -30,7 +33,7 @@ use std::{
 
 pub(super) async fn run(core: Weak<Core>) {
     while let Some(core) = running(&core).filter(|core| core.shard.tablets().raft().is_some()) {
-        let (salvage, mut pause) = (core.shard.tablets().multi().salvage(), super::POLL);
+        let (salvage, mut pause) = (core.shard.tablets().multi().salvage(), POLL);
         for tablet in salvage.pending_evicted() {
             match Box::pin(hand_over(&core, tablet)).await {
                 Ok(()) => salvage.note_handed_over(tablet),
@@ -54,7 +57,7 @@ pub(super) async fn run(core: Weak<Core>) {
 /// The pause after a failure. Unreachable nodes are the usual cause, and are reported elsewhere.
 fn put_off(core: &Core, tablet: TabletId, error: &Error) -> std::time::Duration {
     tracing::debug!(%tablet, %error, "the undelivered writes of a multi-leader replica are not saved yet");
-    if error.state() == SqlState::CANNOT_CONNECT_NOW { super::RETRY } else { retry_after(core, error) }
+    if error.state() == SqlState::CANNOT_CONNECT_NOW { RETRY } else { retry_after(core, error) }
 }
 
 /// Lists a replica's writes to retired storages that the schema change may have preceded.

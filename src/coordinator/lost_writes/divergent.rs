@@ -4,7 +4,6 @@
 //! upserted, so the job starts over after a failure or a restart. Writes to multi-leader tables that come too late go to
 //! the same table: hinted ones, and those that `salvage.rs` finds.
 
-use super::{change_catalog, retry_after, running};
 use crate::{
     base::{
         hash,
@@ -24,8 +23,10 @@ use crate::{
     },
     coordinator::{
         Session, Startup,
+        jobs::{POLL, change_catalog, retry_after, running},
         state::{
             connection::{Connection, UNIX_TO_2000_MICROS},
+            identity::Principal,
             shared::Core,
         },
     },
@@ -77,7 +78,7 @@ pub(super) async fn run(core: Weak<Core>) {
     }
     while let Some(core) = running(&core) {
         let Some(replicas) = core.shard.tablets().raft() else { return };
-        let mut pause = super::POLL;
+        let mut pause = POLL;
         for replica in Appointee::all(replicas) {
             let Some(divergence) = replica.divergence().filter(|divergence| !divergence.is_saved) else { continue };
             let Some(tree) = replica.settled_tree() else { continue };
@@ -307,11 +308,7 @@ async fn insert(core: &Rc<Core>, database: DatabaseId, rows: Vec<Vec<Value>>) ->
     }
     let parameters = vec![("lock_timeout".into(), "10s".into())];
     let startup = Startup { user: "distdb".into(), database: name, parameters, ..Startup::default() };
-    let mut session = Session::new(Connection::open(
-        core.clone(),
-        &crate::coordinator::state::identity::Principal::trusted(),
-        startup,
-    )?);
+    let mut session = Session::new(Connection::open(core.clone(), &Principal::trusted(), startup)?);
     let inserting = async {
         session.prepare("upsert", UPSERT, &[]).await?;
         for row in rows {
