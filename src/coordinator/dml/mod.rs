@@ -43,10 +43,7 @@ pub async fn run_change(execution: &mut Execution<'_>, body: &Body, context: &Ar
         Body::Update(update) => (&update.table, run_update(execution, update, context).await),
         Body::Delete(delete) => (&delete.table, run_delete(execution, delete, context).await),
         // Boxed: it is much larger than the rest.
-        Body::Write(plan) => {
-            let changed = Box::pin(pipeline::statement::run_write(execution, plan, context)).await;
-            return changed.map_err(|error| execution.connection.without_unreadable_key(error));
-        }
+        Body::Write(plan) => return Box::pin(pipeline::statement::run_write(execution, plan, context)).await,
         _ => return Err(Error::internal("not a change")),
     };
     changed.map_err(|error| with_schema(execution, table, error))
@@ -58,7 +55,7 @@ fn with_schema(execution: &Execution<'_>, table: &Table, error: Error) -> Error 
     let is_own = error.state() == SqlState::NOT_NULL_VIOLATION && error.table() == Some(&table.name);
     let error = match is_own && !execution.connection.may_show_values(table.id) {
         true => error.without_detail(),
-        false => execution.connection.without_unreadable_key(error),
+        false => error,
     };
     match execution.connection.catalog().schema(table.schema).filter(|_| is_own) {
         Some(schema) => error.with_table(&schema.name, &table.name),

@@ -59,7 +59,6 @@ pub(super) async fn run_with_retries(
         let Err(error) = attempt else { return attempt };
         session.state.take_cursors();
         let error = Box::pin(cause_of(session, error, retry.is_read)).await;
-        let error = session.connection.without_unreadable_key(error);
         if session.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
             return Err(error);
         }

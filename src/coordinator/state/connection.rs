@@ -24,7 +24,7 @@ use crate::{
     },
     catalog::{Catalog, Object, Privileges},
     error::{Error, Result},
-    kv::{self, CatalogChange, Mark},
+    kv::{self, CatalogAccess, CatalogChange, CatalogLocks, Mark},
     sql::{
         self,
         access::{Actor, Scope},
@@ -283,13 +283,13 @@ impl Connection {
     }
 
     /// Makes the transaction one that changes the catalog.
-    pub async fn begin_definition(&mut self) -> Result<()> {
+    pub async fn begin_definition(&mut self, access: CatalogAccess) -> Result<()> {
         let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
         let is_first = self.catalog_change().is_none();
-        self.open_transaction().kv.lock_catalog(timeout, cancel.requested()).await?;
+        Box::pin(CatalogLocks(&mut self.open_transaction().kv).begin(access, timeout, cancel.requested())).await?;
         if let Some(change) = self.catalog_change().filter(|_| is_first && self.temporary.has_catalog()) {
             let own = self.temporary.over(change.base.clone());
-            *self.catalog_mut()? = Catalog::clone(&own);
+            *self.catalog_mut()? = change.current.with_overlay_of(&own);
         }
         Ok(())
     }
@@ -297,7 +297,7 @@ impl Connection {
     /// The same for a statement that may concern temporary objects alone. Then it takes no lock.
     pub async fn begin_definition_of(&mut self, only_temporary: bool) -> Result<()> {
         if !only_temporary || self.catalog_change().is_some() {
-            return self.begin_definition().await;
+            return self.begin_definition(CatalogAccess::Objects).await;
         }
         let (current, kv) = (self.catalog(), &mut self.open_transaction().kv);
         kv.begin_statement();
@@ -320,7 +320,8 @@ impl Connection {
     }
 
     /// The transaction's change of the catalog, if it has begun one.
-    pub fn catalog_change(&self) -> Option<&CatalogChange> {
+    #[inline]
+    pub fn catalog_change(&self) -> Option<Rc<CatalogChange>> {
         self.kv().and_then(kv::Transaction::catalog_change)
     }
 
@@ -340,7 +341,7 @@ impl Connection {
         }
     }
 
-    /// What everybody has made by now. What this transaction makes has higher numbers until it commits.
+    /// What everybody has made by now. The ids of what this transaction makes are issued only by its commit.
     pub fn made_by_now(&self) -> Made {
         match self.catalog_change() {
             Some(change) => Made::by(&change.base),
@@ -353,7 +354,7 @@ impl Connection {
         let Some(open) = self.transaction.as_ref().filter(|open| open.kv.snapshot().is_some()) else {
             return Newer::default();
         };
-        let own = self.catalog_change().map(|change| self.granted.outdated_indexes(change)).unwrap_or_default();
+        let own = self.catalog_change().map(|change| self.granted.outdated_indexes(&change)).unwrap_or_default();
         Newer::between(&open.made, &self.made_by_now()).with_own_indexes(own)
     }
 
@@ -375,6 +376,7 @@ impl Connection {
     }
 
     /// A duplicate key by its constraint as this transaction knows it; the shards' catalogs do not know one that it has made.
+    /// The errors of all writes pass here, because a tablet's error shows the key whatever the role may read.
     pub fn named(&self, error: Error) -> Error {
         let relies_on_reads = |kv: &kv::Transaction| kv.level() == kv::Level::Serializable && !kv.has_read_nothing();
         match error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION) {
@@ -383,7 +385,7 @@ impl Connection {
                 crate::txn::stale_snapshot()
             }
             Some(key) => {
-                let named = self.without_unreadable_key(sql::modify::duplicate_key(&self.catalog(), key));
+                let named = self.duplicate_key(key);
                 let named = if error.is_stale_snapshot() { named.with_stale_snapshot() } else { named };
                 match error.row() {
                     Some(row) => named.with_row(row),
@@ -400,13 +402,12 @@ impl Connection {
         catalog.allows(self.actor(&catalog).role, Object::Table(table), Privileges::SELECT)
     }
 
-    /// Removes the values from the error of a duplicate key, unless the role may read its table. An error with a context comes from
-    /// a routine, and has passed here as the routine's role.
-    pub fn without_unreadable_key(&self, error: Error) -> Error {
-        let key = error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION && error.context().is_none());
-        let Some((storage, ..)) = key.and_then(crate::base::key::split) else { return error };
-        let is_hidden = self.catalog().table_of_storage(storage).is_some_and(|table| !self.may_show_values(table.id));
-        if is_hidden { error.without_detail() } else { error }
+    /// The error for a key that exists already. It has the key's values only if the acting role may read its table.
+    pub fn duplicate_key(&self, key: &[u8]) -> Error {
+        let catalog = self.catalog();
+        let error = crate::catalog::duplicate_key(&catalog, key);
+        let table = crate::base::key::split(key).and_then(|(storage, ..)| catalog.table_of_storage(storage));
+        if table.is_some_and(|table| self.may_show_values(table.id)) { error } else { error.without_detail() }
     }
 
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot".

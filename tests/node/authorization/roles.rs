@@ -121,6 +121,23 @@ fn values_stay_hidden(administrator: &mut Client, node: &Node) {
         assert_eq!(detail(&mut ann, text), None, "{text}");
         assert!(detail(administrator, text).is_some(), "{text}");
     }
+    let setup = "CREATE TABLE keyed (id int PRIMARY KEY, u int UNIQUE, d int UNIQUE DEFERRABLE INITIALLY DEFERRED);
+        INSERT INTO keyed VALUES (1, 1, 1), (2, 2, 2); GRANT INSERT, UPDATE ON keyed TO ann";
+    expect(administrator, setup, "ok");
+    for text in [
+        "INSERT INTO keyed VALUES (1, 3, 3)",
+        "INSERT INTO keyed SELECT g, 1, g FROM generate_series(3, 40) g",
+        "UPDATE keyed SET u = 7",
+        "UPDATE keyed SET d = 7",
+        "WITH w AS (UPDATE keyed SET id = 1) SELECT 1",
+        "DO $$ DECLARE seen text; BEGIN UPDATE keyed SET u = 7; EXCEPTION WHEN unique_violation THEN
+            GET STACKED DIAGNOSTICS seen = PG_EXCEPTION_DETAIL; RAISE unique_violation USING DETAIL = seen; END $$",
+    ] {
+        expect(&mut ann, text, "23505");
+        assert_eq!(detail(&mut ann, text).unwrap_or_default(), "", "{text}");
+        assert!(detail(administrator, text).is_some_and(|detail| detail.starts_with("Key (")), "{text}");
+    }
+    expect(administrator, "DROP TABLE keyed", "ok");
     expect(administrator, "GRANT SELECT ON t TO ann", "ok");
     assert!(revealing.iter().all(|from| count(&mut ann, from) > 0));
 }

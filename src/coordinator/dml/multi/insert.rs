@@ -9,7 +9,7 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Column, Table, duplicate_key},
+    catalog::{Column, Table},
     coordinator::{
         execution::{
             Execution,
@@ -96,6 +96,7 @@ impl Inserter {
             let reading = self.writer.access.quorums(core.shard.kv(), &table).read(&keys);
             execution.connection.cancel.race(reading).await.map_err(for_client)?
         };
+        self.writer.load_keys(execution, || Ok(inserts.iter().map(|insert| insert.key.clone()).collect())).await?;
         for (((values, line), insert), record) in proposed.into_iter().zip(inserts).zip(records) {
             let existing = match self.writer.reads_by_key {
                 true => self.existing_row(&core.shard, &insert.key, record)?,
@@ -103,7 +104,9 @@ impl Inserter {
             };
             let decided = match (self.writer.has_key(&insert.key), existing, update) {
                 (false, None, _) => Some((insert, values)),
-                _ if on_conflict.is_none() => return Err(located(duplicate_key(&catalog, &insert.key), line)),
+                _ if on_conflict.is_none() => {
+                    return Err(located(execution.connection.duplicate_key(&insert.key), line));
+                }
                 (_, _, None) => None,
                 (true, _, Some(_)) => return Err(affected_twice()),
                 (false, Some(old), Some(update)) => {
@@ -117,7 +120,7 @@ impl Inserter {
         }
         self.writer.send_if_full(execution).await?;
         if update.is_none() {
-            self.writer.forget_sent_keys();
+            self.writer.forget_sent_keys(execution);
         }
         core.shard.env().yield_if_needed().await;
         Ok(())

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{key, sqlstate::SqlState},
-    catalog::{Catalog, Index, Table, duplicate_key},
+    catalog::{Catalog, Index, Table},
     coordinator::{
         execution::{Execution, locking::unrecorded_values},
         state::constraints::{Event, EventKind},
@@ -66,7 +66,7 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
             return Err(if may_have_missed {
                 crate::txn::stale_snapshot()
             } else {
-                execution.connection.without_unreadable_key(duplicate_key(&catalog, key))
+                execution.connection.duplicate_key(key)
             });
         }
     }
