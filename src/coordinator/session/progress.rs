@@ -252,11 +252,13 @@ impl Session {
     }
 
     /// Commits the open transaction, which closes its portals.
+    #[inline]
     pub(super) fn commit(&mut self) -> impl Future<Output = Result<()>> {
         super::ending::commit(self)
     }
 
     /// Rolls the open transaction back, which closes its portals.
+    #[inline]
     pub(super) fn roll_back(&mut self) -> impl Future<Output = ()> {
         if self.connection.transaction.is_some() {
             self.portals.clear();

@@ -58,37 +58,31 @@ pub enum Run {
 }
 
 /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
-pub(super) fn start(
-    session: &mut Session,
-    prepared: Rc<Prepared>,
-    mut values: Vec<Value>,
-) -> impl Future<Output = Result<Started>> {
+// An `async fn` builds its future in place. The caller would copy one that a plain function returns, and this one is large.
+pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
     forget_last_statement(session);
-    // The future of an `async fn` would hold each argument twice.
-    async move {
-        after_lock::before_statement(session, &prepared).await?;
-        session.connection.start_statement();
-        if !prepared.user_types.is_empty() {
-            Box::pin(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
-        }
-        let mut statement = match read::answer_or_plan(session, &prepared, &values).await? {
-            ControlFlow::Break(started) => return Ok(started),
-            ControlFlow::Continue(statement) => statement,
-        };
-        if holds_tables(&statement, &session.connection) {
-            statement = Box::pin(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?;
-        }
-        let is_read = match &statement.body {
-            Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => false,
-            // Boxed: every statement would have to have room for what these need, also on the stack.
-            Body::Utility(utility) => return Box::pin(run_utility(session, utility, values, &prepared)).await,
-            Body::Explain(explain) if !explain.shape.analyze => {
-                return Box::pin(start_explain(session, explain, values, &prepared)).await;
-            }
-            _ => read::only_reads(&prepared, &statement),
-        };
-        run_with_retries(session, &prepared, statement, &mut values, is_read).await
+    after_lock::before_statement(session, &prepared).await?;
+    session.connection.start_statement();
+    if !prepared.user_types.is_empty() {
+        Box::pin(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
     }
+    let mut statement = match read::answer_or_plan(session, &prepared, &values).await? {
+        ControlFlow::Break(started) => return Ok(started),
+        ControlFlow::Continue(statement) => statement,
+    };
+    if holds_tables(&statement, &session.connection) {
+        statement = Box::pin(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?;
+    }
+    let is_read = match &statement.body {
+        Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => false,
+        // Boxed: every statement would have to have room for what these need, also on the stack.
+        Body::Utility(utility) => return Box::pin(run_utility(session, utility, values, &prepared)).await,
+        Body::Explain(explain) if !explain.shape.analyze => {
+            return Box::pin(start_explain(session, explain, values, &prepared)).await;
+        }
+        _ => read::only_reads(&prepared, &statement),
+    };
+    run_with_retries(session, &prepared, statement, &mut values, is_read).await
 }
 
 fn forget_last_statement(session: &mut Session) {

@@ -153,6 +153,7 @@ impl Cancel {
 
     /// Awaits `future`, unless the statement is to stop: then it is dropped.
     // Not an `async fn`: that would keep room for the future twice.
+    #[inline]
     pub fn race<T>(&self, future: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
         future::or(async { Err(self.requested().await) }, future)
     }

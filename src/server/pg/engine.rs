@@ -171,10 +171,12 @@ impl Backend for Session {
         Session::prepare(self, name, text, parameter_oids).await
     }
 
+    #[inline]
     fn statement(&mut self, name: &str) -> impl Future<Output = Result<Rc<Prepared>>> {
         Session::statement(self, name)
     }
 
+    #[inline]
     fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> impl Future<Output = Result<()>> {
         Session::bind(self, portal, statement, values)
     }
@@ -187,6 +189,7 @@ impl Backend for Session {
         Session::portal_fields(self, portal)
     }
 
+    #[inline]
     fn start_portal(&mut self, portal: &str, sync_follows: bool) -> impl Future<Output = Result<Started>> {
         self.expect_sync(sync_follows);
         Session::start_portal(self, portal)
@@ -213,6 +216,7 @@ impl Backend for Session {
         Session::close_portal(self, name);
     }
 
+    #[inline]
     fn fetch(&mut self, rows_max: usize) -> impl Future<Output = Result<Fetch>> {
         Session::fetch(self, rows_max)
     }
@@ -229,6 +233,7 @@ impl Backend for Session {
         Session::copy_fail(self, message).await
     }
 
+    #[inline]
     fn end_batch(&mut self) -> impl Future<Output = Result<()>> {
         Session::end_batch(self)
     }
