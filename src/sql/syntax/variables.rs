@@ -24,6 +24,8 @@ pub enum Conflict {
 pub struct Variables {
     /// Later ones hide earlier ones.
     pub list: Vec<VariableName>,
+    /// The names of the transition tables. Their parameters are the last of `list`, where they have no names.
+    pub tables: Vec<String>,
     pub conflict: Conflict,
     /// How its other names find their objects.
     pub resolution: Resolution,
@@ -35,14 +37,13 @@ pub enum Resolution {
     /// Through the search path. The role needs USAGE on each schema.
     #[default]
     Checked,
+    /// The same for a body that is checked at its definition, and does not run.
+    Defining,
     /// The same without USAGE: the server has generated the text, or has checked it before storing it.
     Trusted,
     /// As when the body was stored.
     Recorded(StoredSql),
 }
-
-/// Begins the name of a variable that stands for a transition table. No client can write it.
-const TABLE_MARK: &str = "\0table ";
 
 impl Variables {
     /// For a statement that the server has generated.
@@ -53,16 +54,17 @@ impl Variables {
     /// The same with transition tables, whose parameters follow the first `count`.
     pub fn with_tables(mut self, count: usize, names: &[String]) -> Variables {
         if !names.is_empty() {
-            self.list.resize(count, VariableName { label: None, name: String::new() });
-            self.list
-                .extend(names.iter().map(|name| VariableName { label: None, name: format!("{TABLE_MARK}{name}") }));
+            self.list.truncate(count);
+            self.list.resize(count + names.len(), VariableName { label: None, name: String::new() });
+            self.tables = names.to_vec();
         }
         self
     }
 
     /// The number of the parameter that has the rows of a transition table.
     pub fn table(&self, name: &str) -> Option<usize> {
-        self.list.iter().position(|variable| variable.name.strip_prefix(TABLE_MARK) == Some(name))
+        let place = self.tables.iter().position(|table| table == name)?;
+        Some(self.list.len() - self.tables.len() + place)
     }
 
     /// The variable that a dotted name begins with, and how many parts of the name that takes.
