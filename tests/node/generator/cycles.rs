@@ -29,6 +29,30 @@ pub const LINKS: &[Link] = &[
         "1",
         "INSERT INTO o# DEFAULT VALUES RETURNING a::int",
     ),
+    (
+        "CREATE TABLE o# (a int); CREATE FUNCTION g#() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.a := @; RETURN NEW; END'; \
+         CREATE TRIGGER g BEFORE INSERT ON o# FOR EACH ROW EXECUTE FUNCTION g#()",
+        "1",
+        "INSERT INTO o# VALUES (1) RETURNING a",
+    ),
+    (
+        "CREATE TABLE o# (a int); CREATE FUNCTION g#() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'; \
+         CREATE TRIGGER g AFTER INSERT ON o# FOR EACH ROW WHEN (@ > 0) EXECUTE FUNCTION g#()",
+        "1",
+        "INSERT INTO o# VALUES (1) RETURNING a",
+    ),
+    (
+        "CREATE FUNCTION g#() RETURNS int LANGUAGE plpgsql AS \
+         'DECLARE c refcursor; a int; BEGIN OPEN c FOR SELECT @; FETCH c INTO a; CLOSE c; RETURN a; END'",
+        "1",
+        "SELECT g#()",
+    ),
+    ("CREATE FUNCTION g#() RETURNS int RETURN @", "1", "SELECT g#()"),
+    (
+        "CREATE DOMAIN d# AS int CHECK (VALUE <= @); CREATE TYPE o# AS (a d#[])",
+        "1",
+        "SELECT (ROW(ARRAY[x])::o#).a[1]::int",
+    ),
 ];
 
 /// Statements that enter the ring.
