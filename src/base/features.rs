@@ -52,6 +52,8 @@ features! {
     /// Parameter defaults and SQL-standard bodies of routines are stored with the meanings of their names.
     /// Members and indexes record their time zone rules.
     BoundDefinitions = 7, "bound_definitions";
+    /// Schema changes lock the objects that they change, and travel between nodes as differences.
+    ObjectLocks = 8, "object_locks";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

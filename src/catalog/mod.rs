@@ -11,10 +11,13 @@ mod acl;
 mod address;
 pub(crate) mod constraint;
 pub mod control_rows;
+mod delta;
 mod descriptor;
 mod divergent;
 mod duplicate;
 mod edges;
+mod footprint;
+mod header;
 pub(crate) mod index;
 pub mod key_text;
 mod keyspace;
@@ -22,6 +25,7 @@ mod map;
 mod multi;
 mod objects;
 mod partitioner;
+mod rebase;
 mod records;
 mod redefinition;
 pub mod repartition;
@@ -48,14 +52,18 @@ mod view;
 pub use acl::{Acl, Grant, ObjectKind, Privileges};
 pub use address::{Address, Dependency, DependencyKind};
 pub use constraint::{CheckConstraint, Deferral, ForeignKey, ReferentialAction};
+pub use delta::{Delta, DeltaLog};
 pub use descriptor::{Column, Database, Engine, Identity, PrimaryKey, Schema, Table, TableKind};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
 pub use duplicate::{duplicate_key, show_value};
 pub use edges::{Edge, Node, Part, PartKind, key_constraint_oid};
+pub use footprint::{Footprint, Resource};
+pub use header::{Header, IdKind, IdSlot};
 pub use index::{Index, IndexColumn, IndexExpression, IndexMethod, IndexState, KeyExpression, KeyOptions};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions};
 pub use partitioner::Partitioner;
+pub use rebase::{rebase, remove_unused_keyspaces};
 #[cfg(test)]
 pub use records::without_records;
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
@@ -65,7 +73,7 @@ pub use salting::{SaltedKey, Salting};
 pub use security::{HeldPrivileges, Object, Security};
 pub use sequence::{OwnedBy, Sequence, SequenceOptions, SequenceValue};
 pub use statistics::{ColumnStatistics, TableStatistics};
-pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
+pub use stored::{SYSTEM_PREFIX, apply, differences, from_rows, header_key};
 pub use stored_sql::{Meanings, NamedObject, StoredLiteral, StoredSql};
 pub use temporary::{TEMPORARY_PREFIX, TEMPORARY_SCHEMA, TemporaryCounters, temporary_alias};
 pub use temporary_rows::TEMPORARY_KEYSPACE;
@@ -75,7 +83,6 @@ pub use verifier::Verifier;
 pub use view::{CheckOption, Extension, View, ViewColumn};
 
 use map::Map;
-use stored::Header;
 
 use crate::{
     base::ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, StorageId, TableId, TabletId},
@@ -170,20 +177,12 @@ impl Catalog {
     }
 
     fn spread(system: TabletId, tablets: Vec<TabletId>, sql_partitions: usize) -> Catalog {
-        let mut catalog = Catalog {
-            header: Header {
-                version: 1,
-                next_oid: FIRST_USER_OID,
-                next_storage: FIRST_USER_STORAGE.0,
-                clock_floor_millis: 0,
-            },
-            ..Catalog::default()
-        };
+        let mut catalog = Catalog { header: Header::first(FIRST_USER_OID, FIRST_USER_STORAGE), ..Catalog::default() };
         catalog.put_keyspace(Keyspace::hashed(SYSTEM_KEYSPACE, "system", 1, 1, &[system]));
         catalog.put_keyspace(Keyspace::hashed(SQL_KEYSPACE, "sql", 1, sql_partitions, &tablets));
         for (database, name, schema) in [(5, "postgres", 2200), (6, "distdb", 2201)] {
             let (id, schema) = (DatabaseId(database), SchemaId(schema));
-            catalog.databases.insert(id, Arc::new(Database { id, name: name.into() }));
+            catalog.databases.insert(id, Arc::new(Database::new(id, name)));
             catalog.put_schema(Schema { id: schema, database: id, name: "public".into() });
         }
         catalog.put_records(DatabaseId(6), &tablets, false);
@@ -205,33 +204,45 @@ impl Catalog {
         self.header.version += 1;
     }
 
-    /// A new id for a database, schema, keyspace, table or index.
-    pub fn next_oid(&mut self) -> u32 {
-        self.header.next_oid += 1;
-        self.header.next_oid - 1
+    /// Records that this version is committed under the lock of the whole catalog.
+    pub fn mark_exclusive(&mut self) {
+        self.header.exclusive_version = self.header.version;
     }
 
-    /// Oids from this one on are not given yet.
+    /// Which ids it has issued.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Makes this copy draw its ids from a slot, whose lock the caller holds.
+    pub fn draw_from(&mut self, slot: IdSlot) {
+        self.overlay.id_slot = slot;
+    }
+
+    /// A new id for a database, schema, keyspace, table or index.
+    pub fn next_oid(&mut self) -> u32 {
+        self.header.draw(IdKind::Oid, self.overlay.id_slot)
+    }
+
+    /// What [`Catalog::next_oid`] would give.
     pub fn oids_end(&self) -> u32 {
-        self.header.next_oid
+        self.header.next(IdKind::Oid, self.overlay.id_slot)
     }
 
     /// A new place for rows.
     pub fn next_storage(&mut self) -> StorageId {
-        self.header.next_storage += 1;
-        StorageId(self.header.next_storage - 1)
+        StorageId(self.header.draw(IdKind::Storage, self.overlay.id_slot))
     }
 
-    /// Storages from this one on do not exist yet.
+    /// What [`Catalog::next_storage`] would give.
     pub fn storages_end(&self) -> StorageId {
-        StorageId(self.header.next_storage)
+        StorageId(self.header.next(IdKind::Storage, self.overlay.id_slot))
     }
 
     /// This catalog with the id counters of a copy that has drawn more ids; `None` if the copy has drawn none.
     pub fn with_counters_of(&self, copy: &Catalog) -> Option<Catalog> {
-        let next_oid = self.header.next_oid.max(copy.header.next_oid);
-        let next_storage = self.header.next_storage.max(copy.header.next_storage);
-        let header = Header { next_oid, next_storage, ..self.header };
+        let mut header = self.header.clone();
+        header.include(&copy.header);
         (header != self.header).then(|| Catalog { header, ..self.clone() })
     }
 
@@ -324,7 +335,7 @@ impl Catalog {
     pub fn is_gone(&self, storage: StorageId) -> bool {
         match storage < FIRST_USER_STORAGE {
             true => self.is_built_in_storage_gone(storage),
-            false => storage < self.storages_end() && self.storages.get(&storage).is_none(),
+            false => self.header.has_issued_storage(storage) && self.storages.get(&storage).is_none(),
         }
     }
 
@@ -387,7 +398,7 @@ impl Catalog {
         key::split(key).is_some_and(|(storage, index, ..)| match self.table_of_storage(storage) {
             _ if storage.is_temporary() => false,
             Some(table) => index >= table.next_index,
-            None => storage >= self.storages_end().max(FIRST_USER_STORAGE),
+            None => storage >= FIRST_USER_STORAGE && !self.header.has_issued_storage(storage),
         })
     }
 
@@ -413,6 +424,7 @@ impl Catalog {
     pub fn remove_database(&mut self, id: DatabaseId) {
         let schemas: Vec<SchemaId> = self.schemas(id).map(|schema| schema.id).collect();
         schemas.into_iter().for_each(|schema| self.remove_schema(schema));
+        self.forget_secured_functions(id, |_, _| true);
         self.databases.remove(&id);
         self.security.remove(&id.0);
         self.objects.comments.remove(&id.0);
@@ -474,12 +486,7 @@ impl Catalog {
 
     /// The tables that `base`, from which this catalog was made, has otherwise or not at all; and those that only it has.
     pub fn tables_changed_since(&self, base: &Catalog) -> BTreeSet<TableId> {
-        let [old, new] = base.tables.unshared(&self.tables);
-        let differs = |id: &&TableId| match (old.get(*id), new.get(*id)) {
-            (Some(old), Some(new)) => !Arc::ptr_eq(old, new) && old != new,
-            _ => true,
-        };
-        old.keys().chain(new.keys()).copied().filter(differs).copied().collect()
+        base.tables.changes(&self.tables).map(|(id, ..)| id).collect()
     }
 
     /// Whether builds without `Feature::ApplicationSql` refuse it.

@@ -2,21 +2,26 @@
 //!
 //! The node that commits a change pushes the new catalog to every node that answers. A node that was paused or cut off learns of it
 //! in one of three ways: with its next epoch, from a tablet that rejects its plan, or by asking when a name does not resolve.
+//!
+//! With the feature `object_locks`, a catalog travels as a [`Delta`] from the version that the receiving node has. All rows travel
+//! only if the sender's log of deltas does not reach back to that version.
 
 use crate::{
     base::{
+        features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
+        join::join_all,
         key,
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{self, Catalog},
+    catalog::{self, Catalog, Delta},
     env::TaskClass,
     error::{Error, Result},
     rpc::{Router, calls},
     storage::lsm::Direction,
     tablet::Tablet,
-    txn::{ReadView, Whole},
+    txn::{NewestCatalog, ReadView, Whole},
 };
 use std::{cell::RefCell, collections::BTreeSet, ops::Bound, rc::Rc, sync::Arc, time::Duration};
 
@@ -43,6 +48,15 @@ impl CatalogSync {
         catalog::system_tablet(&self.router.catalog())
     }
 
+    fn newest(&self) -> &NewestCatalog {
+        self.router.tablets().clock().shared().newest_catalog()
+    }
+
+    /// The cores of a single node share a catalog without encoding it.
+    fn uses_deltas(&self) -> bool {
+        self.router.network().is_some() && self.router.is_enabled(Feature::ObjectLocks)
+    }
+
     /// The catalog of a single node, which stores its first one here.
     pub async fn load_or_create(&self) -> Result<Arc<Catalog>> {
         let system = self.router.tablets().require(self.system_tablet())?;
@@ -54,9 +68,62 @@ impl CatalogSync {
     }
 
     pub async fn fetch(&self) -> Result<()> {
+        if self.uses_deltas() && !self.router.catalog().is_first() {
+            return self.fetch_delta().await;
+        }
         let catalog = self.router.call(self.system_tablet(), calls::LoadCatalog).await?;
         self.router.tablets().own().install_catalog(catalog);
         Ok(())
+    }
+
+    async fn fetch_delta(&self) -> Result<()> {
+        let known = self.newest().get();
+        let call = calls::FetchCatalogDelta { base: Delta::base_of(&known) };
+        if let Some(delta) = self.router.call(self.system_tablet(), call).await?
+            && delta.version > self.newest().version()
+        {
+            // The node may have received a part of these changes meanwhile, so its newest catalog need not be the base.
+            let catalog =
+                delta.applied_to(&known)?.ok_or_else(|| Error::internal("a catalog delta has another base"))?;
+            self.newest().record(&Arc::new(catalog))?;
+        }
+        self.install_on_core(self.newest().get());
+        Ok(())
+    }
+
+    /// Handles [`calls::FetchCatalogDelta`].
+    pub async fn stored_since(&self, system: &Tablet, base: u64) -> Result<Option<Delta>> {
+        let version = stored_version(system).await?;
+        if version <= base {
+            return Ok(None);
+        }
+        if version > self.newest().version() {
+            // This node has missed the push too.
+            self.newest().record(&Box::pin(load(system)).await?)?;
+        }
+        self.delta_since(base).map(Some)
+    }
+
+    fn delta_since(&self, base: u64) -> Result<Delta> {
+        self.newest().since(base).map_or_else(|| Delta::whole(&self.newest().get()), Ok)
+    }
+
+    /// Handles [`calls::InstallLeaderDelta`].
+    pub fn apply_on_core(&self, delta: Delta) -> Result<u64> {
+        self.install_on_core(self.newest().apply(delta)?);
+        Ok(self.router.catalog_version())
+    }
+
+    /// Handles [`calls::InstallCatalogDelta`].
+    pub async fn apply_on_node(&self, delta: Delta) -> Result<u64> {
+        let catalog = self.newest().apply(delta)?;
+        self.install_on_node(&catalog).await.map(|()| catalog.version())
+    }
+
+    fn install_on_core(&self, catalog: Arc<Catalog>) {
+        if catalog.version() > self.router.catalog_version() {
+            self.router.tablets().own().install_catalog(catalog);
+        }
     }
 
     /// The catalog itself travels only if it has changed.
@@ -66,6 +133,9 @@ impl CatalogSync {
             return Ok(());
         }
         let was_first = self.router.catalog().is_first();
+        if self.uses_deltas() && !was_first {
+            return self.fetch_delta().await;
+        }
         match self.router.call(self.system_tablet(), calls::GetCatalogVersion).await? {
             stored if stored <= self.router.catalog().version() && !was_first => Ok(()),
             _ => self.fetch().await,
@@ -86,6 +156,9 @@ impl CatalogSync {
     }
 
     pub async fn install(&self, catalog: &Arc<Catalog>, involved: &BTreeSet<TabletId>) -> Result<()> {
+        if self.uses_deltas() {
+            self.newest().record(catalog)?;
+        }
         self.install_on_node(catalog).await?;
         if !self.push_to_others(catalog).await {
             // Leaders admit writers by the catalog that they have.
@@ -93,7 +166,12 @@ impl CatalogSync {
             let is_needed =
                 |tablet: &TabletId| involved.contains(tablet) || topology.pool_of(*tablet) == Default::default();
             for tablet in catalog.tablets().into_iter().filter(is_needed) {
-                self.router.call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
+                if self.uses_deltas() {
+                    self.deliver(catalog, |delta| self.router.call(tablet, calls::InstallLeaderDelta { delta }))
+                        .await?;
+                } else {
+                    self.router.call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
+                }
             }
         }
         Ok(())
@@ -104,10 +182,12 @@ impl CatalogSync {
         let Some(network) = self.router.network() else { return true };
         let topology = network.topology();
         let mut all_have_it = true;
-        for node in topology.members.keys().copied().filter(|node| *node != network.own()) {
-            if !network.has_lost(node) && self.push(node, catalog).await.is_ok() {
-                continue;
-            }
+        let others = topology.members.keys().copied().filter(|node| *node != network.own());
+        let push = |node: NodeId| async move {
+            (network.has_lost(node) || self.push(node, catalog).await.is_err()).then_some(node)
+        };
+        let missing = join_all(others.map(|node| Box::pin(push(node))).collect()).await;
+        for node in missing.into_iter().flatten() {
             if self.missed.borrow_mut().insert(node) {
                 tracing::warn!(node = topology.name_of(node), "a node has not heard of a change of the catalog yet");
             }
@@ -128,18 +208,44 @@ impl CatalogSync {
 
     /// Installs a catalog on all cores of a node.
     pub async fn push(&self, node: NodeId, catalog: &Arc<Catalog>) -> Result<()> {
-        let cores = self.router.topology().members.get(&node).map_or(0, |member| member.cores);
-        for core in (0..cores).map(ShardId) {
-            self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
+        if self.uses_deltas() {
+            let seat = Seat { node, core: ShardId(0) };
+            self.deliver(catalog, |delta| self.router.call_seat(seat, calls::InstallCatalogDelta { delta })).await?;
+        } else {
+            let cores = self.router.topology().members.get(&node).map_or(0, |member| member.cores);
+            for core in (0..cores).map(ShardId) {
+                self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
+            }
         }
         self.missed.borrow_mut().remove(&node);
+        Ok(())
+    }
+
+    /// Brings a receiver to this catalog or a newer one. `send` returns the version that the receiver has afterwards.
+    async fn deliver<F: Future<Output = Result<u64>>>(
+        &self,
+        catalog: &Catalog,
+        send: impl Fn(Delta) -> F,
+    ) -> Result<()> {
+        let version = catalog.version();
+        // The receiver usually has the version before. An empty delta only asks for its version.
+        let latest = self.newest().since(version.saturating_sub(1)).unwrap_or_else(|| Delta::empty(version));
+        let known = send(latest).await?;
+        // Another sender may change the receiver's version between two calls.
+        if known < version && send(self.delta_since(known)?).await? < version {
+            send(Delta::whole(catalog)?).await?;
+        }
         Ok(())
     }
 }
 
 /// The stored catalog. In a new cluster the first caller stores the one that all nodes have started with.
 pub(super) async fn load(system: &Tablet) -> Result<Arc<Catalog>> {
-    system.read_barrier().await?;
+    let version = stored_version(system).await?;
+    let newest = system.transactions.sequencer().newest_catalog().get();
+    if system.is_replicated() && version != Delta::NO_BASE && version == Delta::base_of(&newest) {
+        return Ok(newest);
+    }
     match stored(system).await? {
         Some(stored) => Ok(Arc::new(stored)),
         None if system.is_replicated() => {

@@ -18,6 +18,7 @@
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
+//! | `fences.rs` | table locks on all tablets of a core at once |
 //! | `takeover.rs` | what an elected replica learns before it serves |
 //! | `catalog_sync.rs` | stores, distributes and refreshes the catalog |
 //! | `catalog_file.rs` | the node's own copy of the catalog, for multi-leader tables |
@@ -30,6 +31,7 @@ mod catalog_sync;
 mod compaction;
 mod epochs;
 mod failover;
+mod fences;
 mod handover;
 mod heartbeat;
 mod horizon;
@@ -63,7 +65,7 @@ use crate::{
         ids::{NodeId, ShardId, StorageId},
         time::Timestamp,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Delta},
     cluster::{
         Change, Reads, Topology,
         proto::{
@@ -190,6 +192,12 @@ impl Control {
                     Handling::pending(draining, |()| Response::Control(ControlReply::DrainWriters(())))
                 }
             },
+            ControlRequest::FenceTablets(call) => fences::fence(self.0.router.tablets(), tablet, call),
+            ControlRequest::ConfirmFences(call) => {
+                fences::confirm(self.0.router.tablets(), self.0.takeover.clone(), tablet, call)
+            }
+            ControlRequest::UnfenceTablets(call) => fences::unfence(self.0.router.tablets(), tablet, &call),
+            ControlRequest::AwaitWriters(call) => fences::await_writers(tablet, &call),
             request => Handling::pending(async move { control.execute(&tablet, request).await }, Response::Control),
         }
     }
@@ -212,13 +220,23 @@ impl Control {
                 Box::pin(system.close_timestamp(call.at)).await.map(ControlReply::CloseTimestamp)
             }
             ControlRequest::LoadCatalog(_) => Box::pin(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
+            ControlRequest::FetchCatalogDelta(call) => {
+                Box::pin(self.0.catalogs.stored_since(system, call.base)).await.map(ControlReply::FetchCatalogDelta)
+            }
+            ControlRequest::InstallLeaderDelta(call) => {
+                self.0.catalogs.apply_on_core(call.delta).map(ControlReply::InstallLeaderDelta)
+            }
             ControlRequest::Announce(call) => {
                 Box::pin(topology.take_heartbeat(system, call.heartbeat)).await.map(ControlReply::Announce)
             }
             ControlRequest::ChangeTopology(call) => {
                 Box::pin(topology.apply(system, &call.change)).await.map(ControlReply::ChangeTopology)
             }
-            ControlRequest::DrainWriters(_) => Err(Error::internal("a control call has no handler")),
+            ControlRequest::DrainWriters(_)
+            | ControlRequest::FenceTablets(_)
+            | ControlRequest::ConfirmFences(_)
+            | ControlRequest::UnfenceTablets(_)
+            | ControlRequest::AwaitWriters(_) => Err(Error::internal("a control call has no handler")),
         }
     }
 
@@ -378,6 +396,16 @@ impl Control {
         involved: &std::collections::BTreeSet<TabletId>,
     ) -> Result<()> {
         self.0.catalogs.install(catalog, involved).await
+    }
+
+    /// Installs a catalog that this core has, or a newer one, on all cores of one node.
+    pub(crate) async fn push_catalog(&self, node: NodeId, catalog: &Arc<Catalog>) -> Result<()> {
+        self.0.catalogs.push(node, catalog).await
+    }
+
+    /// Handles [`calls::InstallCatalogDelta`].
+    pub(crate) async fn install_catalog_delta(&self, delta: Delta) -> Result<u64> {
+        self.0.catalogs.apply_on_node(delta).await
     }
 
     /// Installs the stored catalog on this core. Waits for a change that is being committed.

@@ -25,7 +25,7 @@ use crate::{
         position::Intervals,
         time::Timestamp,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Delta},
     cluster::{
         Change, Topology,
         proto::{
@@ -48,7 +48,7 @@ use crate::{
         raft::FollowerTerm,
         reads::{BatchView, TabletKeys, TabletValues},
     },
-    txn::{LockInfo, ReadView, WaitsFor},
+    txn::{Expected, LockInfo, ReadView, WaitsFor},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -130,6 +130,23 @@ family! {
     /// Waits until no other transaction that has written to a locked table is open. Sent to any tablet. It is a control call
     /// because the leader first records the lock for its successors.
     22 DrainWriters { table: TableId, transaction: TransactionId } -> (), repeatable;
+    /// [`LockTable`] for the addressed tablet, and then for those of `others` that the same core leads. Replies with the tablets
+    /// that have the lock. This call and the next three are sent to any tablet, and need the feature `object_locks`.
+    100 FenceTablets {
+        table: TableId,
+        transaction: TransactionId,
+        others: Vec<TabletId>,
+        is_shared: bool,
+        spares_key_share: bool,
+        /// As in [`LockTable`].
+        expected: Expected,
+    } -> Vec<(TabletId, Undrained)>, repeatable;
+    /// Fails with 40001 if one of these table locks is lost, and records them for later leaders. Replies with the tablets checked.
+    101 ConfirmFences { tables: Vec<TableId>, transaction: TransactionId, others: Vec<TabletId> } -> Vec<TabletId>, repeatable;
+    /// [`UnlockTable`], also for those of `others` that the same core leads. Replies with the tablets unlocked.
+    102 UnfenceTablets { transaction: TransactionId, only: Option<TableId>, others: Vec<TabletId> } -> Vec<TabletId>, repeatable;
+    /// Waits for the transactions that have written to a table so far, and keeps no writer out. [`UnlockTable`] withdraws it.
+    103 AwaitWriters { table: TableId, transaction: TransactionId, spares_key_share: bool } -> (), repeatable;
     /// The stored catalog. A new cluster stores its first one.
     23 LoadCatalog -> Arc<Catalog>, repeatable;
     /// Starts an epoch after all earlier ones.
@@ -140,12 +157,19 @@ family! {
     28 ChangeTopology { change: Change } -> Arc<Topology>, copied;
     /// The version of the stored catalog.
     39 GetCatalogVersion -> u64, repeatable;
+    /// What leads from this version to the stored catalog; `None` if that is no newer. Needs the feature `object_locks`.
+    131 FetchCatalogDelta { base: u64 } -> Option<Delta>, repeatable;
+    /// [`InstallCatalogDelta`] for the core that leads a tablet. Sent to any tablet.
+    132 InstallLeaderDelta { delta: Delta } -> u64, idempotent;
     /// Promises that the tablet commits nothing more up to a timestamp, and replies with a log index that covers all such commits.
     /// Sent to any Raft tablet.
     212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
     /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
     213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
 }
+
+/// The open writers of a table that a tablet has locked. `None` if no commit is in flight either, so it needs no [`DrainWriters`].
+pub type Undrained = Option<Vec<TransactionId>>;
 
 /// The reply to [`AllocateEpoch`].
 #[derive(Clone, Copy, Debug)]
@@ -182,6 +206,9 @@ family! {
     13 AwaitRecovery -> (), once;
     /// Makes a newer catalog the core's current one.
     16 InstallCatalog { catalog: Arc<Catalog> } -> (), idempotent;
+    /// Applies a delta if the node has its base. Replies with the version that all cores of the node then have. Needs the
+    /// feature `object_locks`.
+    133 InstallCatalogDelta { delta: Delta } -> u64, idempotent;
     /// The core's statistics.
     19 GetStatus -> Box<Status>, idempotent;
     /// Cancels a session's statement or ends the session. Replies whether the session exists.

@@ -206,6 +206,12 @@ impl Network {
         self.transport.received(class)
     }
 
+    /// The bytes that this core has received from all members.
+    #[cfg(test)]
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.topology().members.values().map(|member| self.transport.received_bytes(&member.name)).sum()
+    }
+
     /// Whether this core is connected to a node. A large cluster keeps no unused connections, so there a node counts as reached
     /// until connecting to it fails.
     pub fn reaches(&self, node: NodeId) -> bool {

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{ShardId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -94,12 +95,12 @@ pub(super) async fn call(
         return Err(super::multi::no_replica(tablet));
     }
     let catalog = router.catalog();
-    let body = encode(tablet, &request, &catalog)?;
+    let body = encode_with(tablet, &request, &catalog, router.is_enabled(Feature::ObjectLocks))?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
     let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
     let first = RefCell::new(Some(request));
     let attempt = |route: Route| {
-        let (catalog, body, request) = (catalog.clone(), body.clone(), first.borrow_mut().take());
+        let (catalog, mut body, request) = (catalog.clone(), body.clone(), first.borrow_mut().take());
         async move {
             if let Some(core) = route.core_on(network.own()) {
                 let request = match request {
@@ -109,9 +110,16 @@ pub(super) async fn call(
                 // Boxed, or every call to another node would pay for its size.
                 return Box::pin(router.send_to_core(core, tablet, request)).await;
             }
-            let (node, core, body) = route.address(body);
-            let answer = network.transport.call(node, core, Class::Operations, body, time).await?;
-            codec::decode::<Result<Response>>(&answer, None)?
+            let mut may_have_delta = true;
+            loop {
+                let (node, core, addressed) = route.address(body.clone());
+                let answer = network.transport.call(node, core, Class::Operations, addressed, time).await;
+                match answer.and_then(|answer| codec::decode::<Result<Response>>(&answer, None)?) {
+                    Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
+                    outcome => return outcome,
+                }
+                body = encode(tablet, &codec::decode::<Request>(&body[4..], Some(&catalog))?, &catalog)?;
+            }
         }
     };
     search(router.env(), network, (tablet, origin), changes, attempt).await
@@ -125,17 +133,25 @@ pub(super) async fn fragment(
     request: &FragmentRequest,
     budget: &Budget,
 ) -> Result<Location> {
-    let (env, body) = (router.env(), encode(tablet, request, &router.catalog())?);
+    let env = router.env();
+    let body = encode_with(tablet, request, &router.catalog(), router.is_enabled(Feature::ObjectLocks))?;
     let deadline = env.now().saturating_add(request.time_left.unwrap_or(Duration::MAX));
     let attempt = |route: Route| {
-        let (body, time) = (body.clone(), deadline.saturating_sub(env.now()));
+        let (mut body, time) = (body.clone(), deadline.saturating_sub(env.now()));
         async move {
             if let Some(core) = route.core_on(network.own()) {
                 return router.check_leader(core, tablet).await.map(|()| Location::Core(core));
             }
-            let (node, core, body) = route.address(body);
-            let answer = network.transport.stream(node, core, Class::Fragments, body, time).await?;
-            Distant::open(env, budget, answer).await.map(Location::Node)
+            let mut may_have_delta = true;
+            loop {
+                let (node, core, addressed) = route.address(body);
+                let answer = network.transport.stream(node, core, Class::Fragments, addressed, time).await?;
+                match Distant::open(env, budget, answer).await {
+                    Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
+                    outcome => return outcome.map(Location::Node),
+                }
+                body = encode(tablet, request, &router.catalog())?;
+            }
         }
     };
     search(env, network, (tablet, origin), request.modify.is_some(), attempt).await
@@ -143,11 +159,20 @@ pub(super) async fn fragment(
 
 /// A request as it travels between nodes; see `shard/server.rs`.
 pub(super) fn encode(tablet: TabletId, request: &impl codec::Message, catalog: &Arc<Catalog>) -> Result<Bytes> {
+    encode_with(tablet, request, catalog, false)
+}
+
+fn encode_with(
+    tablet: TabletId,
+    request: &impl codec::Message,
+    catalog: &Arc<Catalog>,
+    allows_delta: bool,
+) -> Result<Bytes> {
     /// Enough for most that are about one row.
     const USUAL_BYTES: usize = 256;
     let mut body = Vec::with_capacity(USUAL_BYTES);
     body.extend(tablet.0.to_le_bytes());
-    codec::encode(request, Some(catalog), &mut body)?;
+    codec::encode_with(request, Some(catalog), allows_delta, &mut body)?;
     Ok(body.into())
 }
 

@@ -278,11 +278,11 @@ impl Shard {
             }
             CoreRequest::RelayEpoch(_) => self.control().relay_epoch().await.map(CoreReply::RelayEpoch),
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
+            CoreRequest::InstallCatalogDelta(call) => {
+                Box::pin(self.control().install_catalog_delta(call.delta)).await.map(CoreReply::InstallCatalogDelta)
+            }
             CoreRequest::SetPaused(call) => {
-                if let Some(replicas) = self.tablets().raft() {
-                    replicas.set_paused(call.is_paused).await;
-                }
-                self.tablets().multi().set_paused(call.is_paused).await;
+                self.set_replication_paused(call.is_paused).await;
                 Ok(CoreReply::SetPaused(()))
             }
             CoreRequest::RequestCopy(call) => {
@@ -324,6 +324,13 @@ impl Shard {
             }
             other => Box::pin(self.session_call(other)).await,
         }
+    }
+
+    async fn set_replication_paused(&self, is_paused: bool) {
+        if let Some(replicas) = self.tablets().raft() {
+            replicas.set_paused(is_paused).await;
+        }
+        self.tablets().multi().set_paused(is_paused).await;
     }
 
     /// The storages of the node's temporary tables.

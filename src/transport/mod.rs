@@ -270,6 +270,12 @@ impl Transport {
         metrics::ClassMetrics::new(&self.0.options.metrics, class).read()
     }
 
+    /// The bytes that this core has received from the node with this name.
+    #[cfg(test)]
+    pub(crate) fn received_bytes(&self, peer: &str) -> u64 {
+        metrics::Metrics::new(&self.0.options.metrics, peer).received_bytes.get()
+    }
+
     /// What is known of the ways to a node that were asked for.
     pub fn status(&self, node: NodeId) -> Vec<LinkStatus> {
         self.0.status(node)

@@ -1,8 +1,13 @@
-//! The newest catalog that any core of a node has installed, for threads that are not cores.
+//! The newest catalog that any core of a node has, and the latest changes that led to it.
+//!
+//! Deltas are applied here, once for the node, so that the catalogs of all cores share their descriptors.
 
-use crate::catalog::Catalog;
+use crate::{
+    catalog::{Catalog, Delta, DeltaLog},
+    error::Result,
+};
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc, Mutex, MutexGuard, PoisonError,
     atomic::{AtomicU64, Ordering},
 };
 
@@ -10,7 +15,14 @@ use std::sync::{
 #[derive(Debug, Default)]
 pub struct NewestCatalog {
     version: AtomicU64,
-    catalog: Mutex<Arc<Catalog>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    catalog: Arc<Catalog>,
+    /// Empty, or ends with the version of `catalog`.
+    log: DeltaLog,
 }
 
 impl NewestCatalog {
@@ -21,15 +33,52 @@ impl NewestCatalog {
 
     /// The catalog, which may be newer than a version that was read before.
     pub fn get(&self) -> Arc<Catalog> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lock().catalog.clone()
     }
 
     /// Takes a catalog if it is newer.
     pub(super) fn offer(&self, catalog: &Arc<Catalog>) {
-        let mut current = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);
-        if catalog.version() > current.version() {
-            *current = catalog.clone();
-            self.version.store(catalog.version(), Ordering::Release);
+        let mut state = self.lock();
+        if catalog.version() > state.catalog.version() {
+            state.log = DeltaLog::default();
+            self.replace(&mut state, catalog.clone());
         }
+    }
+
+    /// Takes a committed catalog if it is newer, and keeps the delta for other nodes.
+    pub(crate) fn record(&self, catalog: &Arc<Catalog>) -> Result<()> {
+        let mut state = self.lock();
+        if catalog.version() > state.catalog.version() {
+            let delta = Delta::between(&state.catalog, catalog)?;
+            state.log.push(delta);
+            self.replace(&mut state, catalog.clone());
+        }
+        Ok(())
+    }
+
+    /// Applies a delta if it leads from this catalog to a newer one. Returns the newest catalog in any case.
+    pub(crate) fn apply(&self, delta: Delta) -> Result<Arc<Catalog>> {
+        let mut state = self.lock();
+        if delta.version > state.catalog.version()
+            && let Some(catalog) = delta.applied_to(&state.catalog)?
+        {
+            state.log.push(delta);
+            self.replace(&mut state, Arc::new(catalog));
+        }
+        Ok(state.catalog.clone())
+    }
+
+    /// The delta from an older version to this catalog, if the log reaches back so far.
+    pub(crate) fn since(&self, base: u64) -> Option<Delta> {
+        self.lock().log.since(base)
+    }
+
+    fn replace(&self, state: &mut State, catalog: Arc<Catalog>) {
+        self.version.store(catalog.version(), Ordering::Release);
+        state.catalog = catalog;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,12 +6,7 @@
 
 use super::{deferred::DeferredWrites, replicas::for_client};
 use crate::{
-    base::{
-        ids::{Seat, TabletId},
-        key,
-        modes::Quorum,
-        sqlstate::SqlState,
-    },
+    base::{ids::TabletId, key, modes::Quorum, sqlstate::SqlState},
     catalog::{Catalog, Table},
     cluster::proto::Proto,
     error::{Effect, Error, Result},
@@ -134,12 +129,12 @@ impl Tightened {
         let (router, catalog) = (kv.router(), kv.router().catalog());
         // Another session may have changed the table again.
         let Some(table) = catalog.table_of_storage(self.table.storage) else { return Ok(()) };
-        let mut informed: Vec<Seat> = Vec::new();
+        let mut informed = Vec::new();
         for tablet in tablets_of(&catalog, table) {
             for seat in router.replicas_of(tablet) {
-                if !informed.contains(&seat) {
-                    router.call_seat(seat, calls::InstallCatalog { catalog: catalog.clone() }).await?;
-                    informed.push(seat);
+                if !informed.contains(&seat.node) {
+                    kv.control().push_catalog(seat.node, &catalog).await?;
+                    informed.push(seat.node);
                 }
                 // It passes the replica's writer, after all writes that were admitted under the old definition.
                 router.call_replica(seat, tablet, calls::MergeRecords { request: Proto::default() }).await?;

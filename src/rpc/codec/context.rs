@@ -12,11 +12,12 @@ use super::{
 use crate::{
     base::{
         datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
+        sqlstate::SqlState,
         text::{ByteaOutput, Style},
         types::Types,
     },
-    catalog::{self, Catalog},
-    error::Result,
+    catalog::{self, Catalog, Delta},
+    error::{Error, Result},
     sql::expr::{Context, SessionFacts, SettingChange, context::Effects},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -172,6 +173,18 @@ const VERSION: u8 = 1;
 const WHOLE: u8 = 2;
 /// The one with this version, and a session's temporary objects as their rows.
 const OVERLAID: u8 = 3;
+/// One that nobody else has, as a delta from the sender's. Needs the feature `object_locks`.
+const DELTA: u8 = 4;
+
+/// The message with which a receiver refuses a delta. Senders recognize it, so it is part of the protocol.
+const BASE_MISSING: &str = "the node does not have the base of a catalog delta";
+
+record!(Delta { base, version, rows });
+
+/// Whether a request was refused unread because of its catalog delta, and should be sent again without one.
+pub(crate) fn is_base_missing(error: &Error) -> bool {
+    error.state() == SqlState::SERIALIZATION_FAILURE && error.is_stale_catalog() && error.message() == BASE_MISSING
+}
 
 fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
     if !to.needs().catalog {
@@ -188,6 +201,13 @@ fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
         catalog.version().write(to);
         return Arc::new(Catalog::default().with_overlay_of(catalog)).write(to);
     }
+    if let Some(known) = to.catalog().filter(|_| to.allows_delta) {
+        to.byte(DELTA);
+        return match Delta::between(known, catalog) {
+            Ok(delta) => delta.write(to),
+            Err(error) => to.refuse(error),
+        };
+    }
     to.byte(WHOLE);
     catalog.write(to);
 }
@@ -202,6 +222,11 @@ fn read_catalog(from: &mut Reader<'_>) -> Result<Arc<Catalog>> {
             _ => Arc::<Catalog>::read(from).map(|overlay| Arc::new(known.with_overlay_of(&overlay))),
         },
         WHOLE => Form::read(from),
+        DELTA => match Delta::read(from)?.applied_to(known) {
+            Ok(Some(catalog)) => Ok(Arc::new(catalog)),
+            Ok(None) => Err(Error::new(SqlState::SERIALIZATION_FAILURE, BASE_MISSING).with_stale_catalog()),
+            Err(cause) => Err(broken("a catalog has a broken row").with_cause(cause)),
+        },
         tag => Err(unknown_tag("catalog", tag)),
     }
 }

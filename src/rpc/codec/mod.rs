@@ -50,6 +50,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
+pub(super) use context::is_base_missing;
 pub(crate) use envelope::{Place, Refused, decode_answer, decode_ask, encode_answer, encode_ask};
 pub(super) use form::Form;
 pub(super) use reader::Reader;
@@ -94,8 +95,19 @@ messages! {
 /// Adds a message to a buffer. `catalog` is the sender's own, for requests and fragments; what the buffer holds after an
 /// error is of no use.
 pub fn encode<T: Message>(message: &T, catalog: Option<&Arc<Catalog>>, out: &mut Vec<u8>) -> Result<()> {
+    encode_with(message, catalog, false, out)
+}
+
+/// [`encode`] that may write the catalog of an open schema change as a delta. The caller handles [`is_base_missing`].
+pub(super) fn encode_with<T: Message>(
+    message: &T,
+    catalog: Option<&Arc<Catalog>>,
+    allows_delta: bool,
+    out: &mut Vec<u8>,
+) -> Result<()> {
     out.extend_from_slice(&[VERSION, T::KIND]);
     let mut writer = Writer::new(out, catalog);
+    writer.allows_delta = allows_delta;
     message.write(&mut writer);
     writer.finish()
 }

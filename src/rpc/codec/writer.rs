@@ -16,6 +16,8 @@ pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
     /// The catalog of the core that sends: what the receiver is expected to have as well.
     catalog: Option<&'a Arc<Catalog>>,
+    /// Whether another catalog may be written as a delta from that one.
+    pub(super) allows_delta: bool,
     shared: Vec<Shared>,
     /// Bytes that the references so far stand for.
     repeated: usize,
@@ -40,7 +42,15 @@ pub(super) struct Needs {
 impl<'a> Writer<'a> {
     /// Adds to what the buffer holds.
     pub fn new(out: &'a mut Vec<u8>, catalog: Option<&'a Arc<Catalog>>) -> Writer<'a> {
-        Writer { out, catalog, shared: Vec::new(), repeated: 0, needs: Needs::default(), refused: None }
+        Writer {
+            out,
+            catalog,
+            allows_delta: false,
+            shared: Vec::new(),
+            repeated: 0,
+            needs: Needs::default(),
+            refused: None,
+        }
     }
 
     /// Whether all could be written.

@@ -23,6 +23,8 @@ pub(crate) mod cost;
 #[cfg(test)]
 mod cost_tests;
 #[cfg(test)]
+mod delta_tests;
+#[cfg(test)]
 mod deposed_tests;
 #[cfg(test)]
 mod exchange_tests;
@@ -289,6 +291,9 @@ impl Scenario {
         if self.plan.leader_tables {
             workload.check_failovers(client).await;
         }
+        if self.plan.migration_clients > 0 {
+            workload.check_migrations(client).await;
+        }
         if self.plan.families.is_some() {
             workload.check_families(client).await;
         }
@@ -313,6 +318,7 @@ impl Scenario {
         if self.plan.leader_tables {
             setup.extend(workload::failovers::setup());
         }
+        setup.extend((self.plan.migration_clients > 0).then(workload::migrations::setup));
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
@@ -338,6 +344,8 @@ impl Scenario {
         let ledger =
             |number| self.env.spawn(TaskClass::Query, workload.clone().keep_ledgers(self.client(160 + number)));
         tasks.extend((0..self.plan.ledger_clients).map(ledger));
+        let migrate = |number| self.env.spawn(TaskClass::Query, workload.clone().migrate(self.client(500 + number)));
+        tasks.extend((0..self.plan.migration_clients).map(migrate));
         Some(tasks)
     }
 
