@@ -113,6 +113,18 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
     }
 }
 
+impl<K: Ord + Copy, T: PartialEq> Map<K, Arc<T>> {
+    /// The keys whose values differ in a changed copy, in order, each with its old and its new value.
+    pub fn changes<'a>(&'a self, copy: &'a Self) -> impl Iterator<Item = (K, Option<&'a T>, Option<&'a T>)> {
+        let [old, new] = self.unshared(copy);
+        let keys: BTreeSet<K> = old.keys().chain(new.keys()).map(|key| **key).collect();
+        keys.into_iter().filter_map(move |key| match (self.get(&key), copy.get(&key)) {
+            (Some(old), Some(new)) if Arc::ptr_eq(old, new) || old == new => None,
+            (old, new) => Some((key, old.map(Arc::as_ref), new.map(Arc::as_ref))),
+        })
+    }
+}
+
 impl<K: Ord + Clone, V: Clone> Node<K, V> {
     fn entries(&self) -> &[(K, V)] {
         if let Node::Leaf(entries) = self { entries } else { &[] }

@@ -101,7 +101,7 @@ impl Catalog {
     /// [`Catalog::keyspaces_to_restore`] with this cluster's tablets.
     pub fn stage_restore(&mut self, backup: &Catalog, placed: Vec<Keyspace>) -> Result<StorageId> {
         self.discard_restore(None);
-        self.header.next_oid = self.header.next_oid.max(backup.header.next_oid);
+        self.header.include_kind(&backup.header, super::IdKind::Oid);
         // Tablets may still have ownership rows of a dropped keyspace with the backup's id.
         let mut new_ids = BTreeMap::new();
         for mut keyspace in placed {
@@ -143,7 +143,7 @@ impl Catalog {
 
     /// The catalog that ends a restore: the backup's objects under their own ids, with the rows of the staged tables.
     pub fn restored(&self, backup: &Catalog, restore: StorageId) -> Result<Catalog> {
-        let mut restored = Catalog { header: self.header, ..backup.clone() };
+        let mut restored = Catalog { header: self.header.clone(), ..backup.clone() };
         backup.tables().for_each(|table| restored.remove_table(table.id));
         backup.keyspaces().for_each(|keyspace| restored.remove_keyspace(keyspace.id));
         self.keyspaces().for_each(|keyspace| restored.put_keyspace(Keyspace::clone(keyspace)));

@@ -309,7 +309,7 @@ impl Roles {
         }
     }
 
-    fn forget(&mut self, id: RoleId) {
+    pub(super) fn forget(&mut self, id: RoleId) {
         if let Some(old) = self.stored.remove(&id) {
             self.names.remove(old.name.as_str());
         }

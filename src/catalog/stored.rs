@@ -7,24 +7,13 @@
 use super::{Catalog, Database, Keyspace, SYSTEM_STORAGE, Schema, Table, TableStatistics, map::Map};
 use crate::{
     base::{
-        ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, TableId},
+        ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, RoleId, SchemaId, TableId},
         key,
     },
     error::{Error, Result},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 use std::sync::Arc;
-
-/// Counters of the catalog.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
-    pub version: u64,
-    pub next_oid: u32,
-    pub next_storage: u32,
-    /// See [`Catalog::clock_floor_millis`].
-    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
-    pub clock_floor_millis: u64,
-}
 
 /// The kinds of rows; the numbers are on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,22 +70,15 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     Ok(rows)
 }
 
-fn compare<Id: Ord + Clone, T: PartialEq + Serialize>(
+fn compare<Id: Ord + Copy, T: PartialEq + Serialize>(
     rows: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>,
     kind: Kind,
     old: &Map<Id, Arc<T>>,
     new: &Map<Id, Arc<T>>,
     number: impl Fn(&Id) -> u32,
 ) -> Result<()> {
-    let [old, new] = old.unshared(new);
-    for (&id, &object) in &new {
-        let same = old.get(id).is_some_and(|&before| Arc::ptr_eq(before, object) || before == object);
-        if !same {
-            rows.push((row_key(kind, number(id)), Some(encode(object.as_ref())?)));
-        }
-    }
-    for id in old.into_keys().filter(|id| !new.contains_key(id)) {
-        rows.push((row_key(kind, number(id)), None));
+    for (id, _, object) in old.changes(new) {
+        rows.push((row_key(kind, number(&id)), object.map(encode).transpose()?));
     }
     Ok(())
 }
@@ -104,30 +86,68 @@ fn compare<Id: Ord + Clone, T: PartialEq + Serialize>(
 /// Builds the catalog from all its rows, as (user key, value).
 pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Catalog> {
     let mut catalog = Catalog::default();
-    for (row_key, value) in rows {
-        let Some((_, _, _, &[kind, _, _, _, _])) = key::split(&row_key) else {
-            return Err(Error::corrupt(format!("catalog row has a key of {} bytes", row_key.len())));
-        };
-        match kind {
-            kind if kind == Kind::Header as u8 => catalog.header = decode(&value)?,
-            kind if kind == Kind::Database as u8 => catalog.put_database(decode::<Database>(&value)?),
-            kind if kind == Kind::Schema as u8 => catalog.put_schema(decode::<Schema>(&value)?),
-            kind if kind == Kind::Keyspace as u8 => catalog.put_keyspace(decode::<Keyspace>(&value)?),
-            kind if kind == Kind::Table as u8 => catalog.put_table(decode::<Table>(&value)?),
-            kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(&value)?),
-            kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(&value)?)),
-            kind if kind == Kind::Role as u8 => catalog.roles.put(decode(&value)?),
-            kind if kind == Kind::Security as u8 => catalog.put_security(decode(&value)?),
-            kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,
-            kind if kind == Kind::Object as u8 => catalog.put_entry(decode(&value)?),
-            kind if kind == Kind::Comments as u8 => {
-                let comments: super::objects::Comments = decode(&value)?;
-                catalog.objects.comments.insert(comments.oid, Arc::new(comments));
-            }
-            other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
-        }
-    }
+    rows.into_iter().try_for_each(|(key, value)| put_row(&mut catalog, split_key(&key)?.0, &value))?;
     Ok(catalog)
+}
+
+/// Applies rows of [`differences`]. After an error the catalog must not be used.
+pub fn apply(catalog: &mut Catalog, rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>) -> Result<()> {
+    let rows = rows.into_iter().map(|(key, value)| Ok((split_key(&key)?, value))).collect::<Result<Vec<_>>>()?;
+    // All old rows go first, because objects may have exchanged their names.
+    rows.iter().try_for_each(|((kind, id), _)| remove_row(catalog, *kind, *id))?;
+    rows.iter().try_for_each(|((kind, _), value)| value.as_ref().map_or(Ok(()), |value| put_row(catalog, *kind, value)))
+}
+
+fn split_key(row_key: &[u8]) -> Result<(u8, u32)> {
+    match key::split(row_key) {
+        Some((_, _, _, &[kind, a, b, c, d])) => Ok((kind, u32::from_be_bytes([a, b, c, d]))),
+        _ => Err(Error::corrupt(format!("catalog row has a key of {} bytes", row_key.len()))),
+    }
+}
+
+/// Leaves all other rows as they are.
+fn remove_row(catalog: &mut Catalog, kind: u8, id: u32) -> Result<()> {
+    // Those on indexes, constraints and triggers would go with their holder.
+    let mut comments = catalog.objects.comments.clone();
+    match kind {
+        kind if kind == Kind::Header as u8 => {}
+        kind if kind == Kind::Database as u8 => _ = catalog.databases.remove(&DatabaseId(id)),
+        kind if kind == Kind::Schema as u8 => catalog.forget_schema(SchemaId(id)),
+        kind if kind == Kind::Keyspace as u8 => catalog.remove_keyspace(KeyspaceId(id)),
+        kind if kind == Kind::Table as u8 => catalog.relinked(id, |catalog| catalog.forget_table(TableId(id))),
+        kind if kind == Kind::Statistics as u8 => _ = catalog.statistics.remove(&TableId(id)),
+        kind if kind == Kind::Records as u8 => catalog.records = None,
+        kind if kind == Kind::Role as u8 => catalog.roles.forget(RoleId(id)),
+        kind if kind == Kind::Security as u8 => _ = catalog.security.remove(&id),
+        kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = false,
+        kind if kind == Kind::Object as u8 => catalog.relinked(id, |catalog| catalog.forget_entry(id)),
+        kind if kind == Kind::Comments as u8 => _ = comments.remove(&id),
+        other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
+    }
+    catalog.objects.comments = comments;
+    Ok(())
+}
+
+fn put_row(catalog: &mut Catalog, kind: u8, value: &[u8]) -> Result<()> {
+    match kind {
+        kind if kind == Kind::Header as u8 => catalog.header = decode(value)?,
+        kind if kind == Kind::Database as u8 => catalog.put_database(decode::<Database>(value)?),
+        kind if kind == Kind::Schema as u8 => catalog.put_schema(decode::<Schema>(value)?),
+        kind if kind == Kind::Keyspace as u8 => catalog.put_keyspace(decode::<Keyspace>(value)?),
+        kind if kind == Kind::Table as u8 => catalog.put_table(decode::<Table>(value)?),
+        kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(value)?),
+        kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(value)?)),
+        kind if kind == Kind::Role as u8 => catalog.roles.put(decode(value)?),
+        kind if kind == Kind::Security as u8 => catalog.put_security(decode(value)?),
+        kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,
+        kind if kind == Kind::Object as u8 => catalog.put_entry(decode(value)?),
+        kind if kind == Kind::Comments as u8 => {
+            let comments: super::objects::Comments = decode(value)?;
+            catalog.objects.comments.insert(comments.oid, Arc::new(comments));
+        }
+        other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
+    }
+    Ok(())
 }
 
 /// The key of the row that every change writes.
@@ -169,6 +189,8 @@ mod tests {
         assert_eq!(changes.len(), 2, "the header and the schema");
         let gone = differences(Some(&second), &first).unwrap();
         assert!(gone.iter().any(|(_, value)| value.is_none()));
+        apply(&mut second, gone).unwrap();
+        assert_eq!(second, first);
     }
 
     #[test]

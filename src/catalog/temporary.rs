@@ -65,6 +65,8 @@ pub(super) struct Overlay {
     counters: Option<TemporaryCounters>,
     /// The objects that can only be dropped, each with the reason.
     unusable: Map<u32, Arc<str>>,
+    /// The slot that the session's transaction draws permanent ids from.
+    pub id_slot: super::IdSlot,
 }
 
 impl PartialEq for Overlay {

@@ -122,7 +122,7 @@ impl TabletContext {
 /// table was redefined. A storage or index that the committed catalog does not have yet is the transaction's own.
 pub(super) fn is_outdated(catalog: &Catalog, scan: &Scan) -> bool {
     let Some(table) = catalog.table_of_storage(scan.table.storage) else {
-        return scan.table.storage < catalog.storages_end();
+        return catalog.header().has_issued_storage(scan.table.storage);
     };
     let is_maintained = scan.index == IndexId::PRIMARY
         || scan.index >= table.next_index

@@ -26,8 +26,8 @@ pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
-    AfterLock, CatalogChange, Fencing, FullScans, InFlight, InnerReads, Level, Loader, Mark, ReadSet, Recorder, Scan,
-    Transaction, WatchedReads, WriteBatch, is_conflict,
+    AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
+    Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
 
 use self::{

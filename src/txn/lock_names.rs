@@ -1,4 +1,4 @@
-//! Named locks, which are the table locks and advisory locks of the whole cluster, and the list of a tablet's locks.
+//! Named locks, which are the table, object and advisory locks of the whole cluster, and the list of a tablet's locks.
 //!
 //! A name is a key of the system tablet under which nothing is stored, so it is locked, handed over and released like a row.
 
@@ -14,9 +14,12 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 
+/// The kind of the names of object locks. Tables have 0, and advisory locks those between.
+const OBJECT_KIND: u16 = u16::MAX;
+
 /// The range of the names of advisory locks, without its end.
 pub(super) static ADVISORY_NAMES: LazyLock<[[u8; key::PREFIX_BYTES]; 2]> =
-    LazyLock::new(|| [1, u16::MAX].map(|kind| key::prefix(SYSTEM_STORAGE, NAME_INDEX, PartitionId(kind))));
+    LazyLock::new(|| [1, OBJECT_KIND].map(|kind| key::prefix(SYSTEM_STORAGE, NAME_INDEX, PartitionId(kind))));
 
 /// The key of an advisory lock, in the columns of `pg_locks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,6 +38,9 @@ pub enum LockTarget {
     /// Some row of a table. Only waits are listed.
     Row(TableId),
     Advisory(AdvisoryKey),
+    /// The numbers of a [`Resource`](crate::catalog::Resource). If the first is 0 it is an internal lock, which is not listed.
+    /// Needs `Feature::ObjectLocks`.
+    Object([u32; 3]),
 }
 
 impl LockTarget {
@@ -43,6 +49,7 @@ impl LockTarget {
         let (kind, numbers) = match self {
             LockTarget::Table(table) | LockTarget::Row(table) => (0, [table.0, 0, 0]),
             LockTarget::Advisory(AdvisoryKey { database, class, object, sub }) => (sub, [database, class, object]),
+            LockTarget::Object(numbers) => (OBJECT_KIND, numbers),
         };
         let prefix = key::prefix(SYSTEM_STORAGE, NAME_INDEX, PartitionId(kind));
         prefix.into_iter().chain(numbers.into_iter().flat_map(u32::to_be_bytes)).collect()
@@ -53,6 +60,7 @@ impl LockTarget {
         let number = |at: usize| Some(u32::from_be_bytes(numbers.get(4 * at..4 * at + 4)?.try_into().ok()?));
         Some(match kind {
             0 => LockTarget::Table(TableId(number(0)?)),
+            OBJECT_KIND => LockTarget::Object([number(0).filter(|aspect| *aspect != 0)?, number(1)?, number(2)?]),
             sub => {
                 LockTarget::Advisory(AdvisoryKey { database: number(0)?, class: number(1)?, object: number(2)?, sub })
             }
@@ -93,7 +101,10 @@ impl Transactions {
             }
             let has_only_locked = open.locked.are_wanted && open.buffer.is_empty() && open.spilled.is_empty();
             let mode = if has_only_locked { LockMode::RowShare } else { LockMode::RowExclusive };
-            open.tables.iter().for_each(|used| add(LockTarget::Table(used.table), mode, transaction, true));
+            for used in &open.tables {
+                let mode = if used.is_key_share() { LockMode::RowShare } else { mode };
+                add(LockTarget::Table(used.table), mode, transaction, true);
+            }
             let latest = open.tables.iter().zip(&open.table_statements).max_by_key(|(_, (_, last))| *last);
             for (hash, wait) in open.waits.iter().filter(|(_, wait)| !wait.over.is_open()) {
                 let wanted = &open.locked.last_wanted;

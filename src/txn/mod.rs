@@ -380,7 +380,11 @@ impl Transactions {
             }
             // A storage keeps its engine, and its number is never used again: only the new ones need a look.
             let memory = self.0.lsm.memory();
-            let new = (before.storages_end().0..catalog.storages_end().0).map(StorageId);
+            let new = catalog
+                .header()
+                .issued_since(before.header(), crate::catalog::IdKind::Storage)
+                .flatten()
+                .map(StorageId);
             let is_resident = |storage: &StorageId| {
                 catalog.table_of_storage(*storage).is_some_and(|table| table.engine == Engine::Memory)
             };

@@ -133,7 +133,7 @@ impl Ownership {
     /// and the keyspaces that were dropped.
     pub fn prepare(&mut self, tablet: TabletId, keyspace: KeyspaceId, catalog: &Catalog, horizon: Timestamp) {
         self.catalog_version = self.catalog_version.max(catalog.version());
-        let exists = |id: KeyspaceId| id.0 >= catalog.oids_end() || catalog.keyspace(id).is_some();
+        let exists = |id: KeyspaceId| !catalog.header().has_issued_oid(id.0) || catalog.keyspace(id).is_some();
         self.keyspaces.retain(|id, _| exists(*id));
         self.incoming.retain(|(_, span)| exists(span.keyspace));
         for periods in self.keyspaces.values_mut() {

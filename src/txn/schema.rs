@@ -21,6 +21,9 @@ use std::{collections::VecDeque, time::Duration};
 /// How long a read waits for a new leader to learn the outcome of a schema change.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// No table has this version. The encoding of calls uses the bit above it.
+const KEY_SHARE_VERSION: u32 = (1 << 31) - 1;
+
 /// The schema that a read was planned with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SchemaVersion {
@@ -43,6 +46,15 @@ impl TableUse {
     /// A version of a table.
     pub fn new(table: TableId, version: u32) -> TableUse {
         TableUse { table, version }
+    }
+
+    /// Follows the table's version in a call that only takes KEY SHARE locks (`fence.rs`). Needs the feature `object_locks`.
+    pub fn key_share(table: TableId) -> TableUse {
+        TableUse::new(table, KEY_SHARE_VERSION)
+    }
+
+    pub(super) fn is_key_share(&self) -> bool {
+        self.version == KEY_SHARE_VERSION
     }
 }
 
@@ -86,8 +98,10 @@ impl Transactions {
         }
         let state = self.0.state.borrow();
         let is_valid = |used: &TableUse| {
+            // The reader's catalog is the older one, so a table or version that this one lacks is the reader's own.
             used.table.is_temporary()
-                || catalog.table(used.table).is_some_and(|table| table.version == used.version)
+                || !catalog.header().has_issued_oid(used.table.0)
+                || catalog.table(used.table).is_some_and(|table| table.version <= used.version)
                 || state.superseded.0.iter().any(|(old, until)| old == used && view.snapshot < *until)
         };
         match schema.table.iter().chain(scanned).find(|used| !is_valid(used)) {

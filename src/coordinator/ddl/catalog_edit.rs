@@ -1,5 +1,6 @@
 //! Runs pure edits of the catalog: finds and locks the tables that they change, and installs the result.
 
+use super::conflicts::Nesting;
 use crate::{
     base::{features::Feature, ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
@@ -16,17 +17,17 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Each round locks more tables or the catalog, so only an edit whose tables keep changing needs more than a few.
+/// Each round locks more tables, so only an edit whose tables keep changing needs more than a few.
 const ROUNDS_MAX: usize = 100;
 
 /// The types and the values of a statement's parameters.
 pub(super) type Parameters<'p> = (&'p [DataType], &'p [Value]);
 
-/// Applies `work` to the transaction's catalog. Until the catalog is locked its runs are only trials, so a statement that is
+/// Applies `work` to the transaction's catalog. Until its tables are locked its runs are only trials, so a statement that is
 /// refused waits for nothing.
 pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
     // Boxed: a statement that is nested in the edit may be one itself.
-    Box::pin(edit_and_fill(execution, work, (&[], &[]))).await.map(|(value, _)| value)
+    Box::pin(edit_and_fill(execution, work, (&[], &[]), Nesting::Inner)).await.map(|(value, _)| value)
 }
 
 /// Runs a statement, and gives its command tag.
@@ -34,12 +35,13 @@ pub(super) async fn run_edit(
     execution: &mut Execution<'_>,
     statement: &dyn CatalogEdit,
     parameters: Parameters<'_>,
+    nesting: Nesting,
 ) -> Result<String> {
     let work = |edit: &mut Editor<'_>| {
         edit.parameters = parameters.0.iter().copied().map(Some).collect();
         statement.apply(edit)
     };
-    let ((), rows) = Box::pin(edit_and_fill(execution, work, parameters)).await?;
+    let ((), rows) = Box::pin(edit_and_fill(execution, work, parameters, nesting)).await?;
     Ok(rows.map_or_else(|| statement.tag().to_owned(), |rows| format!("SELECT {rows}")))
 }
 
@@ -48,8 +50,9 @@ async fn edit_and_fill<T>(
     execution: &mut Execution<'_>,
     work: impl Fn(&mut Editor<'_>) -> Result<T>,
     parameters: Parameters<'_>,
+    nesting: Nesting,
 ) -> Result<(T, Option<u64>)> {
-    let mut locked = BTreeSet::new();
+    let mut locked: Option<BTreeSet<TableId>> = None;
     for _ in 0..ROUNDS_MAX {
         let before = execution.connection.catalog();
         let (outcome, after, effects) = attempt(execution, &before, &work).await;
@@ -57,7 +60,7 @@ async fn edit_and_fill<T>(
         tables.extend(&effects.locks);
         tables.retain(|id| before.table(*id).is_some_and(|table| !table.is_companion()));
         // This node may not have received the newest catalog yet.
-        if outcome.is_err() && execution.connection.catalog_change().is_none() {
+        if outcome.is_err() && execution.connection.catalog_change().is_none_or(|change| !change.is_fixed()) {
             execution.connection.refresh_catalog().await?;
             if execution.connection.catalog().version() != before.version() {
                 continue;
@@ -89,10 +92,16 @@ async fn edit_and_fill<T>(
                 connection.cancel.race(Box::pin(connection.core.shard.control().refresh_catalog())).await?;
             }
             execution.connection.begin_definition_of(true).await?;
-        } else {
+        } else if locked.as_ref().is_none_or(|locked| !tables.is_subset(locked)) {
+            nesting.set_pinned(execution.connection, false);
             lock(execution, &before, &tables, &mut locked).await?;
+            nesting.set_pinned(execution.connection, true);
         }
         if execution.connection.catalog().version() != before.version() {
+            continue;
+        }
+        // The trial has drawn its ids from another slot than the transaction has got.
+        if execution.connection.catalog().oids_end() != before.oids_end() {
             continue;
         }
         install(execution, &before, after, &tables).await?;
@@ -138,16 +147,20 @@ async fn lock(
     execution: &mut Execution<'_>,
     seen: &Catalog,
     tables: &BTreeSet<TableId>,
-    locked: &mut BTreeSet<TableId>,
+    locked: &mut Option<BTreeSet<TableId>>,
 ) -> Result<()> {
     for &table in tables {
         execution.connection.lock_table(table).await?;
-        locked.insert(table);
     }
-    execution.connection.begin_definition().await?;
+    locked.get_or_insert_default().extend(tables);
+    execution.connection.begin_definition_of(false).await?;
     if execution.connection.catalog().tablets() != seen.tablets() {
         // The tablets that have come since have no fence yet.
-        execution.connection.open_transaction().kv.invalidate_table_locks(&Vec::from_iter(std::mem::take(locked)));
+        execution
+            .connection
+            .open_transaction()
+            .kv
+            .invalidate_table_locks(&Vec::from_iter(locked.take().unwrap_or_default()));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         text::cut_to_bytes,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, IndexState, Table},
     coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
     sql::{BindContext, bind::index_zones::current_rules},
@@ -25,7 +25,10 @@ pub fn current_table(execution: &Execution<'_>, id: TableId) -> Result<Arc<Table
 pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Result<StorageId> {
     match table.is_temporary() {
         true => Box::pin(super::temporary::new_storage(execution.connection)).await,
-        false => Ok(execution.connection.catalog_mut()?.next_storage()),
+        false => {
+            let storage = execution.connection.catalog_mut()?.next_storage();
+            execution.connection.catalog_change().map_or(Ok(()), |change| change.check()).map(|()| storage)
+        }
     }
 }
 
@@ -44,12 +47,16 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
 /// Entries lie under a storage and an index number. If either is new, this node is about to compute all of them.
 fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
     let (catalog, settings) = (execution.connection.catalog(), &execution.connection.settings);
-    let time_zone = settings.get("TimeZone").unwrap_or_default();
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
     for index in &mut table.indexes {
         index.zone_rules = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.zone_rules.clone(),
-            None => current_rules(&catalog, index, &time_zone, settings.search_path()).map(Box::new),
+            None => {
+                if index.state == IndexState::Stale {
+                    index.state = IndexState::Valid;
+                }
+                current_rules(&catalog, index, &|name| settings.get(name), settings.search_path()).map(Box::new)
+            }
         };
     }
 }
@@ -59,6 +66,17 @@ pub fn change_table(execution: &mut Execution<'_>, id: TableId, change: impl FnO
     let mut table = Table::clone(&*current_table(execution, id)?);
     change(&mut table);
     replace_table(execution, table)
+}
+
+/// Makes a change that writers need not know. Unless they are locked out, the table keeps its version, so that they can commit.
+pub fn annotate_table(execution: &mut Execution<'_>, id: TableId, change: impl FnOnce(&mut Table)) -> Result<()> {
+    if execution.connection.open_transaction().kv.has_locked_table(id) {
+        return change_table(execution, id, change).map(drop);
+    }
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    change(&mut table);
+    execution.connection.catalog_mut()?.put_table(table);
+    Ok(())
 }
 
 /// Whether rows are also written without SQL statements: by replicas that merge them, or by the key-value calls.

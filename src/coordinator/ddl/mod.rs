@@ -2,7 +2,7 @@
 //!
 //! A statement changes a copy of the catalog that belongs to its transaction; the commit makes it everybody's (see
 //! `kv/transaction/catalog_change.rs`). Each existing table that is changed is fenced on every core: writers that have begun finish first, others wait
-//! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`kv/transaction/table_lock.rs`). New storages
+//! and are planned anew. All other objects are locked once the statement has run (`conflicts.rs`). New storages
 //! are filled under the same transaction: a crash or a rollback leaves nothing behind. A statement on temporary objects alone
 //! takes no lock, and changes only its session's catalog (`temporary.rs`).
 
@@ -12,6 +12,7 @@ pub(crate) mod backfill;
 pub(crate) mod catalog_edit;
 pub(crate) mod column;
 pub(crate) mod concurrent;
+mod conflicts;
 pub(crate) mod constraint;
 pub(crate) mod duplicates;
 mod edit;
@@ -21,7 +22,7 @@ mod index;
 mod keyspace;
 pub(crate) mod like;
 mod lock;
-mod older_views;
+mod older_definitions;
 mod quorums;
 mod restricted;
 pub(crate) mod retype;
@@ -32,16 +33,20 @@ pub(crate) mod temporary;
 
 use crate::{
     base::{features::Feature, sqlstate::SqlState, value::Value},
-    catalog::Catalog,
+    catalog::{Catalog, ObjectKind},
     coordinator::execution::{Execution, plan::CachedPlan, tables_in_use},
     error::{Error, Result},
+    kv::CatalogAccess,
     sql::{
         define::Define,
         edit::MISSING_TEMPORARY_SCHEMA,
         plan::{Body, Statement},
+        syntax::access::AccessStatement,
     },
 };
 use alter::alter_table;
+use conflicts::Nesting;
+pub use conflicts::run_define_with;
 use edit::skipping;
 use index::create_index;
 use lock::tables_changed;
@@ -49,15 +54,26 @@ use schema::{create_database, create_schema, drop_database};
 use std::sync::Arc;
 use table::{create_table, truncate};
 
-/// Carries out a DDL statement with the values of its parameters; gives the command tag.
-pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
-    let statement = lock_for(execution, plan).await?;
+/// Runs a DDL statement once; gives the command tag.
+async fn attempt(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: &[Value],
+    nesting: Nesting,
+) -> Result<String> {
+    let statement = lock_for(execution, plan, nesting).await?;
     let define = as_define(&statement)?;
-    let (before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
+    let (mut before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
     check_not_built_in(define, &execution.connection.catalog())?;
     match define {
         Define::Edit(statement) => {
-            tag = catalog_edit::run_edit(execution, &**statement, (plan.parameters(), values)).await?
+            tag = catalog_edit::run_edit(execution, &**statement, (plan.parameters(), values), nesting).await?;
+            // What other transactions have committed during its waits is no work of this statement.
+            if let Some(change) =
+                execution.connection.catalog_change().filter(|it| it.base.version() != before.version())
+            {
+                before = change.pinned().unwrap_or(&change.current).clone();
+            }
         }
         Define::Access(statement) => access::change_access(execution, statement).await?,
         Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
@@ -86,23 +102,19 @@ pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, v
     if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
         Box::pin(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
     }
-    Box::pin(older_views::keep_meanings(execution, &before)).await?;
+    Box::pin(older_definitions::keep_meanings(execution, &before)).await?;
     tables_in_use::check_unchanged(execution, &before, &tag)?;
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
-    if execution.state.depth > 0 {
-        Box::pin(execution.connection.renew_unused_snapshot()).await?;
-        // Any other snapshot follows the table locks only after the client's statement.
-        Box::pin(execution.connection.check_own_indexes()).await?;
-    }
     Ok(tag)
 }
 
-/// Waits until nobody else writes to the tables that a statement changes, nor changes the catalog; gives the statement
-/// as bound to what there is now.
-async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Arc<Statement>> {
+/// Waits until no other transaction writes to the tables that a statement changes, and pins the catalog; gives the statement
+/// as bound to that version.
+async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan, nesting: Nesting) -> Result<Arc<Statement>> {
+    let mut locked = None;
     loop {
         let catalog = execution.connection.catalog();
         let statement = plan.statement(execution.connection).await?;
@@ -124,16 +136,25 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
             temporary::create_schema(execution).await?;
             continue;
         }
+        if locked.as_ref() == Some(&tables) && execution.connection.catalog().version() == catalog.version() {
+            return Ok(statement);
+        }
+        nesting.set_pinned(execution.connection, false);
         for &table in &tables {
-            execution.connection.lock_table(table).await?;
+            lock::lock_for_statement(execution, define, table).await?;
         }
         let only_temporary = match define {
             Define::CreateTable(create) => catalog.is_temporary(create.schema),
             Define::Access(_) | Define::DropDatabase { .. } => false,
             _ => !tables.is_empty() && tables.iter().all(|table| table.is_temporary()),
         };
-        execution.connection.begin_definition_of(only_temporary).await?;
-        // Under the lock it stays as it is from here on.
+        match define {
+            Define::Access(it) if tables.is_empty() && !draws_ids(it) => {
+                execution.connection.begin_definition(CatalogAccess::Metadata).await?
+            }
+            _ => execution.connection.begin_definition_of(only_temporary).await?,
+        }
+        nesting.set_pinned(execution.connection, true);
         let current = execution.connection.catalog();
         if current.version() == catalog.version() {
             return Ok(statement);
@@ -142,6 +163,15 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
             // Those that have come since have no fence yet.
             execution.connection.open_transaction().kv.invalidate_table_locks(&tables);
         }
+        locked = (!only_temporary && current.tablets() == catalog.tablets()).then_some(tables);
+    }
+}
+
+fn draws_ids(statement: &AccessStatement) -> bool {
+    match statement {
+        // A built-in function gets an oid with its first grant.
+        AccessStatement::Privileges { change, .. } => change.kind == ObjectKind::Function,
+        _ => matches!(statement, AccessStatement::CreateRole { .. }),
     }
 }
 

@@ -291,6 +291,10 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.made = execution.connection.made_by_now();
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
+        if !matches!(statement.body, Body::Utility(_)) || !statement.needs.is_empty() {
+            // After a conflict the transaction's catalog stays behind, and may lack a REVOKE.
+            execution.connection.catalog_change().map_or(Ok(()), |change| change.check())?;
+        }
         execution.connection.note_plan(&statement);
         super::tables_in_use::note(execution.state, &statement);
         execution.state.multi_use = statement.multi_use;

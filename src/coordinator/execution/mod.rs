@@ -236,8 +236,8 @@ impl Execution<'_> {
 
     /// What the running statement's reads tell the tablets of its plan.
     pub fn schema_version(&self) -> Option<SchemaVersion> {
-        // A transaction that changes the catalog holds its lock, and binds again once it has it.
-        let is_defining = self.connection.catalog_change().is_some();
+        // A DDL statement is bound again once its catalog is fixed.
+        let is_defining = self.connection.catalog_change().is_some_and(|change| change.is_fixed());
         let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.planned_with };
         Some(SchemaVersion { catalog, table: None })
     }

@@ -232,7 +232,7 @@ async fn sweep(core: &Core, transaction: &mut Transaction, batch: &mut WriteBatc
     let (catalog, prefix) = (core.shard.catalog(), Counter::prefix());
     let exists = |(oid, generation): CounterId| match catalog.sequence(oid) {
         Some(sequence) => generation >= sequence.generation,
-        None => oid >= catalog.oids_end(),
+        None => !catalog.header().has_issued_oid(oid),
     };
     blocks(&core.shard).retain(exists);
     let (view, start, end) = (transaction.view(), prefix.to_vec(), key::prefix_end(&prefix));

@@ -1,7 +1,10 @@
 //! Which catalog a plan was bound against.
 
 use crate::{catalog::Catalog, kv::CatalogChange};
-use std::sync::{Arc, Weak};
+use std::{
+    rc::Rc,
+    sync::{Arc, Weak},
+};
 
 /// The identity of a catalog. A plan is valid only for the catalog with its stamp: any change may matter to it, also one of a
 /// table that it does not use, which can hide another in the search path.
@@ -16,7 +19,7 @@ pub enum CatalogStamp {
 
 impl CatalogStamp {
     /// The stamp of `catalog`, which is what a session with this change of the catalog sees.
-    pub fn of(catalog: &Arc<Catalog>, change: Option<&CatalogChange>) -> CatalogStamp {
+    pub fn of(catalog: &Arc<Catalog>, change: Option<Rc<CatalogChange>>) -> CatalogStamp {
         match change {
             Some(change) if !Arc::ptr_eq(catalog, &change.base) => CatalogStamp::Uncommitted(Arc::downgrade(catalog)),
             _ if catalog.has_temporary_schema() => CatalogStamp::Uncommitted(Arc::downgrade(catalog)),

@@ -42,7 +42,10 @@ pub async fn analyze(execution: &mut Execution<'_>, asked: &[AnalyzeTable], verb
     if found.is_empty() {
         return Ok(());
     }
-    execution.connection.begin_definition_of(tables.iter().all(|one| one.table.is_temporary())).await?;
+    match tables.iter().all(|one| one.table.is_temporary()) {
+        true => execution.connection.begin_definition_of(true).await?,
+        false => execution.connection.begin_definition(crate::kv::CatalogAccess::Metadata).await?,
+    }
     let gathered_micros = execution.connection.core.shard.env().wall_micros();
     let catalog = execution.connection.catalog_mut()?;
     found.into_iter().for_each(|found| store_statistics(catalog, found, gathered_micros));

@@ -12,7 +12,7 @@ use std::rc::Rc;
 pub struct Checkpoint {
     /// Where the transaction stood.
     pub mark: Mark,
-    catalog: Option<Box<CatalogChange>>,
+    catalog: Option<Rc<CatalogChange>>,
     settings: SettingValues,
     drawn: Rc<DrawnValues>,
     locks: SessionLocks,
@@ -28,7 +28,7 @@ impl Checkpoint {
         let open = connection.transaction.as_ref();
         Checkpoint {
             mark: connection.mark(),
-            catalog: connection.catalog_change().cloned().map(Box::new),
+            catalog: connection.catalog_change(),
             settings: connection.settings.values(),
             drawn: connection.sequences.values(),
             locks: connection.advisory.session_locks(),
@@ -43,7 +43,7 @@ impl Checkpoint {
         if let Some(open) = &mut connection.transaction
             && open.kv.has_defined_since(self.mark)
         {
-            Box::pin(open.kv.undo_definitions(self.mark, self.catalog.as_deref().cloned())).await?;
+            Box::pin(open.kv.undo_definitions(self.mark, self.catalog.clone())).await?;
         }
         Ok(())
     }

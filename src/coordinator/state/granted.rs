@@ -260,7 +260,7 @@ impl Connection {
             return Ok(());
         };
         let unchecked = self.granted.tables.iter().filter(|(_, has_changed)| !**has_changed).map(|(table, _)| *table);
-        let indexed: Vec<TableId> = unchecked.filter(|table| own_indexes(change, *table).next().is_some()).collect();
+        let indexed: Vec<TableId> = unchecked.filter(|table| own_indexes(&change, *table).next().is_some()).collect();
         for table in indexed {
             if self.cancel.race(kv.is_table_unchanged(table)).await? {
                 self.granted.tables.remove(&table);

@@ -141,6 +141,11 @@ impl Connection {
         {
             checked = row.mark_committed(kv).await;
         }
+        if checked.is_ok() && self.catalog_change().is_some() {
+            let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
+            let mut locks = crate::kv::CatalogLocks(&mut self.open_transaction().kv);
+            checked = Box::pin(locks.before_commit(timeout, cancel.requested())).await;
+        }
         if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
             checked = self.advisory.check().await;
         }

@@ -33,8 +33,8 @@ pub struct Live {
     unreported: RefCell<HashMap<StorageId, Counts>>,
     /// The version of the statistics that were first seen with these totals.
     since: RefCell<HashMap<StorageId, (u64, Counts)>>,
-    /// Storages from this one on were made while the node ran: all their rows were counted.
-    first_counted: Cell<StorageId>,
+    /// The storages that it has not issued were made while the node ran: all their rows were counted.
+    first_header: RefCell<crate::catalog::Header>,
     /// The version of the catalog when the node started.
     started_with: Cell<u64>,
     pub reported: Signal,
@@ -43,7 +43,7 @@ pub struct Live {
 impl Live {
     /// Begins to count, from the catalog that the node starts with.
     pub fn start(&self, catalog: &Catalog) {
-        self.first_counted.set(catalog.storages_end());
+        self.first_header.replace(catalog.header().clone());
         self.started_with.set(catalog.version());
     }
 
@@ -87,7 +87,7 @@ impl Live {
     pub fn rows(&self, catalog: &Catalog, table: &Table) -> Option<f64> {
         let before = match catalog.statistics(table) {
             Some(found) => found.rows,
-            None if table.storage >= self.first_counted.get() => 0.0,
+            None if !self.first_header.borrow().has_issued_storage(table.storage) => 0.0,
             None => return None,
         };
         let changes = self.changes(catalog, table);

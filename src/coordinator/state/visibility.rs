@@ -13,14 +13,11 @@
 //! An index that was made since has no entries for the snapshot either. Statements find their rows without it. The same holds for
 //! the transaction's own index on a table that has changed since the snapshot (`granted.rs`).
 //!
-//! Storages and indexes are numbered in the order in which they are made, so two numbers say what there was at some time.
+//! The counters of the catalog's header say which storages and indexes there were at some time.
 
 use crate::{
-    base::{
-        fiber,
-        ids::{StorageId, TableId},
-    },
-    catalog::{Catalog, Index, Object, Table, TableKind},
+    base::{fiber, ids::TableId},
+    catalog::{Catalog, Header, IdKind, Index, Object, Table, TableKind},
     sql::{
         access::Need,
         plan::{Body, Node, Statement},
@@ -41,11 +38,6 @@ impl Made {
     /// The version that a table had.
     pub fn version_of(&self, table: TableId) -> Option<u32> {
         self.0.as_ref()?.table(table).map(|table| table.version)
-    }
-
-    /// The first storage and the first oid that were not given out yet.
-    fn ends(&self) -> (StorageId, u32) {
-        self.0.as_ref().map_or_else(Default::default, |catalog| (catalog.storages_end(), catalog.oids_end()))
     }
 
     /// The name of a relation of the statement whose rows at that time do not fit its definition `now`. `own` is the catalog that
@@ -116,36 +108,42 @@ fn reads_columns(statement: &Statement, table: TableId, positions: &Range<usize>
 
 /// What has been made since a transaction's snapshot; nothing if there is none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Newer {
-    storages: Range<StorageId>,
-    oids: Range<u32>,
-    /// The oids of the transaction's own indexes that have entries of later rows.
-    own_indexes: Vec<u32>,
+pub struct Newer(Option<Box<NewerIds>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct NewerIds {
+    storages: Vec<Range<u32>>,
+    /// Also those of the transaction's own indexes that have entries of later rows.
+    oids: Vec<Range<u32>>,
 }
 
 impl Newer {
     /// What others have made after `then`, up to `now`.
     pub fn between(then: &Made, now: &Made) -> Newer {
-        let (then, now) = (then.ends(), now.ends());
-        if then == now {
-            return Newer::default();
-        }
-        Newer { storages: then.0..now.0, oids: then.1..now.1, own_indexes: Vec::new() }
+        let Some(catalog) = now.0.as_deref().filter(|_| then != now) else { return Newer(None) };
+        let nothing = Header::default();
+        let then = then.0.as_deref().map_or(&nothing, Catalog::header);
+        let issued = |kind| catalog.header().issued_since(then, kind).collect();
+        let ids = NewerIds { storages: issued(IdKind::Storage), oids: issued(IdKind::Oid) };
+        Newer((ids != NewerIds::default()).then(|| Box::new(ids)))
     }
 
     /// Adds indexes of the transaction itself.
-    pub(super) fn with_own_indexes(self, own_indexes: Vec<u32>) -> Newer {
-        Newer { own_indexes, ..self }
+    pub(super) fn with_own_indexes(mut self, own_indexes: Vec<u32>) -> Newer {
+        own_indexes.into_iter().for_each(|oid| self.0.get_or_insert_default().oids.push(oid..oid + 1));
+        self
     }
 
     /// Whether an index has no entries for the snapshot.
     pub fn has_index(&self, index: &Index) -> bool {
-        self.oids.contains(&index.completed.unwrap_or(index.oid)) || self.own_indexes.contains(&index.oid)
+        let has = |oid: u32| self.0.iter().flat_map(|ids| &ids.oids).any(|oids| oids.contains(&oid));
+        has(index.oid) || index.completed.is_some_and(has)
     }
 
     /// Whether a table's storage has no rows for the snapshot.
     pub fn has_rows_of(&self, table: &Table) -> bool {
         // Only its own session writes to a temporary table.
-        table.kind != TableKind::Temporary && self.storages.contains(&table.storage)
+        table.kind != TableKind::Temporary
+            && self.0.iter().flat_map(|ids| &ids.storages).any(|storages| storages.contains(&table.storage.0))
     }
 }

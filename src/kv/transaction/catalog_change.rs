@@ -4,10 +4,11 @@
 //! admits a writer with the old one. If the outcome is unknown, the table locks stay until the system tablet has resolved it.
 //!
 //! Oids and storages that a rolled-back change has allocated are not reused: clients may have seen the oids, and the trees may hold
-//! aborted rows of the storages. So the catalog's counters alone are committed before its lock is released.
+//! aborted rows of the storages. So the catalog's counters alone are committed before its id slot is released.
 
 use super::{
-    Transaction, all,
+    CatalogChange, CatalogLocks, Transaction, all,
+    catalog_copy::CatalogCopy,
     commit::{
         decide, dismiss_bystanders, log_undelivered, outcome_unknown, prepare, prepare_some, resolve_in_background,
     },
@@ -15,50 +16,51 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{TabletId, TransactionId},
+        sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{self, Catalog, system_tablet},
     env::TaskClass,
-    error::{Effect, Result},
+    error::{Effect, Error, Result},
     kv::Kv,
     rpc::calls,
-    txn::{Decision, Expected, ReadView, Snapshot},
+    txn::{Decision, Expected, ReadView},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long until the system tablet is asked again.
 const RESOLVE_DELAY: Duration = Duration::from_secs(1);
-
-/// A transaction's copy of the catalog.
-#[derive(Clone)]
-pub struct CatalogChange {
-    /// The committed catalog that it was made from.
-    pub base: Arc<Catalog>,
-    /// The catalog as the transaction sees it. The commit leaves out the temporary objects of its session.
-    pub current: Arc<Catalog>,
-    /// Taken when `base` was read: a later change of the catalog by another transaction is a conflict.
-    read_at: Snapshot,
-}
-
-impl CatalogChange {
-    /// The caller holds the catalog's lock.
-    pub(super) async fn begin(kv: &Kv) -> Result<CatalogChange> {
-        let read_at = kv.router().tablets().own().begin_snapshot();
-        // A new leader may have lost the lock of a change that is not decided yet, so this core's catalog may be old. This waits
-        // for the decision.
-        kv.control().refresh_catalog().await?;
-        let base = kv.router().catalog();
-        Ok(CatalogChange { current: base.clone(), base, read_at })
-    }
-}
+/// How long a commit waits for the commit lock if its caller has not taken it, and so cannot be interrupted.
+const COMMIT_LOCK_WAIT: Duration = Duration::from_secs(10);
 
 /// Commits a transaction that changed the catalog.
-pub(super) async fn commit(transaction: &mut Transaction, change: CatalogChange) -> Result<()> {
+pub(super) async fn commit(transaction: &mut Transaction) -> Result<()> {
+    let env = transaction.kv.router().env().clone();
+    let timeout = async {
+        env.sleep(COMMIT_LOCK_WAIT).await;
+        Error::new(SqlState::LOCK_NOT_AVAILABLE, "another change of the catalog is still being committed")
+    };
+    let locked = CatalogLocks(transaction).before_commit(None, timeout).await;
+    let Some(change) = transaction.catalog_change.take().filter(|_| locked.is_ok()) else {
+        transaction.abort().await;
+        return locked;
+    };
+    let committed = commit_locked(transaction, change.into_inner()).await;
+    CatalogLocks(transaction).release_layout().await;
+    committed
+}
+
+async fn commit_locked(transaction: &mut Transaction, change: CatalogChange) -> Result<()> {
     let (kv, id) = (&transaction.kv.clone(), transaction.id);
     let mut catalog = change.current.without_overlay();
+    catalog::remove_unused_keyspaces(&change.base, &mut catalog);
     catalog.advance();
+    if change.is_exclusive && kv.router().is_enabled(Feature::ObjectLocks) {
+        catalog.mark_exclusive();
+    }
     let prepared = prepare_catalog(kv, transaction, &change, &catalog).await;
     dismiss_bystanders(transaction);
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
@@ -104,13 +106,18 @@ async fn prepare_catalog(
     writes.extend(retiring.await.map_err(|error| error.with_effect(Effect::NotDone))?);
     let system = system_tablet(catalog);
     transaction.participants.insert(system);
-    kv.router().call(system, write(transaction, change.read_at.timestamp(), writes)).await?;
+    kv.router().call(system, write(transaction, read_at(change)?, writes)).await?;
     if kv.router().leaders_can_change() {
         return prepare_guarded(kv, transaction, change, system).await;
     }
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     super::serializable::validate(transaction).await?;
     prepare(kv, transaction.id, &participants).await
+}
+
+fn read_at(change: &CatalogChange) -> Result<Timestamp> {
+    let snapshot = change.read_at.as_ref().ok_or_else(|| Error::internal("the catalog is written without its lock"))?;
+    Ok(snapshot.timestamp())
 }
 
 /// Of the catalog's rows; also tells a tablet of the transaction.
@@ -143,7 +150,7 @@ async fn prepare_guarded(
         && let Some(witness) = kv.tablets_for_change(None, &change.base).into_iter().find(|tablet| *tablet != system)
     {
         transaction.participants.insert(witness);
-        kv.router().call(witness, write(transaction, change.read_at.timestamp(), Vec::new())).await?;
+        kv.router().call(witness, write(transaction, read_at(change)?, Vec::new())).await?;
     }
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
@@ -199,10 +206,7 @@ async fn decided_catalog(kv: &Kv, id: TransactionId) -> Result<Arc<Catalog>> {
 
 /// Drops all of a transaction's changes of the catalog and releases its locks. Its writes were discarded before.
 pub(super) async fn undo(transaction: &mut Transaction) {
-    if let Some(change) = transaction.catalog_change.take() {
-        // Boxed: every statement that can fail would need room for a commit.
-        Box::pin(retire_ids(&transaction.kv, change)).await;
-    }
+    discard_change(transaction).await;
     if !transaction.table_locks.is_empty() {
         unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, None).await;
         transaction.table_locks.clear();
@@ -212,17 +216,14 @@ pub(super) async fn undo(transaction: &mut Transaction) {
 /// Returns to the catalog of the newest savepoint and releases the locks taken since. The writes were discarded before.
 pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     let Some(savepoint) = transaction.savepoints.last() else { return };
-    let (Some(saved), Some(change)) = (&savepoint.catalog_change, &mut transaction.catalog_change) else {
+    let (Some(saved), Some(copy)) = (&savepoint.catalog_change, &mut transaction.catalog_change) else {
         let statement = savepoint.statement;
-        if let Some(change) = transaction.catalog_change.take() {
-            Box::pin(retire_ids(&transaction.kv, change)).await;
-        }
+        discard_change(transaction).await;
         return super::table_lock::unlock_since(transaction, statement).await;
     };
-    let undone = std::mem::replace(&mut change.current, saved.current.clone());
-    if let Some(current) = change.current.with_counters_of(&undone) {
-        change.current = Arc::new(current);
-    }
+    let change = copy.get_mut();
+    let undone = change.current.clone();
+    change.return_to(saved);
     let since = transaction.table_locks.iter().filter(|(table, by)| **by >= savepoint.statement && **table != CATALOG);
     for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
         // A table that the transaction created has no lock on the tablets.
@@ -233,14 +234,22 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     }
 }
 
-/// Commits the counters of a change that is rolled back. The caller's transaction still holds the catalog's lock.
-async fn retire_ids(kv: &Kv, change: CatalogChange) {
-    let Some(current) = Catalog::with_counters_of(&change.base, &change.current) else { return };
+async fn discard_change(transaction: &mut Transaction) {
+    if let Some(copy) = transaction.catalog_change.take() {
+        // Boxed: every statement that can fail would need room for a commit.
+        Box::pin(retire_ids(&transaction.kv, copy)).await;
+    }
+    CatalogLocks(transaction).release_layout().await;
+}
+
+/// Commits the counters of a change that is rolled back. The caller's transaction still holds its slot, or the whole catalog.
+async fn retire_ids(kv: &Kv, copy: CatalogCopy) {
+    let Some(counters) = copy.into_inner().only_counters() else { return };
     if kv.0.is_stopping.get() {
         return;
     }
     let mut transaction = Transaction::begin(kv);
-    transaction.catalog_change = Some(CatalogChange { current: Arc::new(current), ..change });
+    transaction.catalog_change = Some(CatalogCopy::new(counters));
     if let Err(error) = transaction.commit().await {
         // Nothing stored or cached refers to them.
         tracing::warn!(%error, "the ids of a rolled-back change of the catalog may be given out again");
@@ -272,11 +281,12 @@ mod tests {
         shard.router().call(system_tablet(&shard.catalog()), lock).await.unwrap();
         let base = shard.catalog();
         let mut catalog = Catalog::clone(&base);
-        catalog.put_database(Database { id: DatabaseId(77), name: name.into() });
-        let (read_at, current) = (shard.begin_snapshot(), Arc::new(catalog.clone()));
+        catalog.put_database(Database::new(DatabaseId(77), name));
+        let mut change = CatalogChange::new(base, Some(shard.begin_snapshot()));
+        change.current = Arc::new(catalog.clone());
         catalog.advance();
         // These tests end it themselves.
-        (Transaction::empty(shard.kv(), transaction.id(), None), CatalogChange { base, current, read_at }, catalog)
+        (Transaction::empty(shard.kv(), transaction.id(), None), change, catalog)
     }
 
     #[test]

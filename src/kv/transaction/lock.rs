@@ -11,7 +11,7 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 
 /// The most keys in one call.
-const KEYS_PER_CALL: usize = 4096;
+pub(super) const KEYS_PER_CALL: usize = 4096;
 
 impl Transaction {
     /// Locks user keys as one statement, and tells what became of each. Errors are those of [`Transaction::write`].
@@ -67,6 +67,16 @@ impl Transaction {
     pub async fn lock_name(
         &mut self,
         target: LockTarget,
+        request: (LockMode, bool),
+        lock_timeout: Option<Duration>,
+    ) -> Result<bool> {
+        self.lock_names(&[target], request, lock_timeout).await
+    }
+
+    /// The same for several names, in one call.
+    pub(super) async fn lock_names(
+        &mut self,
+        targets: &[LockTarget],
         (mode, waits): (LockMode, bool),
         lock_timeout: Option<Duration>,
     ) -> Result<bool> {
@@ -78,13 +88,13 @@ impl Transaction {
             transaction: self.id,
             snapshot: now.timestamp(),
             statement: self.statement,
-            keys: vec![target.name()],
+            keys: targets.iter().map(|target| target.name()).collect(),
             request: LockRequest { mode, waits, skips_changed: false, is_covered: false },
             tables: Default::default(),
             lock_timeout,
             expected: Expected::Nothing,
         };
-        Ok(self.kv.router().call(system, call).await? == [KeyState::Locked])
+        Ok(self.kv.router().call(system, call).await?.iter().all(|state| *state == KeyState::Locked))
     }
 
     /// Makes the commit fail if the names that the transaction has locked were lost.

@@ -6,12 +6,15 @@
 //! Invariants:
 //! - A tablet is recorded before the first call that could leave a write or a lock there. So every method but `commit` may be
 //!   cancelled by dropping its future, after which the caller rolls back, wholly or to a savepoint.
-//! - A transaction that has changed the catalog holds the catalog's lock until it ends.
+//! - A change of the catalog commits on the newest version, and only if no change since its own conflicts with it (`catalog_copy.rs`).
 
 mod after_lock;
 mod by_core;
 mod catalog_change;
+mod catalog_copy;
+mod catalog_locks;
 mod commit;
+mod fence_calls;
 mod inner_reads;
 mod load;
 mod lock;
@@ -30,7 +33,8 @@ mod tests;
 mod write;
 
 pub use after_lock::{AfterLock, FullScans, WatchedReads};
-pub use catalog_change::CatalogChange;
+pub use catalog_copy::{CatalogChange, concurrent_change};
+pub use catalog_locks::{CatalogAccess, CatalogLocks};
 pub(super) use commit::{Forgettable, outcome_unknown};
 pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
@@ -41,7 +45,7 @@ pub use serializable::Recorder;
 pub use table_lock::Fencing;
 pub use write::WriteBatch;
 
-use self::table_lock::TableLocks;
+use self::{catalog_copy::CatalogCopy, table_lock::TableLocks};
 use super::{Kv, Registration};
 use crate::{
     base::{
@@ -59,12 +63,10 @@ use crate::{
     rpc::calls,
     txn::{Decision, Snapshot, TableUse, TableUses},
 };
-use futures_lite::future;
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
     ops::RangeInclusive,
-    pin::pin,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -99,12 +101,16 @@ pub struct Transaction {
     /// Earlier attempts at that statement, by their numbers: rolled back but for their locks (`refresh.rs`).
     earlier_attempts: Option<RangeInclusive<u32>>,
     savepoints: Vec<Savepoint>,
-    catalog_change: Option<CatalogChange>,
+    catalog_change: Option<CatalogCopy>,
+    /// Holds the layout lock and the id slot of that change (`catalog_locks.rs`).
+    layout_holder: Option<Box<Transaction>>,
     table_locks: TableLocks,
     /// The tablets that were asked for any of them.
     lock_tablets: BTreeSet<TabletId>,
     /// Those of `table_locks` that other transactions may hold too.
     shared_tables: BTreeSet<TableId>,
+    /// Those whose rows other transactions may lock with KEY SHARE.
+    sparing_tables: BTreeSet<TableId>,
     /// Those that were asked for again while they were held, so that earlier statements may have relied on them.
     relocked_tables: BTreeSet<TableId>,
     /// The tables of [`Transaction::use_table`], each with the statement that holds it.
@@ -112,7 +118,7 @@ pub struct Transaction {
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
-    /// The last statement that has locked the catalog.
+    /// The last statement that has begun to change the catalog.
     catalog_statement: u32,
     /// See [`Transaction::forbid_one_hop_commit`].
     needs_full_commit: bool,
@@ -123,7 +129,7 @@ pub struct Transaction {
 struct Savepoint {
     /// The first statement after it.
     statement: u32,
-    catalog_change: Option<CatalogChange>,
+    catalog_change: Option<Rc<CatalogChange>>,
 }
 
 impl Transaction {
@@ -155,9 +161,11 @@ impl Transaction {
             earlier_attempts: None,
             savepoints: Vec::new(),
             catalog_change: None,
+            layout_holder: None,
             table_locks: TableLocks::default(),
             lock_tablets: BTreeSet::new(),
             shared_tables: BTreeSet::new(),
+            sparing_tables: BTreeSet::new(),
             relocked_tables: BTreeSet::new(),
             used_tables: BTreeMap::new(),
             placed_under: kv.router().catalog_version(),
@@ -220,9 +228,9 @@ impl Transaction {
             // Only now: reads of a transaction with participants fail on any new leader.
             self.participants.extend(self.contacted.get(&system_tablet(&self.kv.router().catalog())));
         }
-        match self.catalog_change.take() {
+        match self.catalog_change {
             // Boxed: every commit would have to have room for it.
-            Some(change) => Box::pin(catalog_change::commit(&mut self, change)).await,
+            Some(_) => Box::pin(catalog_change::commit(&mut self)).await,
             None => commit::commit_writes(&self).await.map(drop),
         }
     }
@@ -270,7 +278,7 @@ impl Transaction {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
                 .with_hint("RELEASE those that are not needed any more."));
         }
-        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: self.catalog_change.clone() });
+        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: self.catalog_change() });
         Ok(self.savepoints.len() - 1)
     }
 
@@ -296,10 +304,10 @@ impl Transaction {
 
     /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
     /// `before` is the transaction's copy of the catalog at the mark. Row locks and table locks stay for the next attempt.
-    pub async fn undo_definitions(&mut self, mark: Mark, before: Option<CatalogChange>) -> Result<()> {
+    pub async fn undo_definitions(&mut self, mark: Mark, before: Option<Rc<CatalogChange>>) -> Result<()> {
         let first = mark.next_statement();
         self.undo_statements(first..=self.statement, true).await?;
-        if let Some(CatalogChange { base, current, .. }) = &self.catalog_change {
+        if let Some(CatalogChange { base, current, .. }) = self.catalog_change().as_deref() {
             let is_created = |table: TableId| base.table(table).is_none() && current.table(table).is_some();
             self.table_locks.retain(|table, by| *by < first || !is_created(*table));
         }
@@ -359,6 +367,11 @@ impl Transaction {
         table.is_temporary() || self.table_locks.contains_key(&table) && !self.shared_tables.contains(&table)
     }
 
+    /// Whether it has locked a table with [`Fencing::spares_key_share`].
+    pub fn spares_key_share(&self, table: TableId) -> bool {
+        self.sparing_tables.contains(&table) && self.table_locks.contains_key(&table)
+    }
+
     /// Records a table that the running statement has created. Nobody else can see it, so it counts as locked.
     pub fn note_new_table(&mut self, table: TableId) {
         if !table.is_temporary() {
@@ -391,43 +404,29 @@ impl Transaction {
         if self.reads.is_empty() { uses.into() } else { self.reading_tables(uses) }
     }
 
-    /// Begins a statement that changes the catalog: locks it as [`Transaction::lock_table`] locks a table, and gives the transaction
-    /// a copy of its own. Tables must be locked first.
+    /// Begins an exclusive change of the catalog: see [`CatalogLocks::begin`].
     pub async fn lock_catalog(
         &mut self,
         timeout: Option<Duration>,
         interrupt: impl Future<Output = Error>,
     ) -> Result<()> {
-        self.begin_statement();
-        self.catalog_statement = self.statement;
-        let (kv, mut interrupt) = (self.kv.clone(), pin!(interrupt));
-        let system = [system_tablet(&kv.router().catalog())];
-        table_lock::acquire(self, (table_lock::CATALOG, Fencing::default()), &system, timeout, interrupt.as_mut())
-            .await?;
-        let copying = async {
-            // Each time: a read of a table must see all that was written before it was locked.
-            kv.control().catch_up().await?;
-            if self.catalog_change.is_none() {
-                self.catalog_change = Some(CatalogChange::begin(&kv).await?);
-            }
-            Ok(())
-        };
-        future::or(async { Err(interrupt.await) }, copying).await
+        CatalogLocks(self).begin(CatalogAccess::Exclusive, timeout, interrupt).await
     }
 
-    /// Its change of the catalog, once it has locked the catalog.
-    pub fn catalog_change(&self) -> Option<&CatalogChange> {
-        self.catalog_change.as_ref()
+    /// Its change of the catalog, once it has begun one.
+    #[inline]
+    pub fn catalog_change(&self) -> Option<Rc<CatalogChange>> {
+        self.catalog_change.as_ref().map(|copy| copy.get(&self.kv))
     }
 
     /// The catalog with the changes of this transaction. Keys are routed by it.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.catalog_change.as_ref().map_or_else(|| self.kv.router().catalog(), |change| change.current.clone())
+        self.catalog_change().map_or_else(|| self.kv.router().catalog(), |change| change.current.clone())
     }
 
     /// The copy of the catalog that the commit installs on every core.
     pub fn catalog_mut(&mut self) -> Result<&mut Catalog> {
-        let change = self.catalog_change.as_mut();
+        let change = self.catalog_change.as_mut().map(CatalogCopy::get_mut);
         let change = change.ok_or_else(|| Error::internal("the catalog is changed without its lock"))?;
         Ok(Arc::make_mut(&mut change.current))
     }
@@ -436,12 +435,16 @@ impl Transaction {
 impl Drop for Transaction {
     fn drop(&mut self) {
         let Some(registration) = self.registration.take() else { return };
-        if self.participants.is_empty() && self.contacted.is_empty() && self.table_locks.is_empty() {
+        if self.participants.is_empty()
+            && self.contacted.is_empty()
+            && self.table_locks.is_empty()
+            && self.layout_holder.is_none()
+        {
             return;
         }
         let mut rest = Transaction::empty(&self.kv, self.id, None);
         (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
-        rest.lock_tablets = take(&mut self.lock_tablets);
+        (rest.lock_tablets, rest.layout_holder) = (take(&mut self.lock_tablets), self.layout_holder.take());
         (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
         let aborting = async move {
             rest.abort().await;

@@ -124,7 +124,7 @@ pub(super) async fn compare(
     }
     let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
     for (number, (tablet, read)) in reads.iter().enumerate() {
-        if transaction.catalog_change.as_ref().is_some_and(|change| is_of_own_objects(read, &change.base)) {
+        if transaction.catalog_change().is_some_and(|change| is_of_own_objects(read, &change.base)) {
             continue;
         }
         if let Reread::Key(key) = read
@@ -155,7 +155,7 @@ pub(super) async fn compare(
 fn is_of_own_objects(read: &Reread, committed: &Catalog) -> bool {
     match read {
         Reread::Key(key) => committed.is_older_than_key(key),
-        Reread::Scans { .. } => read.storages().iter().all(|storage| *storage >= committed.storages_end()),
+        Reread::Scans { .. } => read.storages().iter().all(|storage| !committed.header().has_issued_storage(*storage)),
     }
 }
 

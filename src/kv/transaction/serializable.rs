@@ -218,7 +218,7 @@ fn by_tablet(recorded: Recorded, catalog: &Catalog) -> Result<Checks> {
         checks.entry(*tablet).or_default().0.push(read.clone());
     }
     // Later storages are the transaction's own.
-    for storage in recorded.whole.iter().filter(|storage| **storage < catalog.storages_end()) {
+    for storage in recorded.whole.iter().filter(|storage| catalog.header().has_issued_storage(**storage)) {
         let table = catalog.table_of_storage(*storage).ok_or_else(not_serializable)?;
         for tablet in tablets_of(table.keyspace).filter(|_| !table.is_multi()) {
             checks.entry(tablet).or_default().1.push(*storage);

@@ -157,7 +157,7 @@ impl Fences {
         }
         new.is_swept = is_same && old.is_some_and(|old| old.is_swept && old.catalog == new.catalog);
         new.purged = new.purged.max(self.purged_elsewhere(keyspace));
-        self.0.retain(|id, _| id.0 >= catalog.oids_end() || catalog.keyspace(*id).is_some());
+        self.0.retain(|id, _| !catalog.header().has_issued_oid(id.0) || catalog.keyspace(*id).is_some());
         self.0.insert(keyspace, new);
         Ok(())
     }

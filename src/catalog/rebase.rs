@@ -1,0 +1,54 @@
+//! Moves a transaction's change of the catalog onto a version that other transactions have committed since.
+
+use super::{Catalog, FIRST_USER_OID, Role, apply, differences, footprint::attributes};
+use crate::error::Result;
+
+/// `newer` with the change from `base` to `own`. The caller has checked that their footprints do not conflict.
+pub fn rebase(base: &Catalog, own: &Catalog, newer: &Catalog) -> Result<Catalog> {
+    let mut merged = Catalog { overlay: own.overlay.clone(), ..newer.clone() };
+    let mut own_rows = own.clone();
+    for (id, ..) in base.roles.stored.changes(&own.roles.stored) {
+        if let [Some(base), Some(own), Some(newer)] = [base, own, newer].map(|catalog| catalog.roles.get(id)) {
+            // Only the row is read, so the index of names does not matter.
+            own_rows.roles.stored.insert(id, merged_role(base, own, newer).into());
+        }
+    }
+    apply(&mut merged, differences(Some(base), &own_rows)?)?;
+    merged.header.clone_from(&newer.header);
+    merged.header.include(&own.header);
+    // One side may have analyzed a table that the other has dropped or emptied.
+    let analyzed = [own, newer].into_iter().flat_map(|side| base.statistics.changes(&side.statistics));
+    for (id, ..) in analyzed {
+        match merged.table(id).cloned() {
+            None => _ = merged.statistics.remove(&id),
+            Some(table) if merged.statistics(&table).is_none() => {
+                newer.statistics(&table).into_iter().for_each(|found| merged.statistics.insert(id, found.clone()));
+            }
+            Some(_) => {}
+        }
+    }
+    merged.mark_broken_since(own);
+    Ok(merged)
+}
+
+fn merged_role(base: &Role, own: &Role, newer: &Role) -> Role {
+    let side = |has_own_change: bool| if has_own_change { own } else { newer };
+    Role {
+        verifier: side(base.verifier != own.verifier).verifier.clone(),
+        member_of: side(base.member_of != own.member_of).member_of.clone(),
+        default_privileges: side(base.default_privileges != own.default_privileges).default_privileges.clone(),
+        settings: side(base.settings != own.settings).settings.clone(),
+        ..attributes(side(attributes(base) != attributes(own)))
+    }
+}
+
+/// Before a commit: removes the keyspaces that have lost their last table since `base`. When two transactions drop the last two,
+/// neither statement sees that.
+pub fn remove_unused_keyspaces(base: &Catalog, catalog: &mut Catalog) {
+    let dropped = base.tables.changes(&catalog.tables).filter_map(|(_, old, new)| old.filter(|_| new.is_none()));
+    for keyspace in Vec::from_iter(dropped.map(|table| table.keyspace)) {
+        if keyspace.0 >= FIRST_USER_OID && catalog.keyspace_tables.get(&keyspace).is_none() {
+            catalog.remove_keyspace(keyspace);
+        }
+    }
+}

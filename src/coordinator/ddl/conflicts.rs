@@ -1,0 +1,80 @@
+//! Runs a DDL statement beside the open schema changes of other transactions.
+//!
+//! Only the result of a statement shows all objects that it concerns. So it runs on a pinned version of the catalog, and locks them
+//! afterwards. If another transaction has changed one of them by then, the statement is undone and runs again under those locks.
+//! A statement within another DDL statement is a part of that one.
+
+use crate::{
+    base::value::Value,
+    coordinator::{
+        execution::{Execution, plan::CachedPlan},
+        state::{checkpoint::Checkpoint, connection::Connection},
+    },
+    error::{Error, Result},
+    kv::{CatalogLocks, concurrent_change},
+};
+
+/// Each attempt keeps its locks, so a further one fails only on further objects.
+const ATTEMPTS_MAX: usize = 100;
+
+/// Whether a statement pins the transaction's catalog, or is a part of other work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Nesting {
+    Outermost,
+    Inner,
+}
+
+impl Nesting {
+    /// See [`CatalogLocks::set_pinned`].
+    pub fn set_pinned(self, connection: &mut Connection, is_pinned: bool) {
+        if self == Nesting::Outermost {
+            CatalogLocks(&mut connection.open_transaction().kv).set_pinned(is_pinned);
+        }
+    }
+}
+
+/// Carries out a DDL statement with the values of its parameters; gives the command tag.
+pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
+    let tag = match execution.connection.catalog_change().is_some_and(|change| change.pinned().is_some()) {
+        true => Box::pin(super::attempt(execution, plan, values, Nesting::Inner)).await?,
+        false => run_outermost(execution, plan, values).await?,
+    };
+    if execution.state.depth > 0 {
+        Box::pin(execution.connection.renew_unused_snapshot()).await?;
+        // Any other snapshot follows the table locks only after the client's statement.
+        Box::pin(execution.connection.check_own_indexes()).await?;
+    }
+    Ok(tag)
+}
+
+async fn run_outermost(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
+    let transaction = execution.connection.open_transaction().kv.id();
+    let (start, notices) = (Checkpoint::of(execution.connection), execution.connection.notices.mark());
+    for _ in 0..ATTEMPTS_MAX {
+        let outcome = Box::pin(super::attempt(execution, plan, values, Nesting::Outermost)).await;
+        let connection = &mut *execution.connection;
+        let (cancel, timeout) = (connection.cancel.clone(), connection.settings.limits().lock);
+        // With CONCURRENTLY it has committed.
+        let Some(open) = connection.transaction.as_mut().filter(|open| open.kv.id() == transaction) else {
+            return outcome;
+        };
+        let is_final = match &outcome {
+            Ok(_) => cancel.race(CatalogLocks(&mut open.kv).lock_changed(timeout)).await?,
+            Err(error) => !is_due_to_pin(connection, error),
+        };
+        if is_final {
+            return outcome;
+        }
+        connection.notices.truncate(notices);
+        start.restore(connection).await?;
+        start.undo_definitions(connection).await?;
+    }
+    Err(concurrent_change())
+}
+
+/// Whether a query of the statement has met a table that was changed after the pinned version.
+fn is_due_to_pin(connection: &Connection, error: &Error) -> bool {
+    let newest = connection.core.shard.router().catalog_version();
+    error.is_stale_catalog()
+        && connection.catalog_change().is_some_and(|it| it.pinned().is_some() && it.base.version() < newest)
+}
