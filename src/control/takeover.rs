@@ -51,7 +51,7 @@ impl Takeover {
         }));
     }
 
-    fn is_system(&self, tablet: TabletId) -> bool {
+    pub fn is_system(&self, tablet: TabletId) -> bool {
         tablet == catalog::system_tablet(&self.tablets.catalog())
     }
 

@@ -103,7 +103,8 @@ impl Request {
     /// timestamps, and a restarted node cannot load the catalog while a change of it is in doubt.
     pub(super) fn needs_epoch(&self) -> bool {
         use TabletRequest::{Decide, Forget, GetOutcome};
-        !matches!(self, Request::Control(_) | Request::Tablet(GetOutcome(_) | Decide(_) | Forget(_)))
+        self.writer().is_some()
+            || !matches!(self, Request::Control(_) | Request::Tablet(GetOutcome(_) | Decide(_) | Forget(_)))
     }
 
     /// The transaction that the call begins to write or lock for.
@@ -114,6 +115,7 @@ impl Request {
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
+            Request::Control(ControlRequest::FenceTablets(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
             _ => self.row_change().map(|modify| modify.transaction),
         }
@@ -142,7 +144,9 @@ impl Request {
     pub(super) fn lock_timeout(&self) -> Duration {
         let timeout = match self {
             Request::Tablet(request) => request.lock_timeout(),
-            Request::Control(ControlRequest::DrainWriters(_)) => None,
+            Request::Control(
+                ControlRequest::DrainWriters(_) | ControlRequest::FenceTablets(_) | ControlRequest::AwaitWriters(_),
+            ) => None,
             _ => self.row_change().map_or(Some(Duration::ZERO), |modify| modify.patience),
         };
         timeout.unwrap_or(Duration::MAX)

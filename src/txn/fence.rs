@@ -9,6 +9,10 @@
 //!    the table somewhere never waits for the one that waits for it.
 //! 3. [`Transactions::drain`] waits until none of them is left here.
 //!
+//! A transaction that has only taken KEY SHARE locks, as a foreign key does on its parent, holds the table without a version
+//! ([`TableUse::key_share`]). A fence may spare these: it neither keeps them out nor waits for them. Its owner must then leave the
+//! keys of the table's rows and unique indexes as they are encoded, or upgrade the fence first.
+//!
 //! What it does not do: readers are not kept out, they read what their snapshot shows. Fences lie in memory: after a restart
 //! there is neither a holder nor anybody who changes a table. A replica that is elected has none either; so whoever changes
 //! a table looks, while it commits, whether its fences still stand (`kv/transaction/catalog_change.rs`), and a leader that finds a change
@@ -23,7 +27,7 @@ use super::{
     failure::{gone, lock_timeout, stale, table_changed, taken_over, too_many_waits},
     gate::Gate,
     locks::Refused,
-    pending::Pending,
+    pending::{Pending, storages_of},
     sequencer::Sequencer,
     state::{Counters, State},
     waits::WaitsFor,
@@ -31,7 +35,7 @@ use super::{
 };
 use crate::base::{
     hash::HashSet,
-    ids::{TableId, TransactionId},
+    ids::{StorageId, TableId, TransactionId},
     limits::LOCK_WAITERS_MAX,
     time::Timestamp,
 };
@@ -47,6 +51,9 @@ use std::{
 struct Fence {
     owner: TransactionId,
     is_shared: bool,
+    spares_key_share: bool,
+    /// It spared KEY SHARE before. Its owner may have read or indexed the table since, so `holders` may lock but not write.
+    is_upgraded: bool,
     /// When it was taken, or its owner was last found to be gone.
     since: Duration,
     /// The leader is about to release it without its owner, by a catalog that lacks any change that prepares from now on.
@@ -97,6 +104,7 @@ impl Waiter {
 pub struct Waiting {
     transactions: Transactions,
     waiter: Rc<Waiter>,
+    spares_key_share: bool,
 }
 
 impl Drop for Waiting {
@@ -107,6 +115,12 @@ impl Drop for Waiting {
 }
 
 impl Waiting {
+    /// Sets whether the request ignores the transactions that only take KEY SHARE locks.
+    pub fn sparing_key_share(mut self, spares: bool) -> Waiting {
+        self.spares_key_share = spares;
+        self
+    }
+
     /// Waits for the gate, which one of `holders` is going to open, or until the waiter is taken back.
     async fn wait(&self, holders: impl IntoIterator<Item = TransactionId>, gate: &Gate) -> Result<(), Failure> {
         let mut edges = Vec::new();
@@ -137,12 +151,16 @@ pub struct Fences {
 
 impl Fences {
     /// What keeps a transaction from beginning to write to a table.
-    fn obstacle(&self, table: TableId, transaction: Option<TransactionId>) -> Option<Obstacle> {
+    fn obstacle(&self, used: &TableUse, transaction: Option<TransactionId>) -> Option<Obstacle> {
+        let (table, is_key_share) = (used.table, used.is_key_share());
         if let Some(gone) = &self.closed {
             // Who changes it is not known here.
             return Some(Obstacle::Fence { table, owner: TransactionId(0), gone: gone.clone() });
         }
-        let admits = |fence: &Fence| transaction.is_some_and(|it| it == fence.owner || fence.holders.contains(&it));
+        let admits = |fence: &Fence| {
+            let may_finish = |it: TransactionId| fence.holders.contains(&it) && (is_key_share || !fence.is_upgraded);
+            is_key_share && fence.spares_key_share || transaction.is_some_and(|it| it == fence.owner || may_finish(it))
+        };
         let fence = self.of(table).find(|fence| !admits(fence))?;
         Some(Obstacle::Fence { table, owner: fence.owner, gone: fence.gone.clone() })
     }
@@ -240,12 +258,32 @@ impl Fences {
 }
 
 /// Open transactions other than one that have written to a table.
-fn holders(state: &State, table: TableId, except: TransactionId) -> Vec<TransactionId> {
+fn holders(state: &State, table: TableId, except: TransactionId, spares_key_share: bool) -> Vec<TransactionId> {
     let open = state.open.iter().filter(|(id, _)| **id != except);
-    let holding = open.filter(|(_, open)| open.tables.iter().any(|used| used.table == table));
+    let counts = |used: &TableUse| used.table == table && !(spares_key_share && used.is_key_share());
+    let holding = open.filter(|(_, open)| open.tables.iter().any(counts));
     let mut holding: Vec<TransactionId> = holding.map(|(id, _)| *id).collect();
     holding.sort_unstable();
     holding
+}
+
+/// The gate that opens when the first of some open transactions ends or releases a table.
+fn end_of_first(state: &mut State, holders: &[TransactionId]) -> Option<Gate> {
+    Some(state.open.get_mut(holders.first()?)?.ended.get_or_insert_default().clone())
+}
+
+/// Whether a prepared transaction has at most locked keys of a storage.
+fn has_only_locked(state: &State, pending: &Pending, storage: StorageId) -> bool {
+    let prepared = pending.transaction.and_then(|id| state.prepared.get(&id)).filter(|_| !pending.spilled);
+    prepared.is_some_and(|it| !storages_of(it.changes.iter().map(|(key, _)| key.as_slice()), &[]).contains(&storage))
+}
+
+/// What a call holds of the tables that it names. With KEY SHARE the version is checked, but not held.
+fn held_of(tables: &[TableUse]) -> &[TableUse] {
+    match tables {
+        [_, last] if last.is_key_share() => &tables[1..],
+        _ => tables,
+    }
 }
 
 impl Transactions {
@@ -257,7 +295,7 @@ impl Transactions {
         }
         let mut state = self.0.state.borrow_mut();
         let open = writer.open(&mut state)?;
-        open.use_tables(tables, writer.statement);
+        open.use_tables(held_of(tables), writer.statement);
         let snapshot = open.snapshot;
         if writer.follows_locks && state.fences.outdates(snapshot, tables) { Err(stale()) } else { Ok(()) }
     }
@@ -270,9 +308,13 @@ impl Transactions {
     ) -> Result<Option<Obstacle>, Failure> {
         let state = self.0.state.borrow();
         let held = transaction.and_then(|transaction| state.open.get(&transaction)).map(|open| &open.tables);
-        let holds = |table| held.is_some_and(|held| held.iter().any(|used| used.table == table));
-        let new = tables.iter().filter(|used| !holds(used.table));
-        if let Some(obstacle) = new.filter_map(|used| state.fences.obstacle(used.table, transaction)).next() {
+        let holds = |wanted: &TableUse| {
+            let covers =
+                |used: &TableUse| used.table == wanted.table && (wanted.is_key_share() || !used.is_key_share());
+            held.is_some_and(|held| held.iter().any(covers))
+        };
+        let mut new = held_of(tables).iter().filter(|used| !holds(used));
+        if let Some(obstacle) = new.find_map(|used| state.fences.obstacle(used, transaction)) {
             return Ok(Some(obstacle));
         }
         drop(state);
@@ -288,7 +330,9 @@ impl Transactions {
         let (catalog, state) = (self.0.catalog.borrow(), self.0.state.borrow());
         // The owner of a fence writes with a picture of the catalog that is not installed yet.
         let owns = |table| state.fences.of(table).any(|fence| Some(fence.owner) == transaction && !fence.is_shared);
-        let is_current = |used: &TableUse| catalog.table(used.table).is_some_and(|it| it.version == used.version);
+        let is_current = |used: &TableUse| {
+            catalog.table(used.table).is_some_and(|it| it.version == used.version || used.is_key_share())
+        };
         match tables.iter().find(|used| !owns(used.table) && !is_current(used)) {
             Some(used) => Err(table_changed(used.table)),
             None => Ok(()),
@@ -340,7 +384,7 @@ impl Transactions {
         let (edges, over, is_draining, gave_way) = Default::default();
         let waiter = Rc::new(Waiter { table, transaction, statement, edges, over, is_draining, gave_way });
         state.fences.waiters.push(waiter.clone());
-        Ok(Waiting { transactions: self.clone(), waiter })
+        Ok(Waiting { transactions: self.clone(), waiter, spares_key_share: false })
     }
 
     fn edge(&self, waiter: TransactionId, holder: TransactionId) -> Result<Edge, Failure> {
@@ -364,13 +408,17 @@ impl Transactions {
                     let fence = state.fences.standing.entry((table, transaction)).or_insert_with(|| Fence {
                         owner: transaction,
                         is_shared,
+                        spares_key_share: waiting.spares_key_share,
+                        is_upgraded: false,
                         since: self.0.env.now(),
                         is_abandoned: false,
                         holders: HashSet::default(),
                         gone: Gate::default(),
                     });
                     fence.is_shared &= is_shared;
-                    return Ok(holders(&state, table, transaction));
+                    fence.is_upgraded |= fence.spares_key_share && !waiting.spares_key_share;
+                    fence.spares_key_share &= waiting.spares_key_share;
+                    return Ok(holders(&state, table, transaction, waiting.spares_key_share));
                 };
                 other
             };
@@ -400,31 +448,66 @@ impl Transactions {
     pub async fn drain(&self, waiting: Waiting) -> Result<(), Failure> {
         let (table, transaction) = (waiting.waiter.table, waiting.waiter.transaction);
         waiting.waiter.is_draining.set(true);
-        let storage = self.0.catalog.borrow().table(table).map(|table| table.storage);
         loop {
             waiting.check()?;
-            let (holders, gate) = {
-                let mut state = self.0.state.borrow_mut();
-                state.fences.check_held(table, transaction)?;
-                let holders = holders(&state, table, transaction);
-                let others = |pending: &Pending| pending.transaction != Some(transaction);
-                let pending = storage.and_then(|storage| state.pending.on_storage(storage, others)).cloned();
-                match (holders.first(), pending) {
-                    (Some(first), _) => {
-                        let Some(open) = state.open.get_mut(first) else { continue };
-                        let gate = open.ended.get_or_insert_default().clone();
-                        (holders, gate)
-                    }
-                    (None, Some(pending)) => (pending.transaction.into_iter().collect(), pending.done.clone()),
-                    (None, None) => break,
-                }
-            };
+            let Some((holders, gate)) = self.remaining_writers(table, transaction)? else { break };
             Counters::count(&self.0.statistics.lock_waits);
             waiting.wait(holders, &gate).await?;
         }
         self.sync_writes_ahead().await?;
         self.note_drained(table);
         Ok(())
+    }
+
+    /// The same if there is no writer to wait for. Otherwise it returns false.
+    pub async fn try_drain(&self, table: TableId, transaction: TransactionId) -> Result<bool, Failure> {
+        if self.remaining_writers(table, transaction)?.is_some() {
+            return Ok(false);
+        }
+        self.sync_writes_ahead().await?;
+        self.confirm_fence(table, transaction).map(|()| true)
+    }
+
+    /// Fails with 40001 unless a fence that was drained still stands.
+    pub fn confirm_fence(&self, table: TableId, transaction: TransactionId) -> Result<(), Failure> {
+        self.0.state.borrow().fences.check_held(table, transaction)?;
+        self.note_drained(table);
+        Ok(())
+    }
+
+    /// The transactions that a fence has to wait for, and a gate that opens when one of them ends.
+    fn remaining_writers(
+        &self,
+        table: TableId,
+        owner: TransactionId,
+    ) -> Result<Option<(Vec<TransactionId>, Gate)>, Failure> {
+        let mut state = self.0.state.borrow_mut();
+        state.fences.check_held(table, owner)?;
+        let spares = state.fences.of(table).any(|fence| fence.owner == owner && fence.spares_key_share);
+        let holders = holders(&state, table, owner, spares);
+        if let Some(gate) = end_of_first(&mut state, &holders) {
+            return Ok(Some((holders, gate)));
+        }
+        let Some(storage) = self.0.catalog.borrow().table(table).map(|table| table.storage) else { return Ok(None) };
+        let matters = |it: &Pending| it.transaction != Some(owner) && !(spares && has_only_locked(&state, it, storage));
+        let pending = state.pending.on_storage(storage, matters);
+        Ok(pending.map(|pending| (pending.transaction.into_iter().collect(), pending.done.clone())))
+    }
+
+    /// Waits for the open transactions that hold the table now. It needs no fence, and ignores those that come later.
+    pub async fn await_writers(&self, waiting: Waiting) -> Result<(), Failure> {
+        let (table, transaction) = (waiting.waiter.table, waiting.waiter.transaction);
+        waiting.waiter.is_draining.set(true);
+        let current = || holders(&self.0.state.borrow(), table, transaction, waiting.spares_key_share);
+        let mut awaited = current();
+        loop {
+            waiting.check()?;
+            let Some(gate) = end_of_first(&mut self.0.state.borrow_mut(), &awaited) else { return Ok(()) };
+            Counters::count(&self.0.statistics.lock_waits);
+            waiting.wait(awaited.iter().copied(), &gate).await?;
+            let left = current();
+            awaited.retain(|holder| left.binary_search(holder).is_ok());
+        }
     }
 
     /// Keeps everybody from beginning to write to any table: a change may be under way whose fence the former leader had, and

@@ -6,7 +6,7 @@
 
 use super::{
     column, constraint,
-    edit::{change_parameters, change_table, current_table, skipping},
+    edit::{annotate_table, change_parameters, change_table, current_table, skipping},
     like, quorums, retype,
 };
 use crate::{
@@ -67,7 +67,7 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         A::SetTriggers { triggers, firing } => set_triggers(execution, table, triggers, *firing),
         A::SetQuorums { write, read, sloppy } => quorums::change(execution, table, (*write, *read), *sloppy),
         A::SetParameters { set, reset } => {
-            change_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset)).map(drop)
+            annotate_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset))
         }
         A::SetUnlogged(_) if table.kind == TableKind::Temporary => {
             let message = format!("cannot change logged status of table \"{}\" because it is temporary", table.name);

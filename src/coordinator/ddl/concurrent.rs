@@ -7,16 +7,19 @@
 //! 2. The entries of the older rows are added in short transactions (`backfill.rs`).
 //! 3. The index becomes valid. It gets a new `completed` oid, so transactions with an older snapshot do not read it.
 //!
+//! Both locks yield: while they wait for a long transaction, new writers go on.
+//!
 //! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
 
 use super::{
     backfill::{backfill, is_transient},
     edit::{change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid},
     index::{declare_index, place_of, repoint_foreign_keys},
+    lock::{lock_in, lock_yielding},
     require_application_sql,
 };
 use crate::{
-    base::{features::Feature, ids::TableId, sqlstate::SqlState},
+    base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Index, IndexState, Table, TableKind},
     coordinator::execution::Execution,
     error::{Error, Result},
@@ -51,12 +54,26 @@ pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> b
         && connection.core.shard.router().require_feature(Feature::ApplicationSql).is_ok()
 }
 
-/// Locks a table and the catalog, unless the transaction has done so.
-pub async fn lock(execution: &mut Execution<'_>, id: TableId) -> Result<()> {
+/// What a table is locked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Adds an index or changes its state.
+    Declare,
+    /// Replaces an index, whose entries foreign keys may have locked.
+    Swap,
+    /// Builds an index under the lock.
+    Rebuild,
+}
+
+/// Locks a table and begins a change of the catalog, unless the transaction has done so.
+pub async fn lock(execution: &mut Execution<'_>, id: TableId, step: Step) -> Result<()> {
     loop {
         let tablets = execution.connection.catalog().tablets();
         execution.connection.begin_statement();
-        execution.connection.lock_table(id).await?;
+        match step {
+            Step::Declare | Step::Swap => lock_yielding(execution, id, step == Step::Declare).await?,
+            Step::Rebuild => lock_in(execution, id, LockMode::Exclusive).await?,
+        }
         execution.connection.begin_definition_of(id.is_temporary()).await?;
         if execution.connection.catalog().tablets() == tablets {
             return Ok(());
@@ -73,7 +90,7 @@ pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index) ->
 
 /// Builds a copy of an index, which then takes the place of the original.
 pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
-    lock(execution, id).await?;
+    lock(execution, id, Step::Declare).await?;
     let table = current_table(execution, id)?;
     let old = &table.indexes[place_of(&table, oid)?];
     let name = free_name(&old.name, "", "ccnew", |name| is_name_taken(execution, &table, name));
@@ -132,12 +149,13 @@ async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome:
 }
 
 async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
-    lock(execution, id).await?;
+    let step = if matches!(outcome, Outcome::Valid { replaces: Some(_) }) { Step::Swap } else { Step::Declare };
+    lock(execution, id, step).await?;
     let table = current_table(execution, id)?;
     let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution, &table)?));
     match outcome {
         // REINDEX has completed it meanwhile.
-        Outcome::Invalid if table.indexes[place].state == IndexState::Valid => {}
+        Outcome::Invalid if table.indexes[place].state.is_built() => {}
         Outcome::Invalid => {
             drop(change_table(execution, id, |table| table.indexes[place].state = IndexState::Invalid)?)
         }

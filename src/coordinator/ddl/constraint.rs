@@ -5,8 +5,8 @@ use super::{
     catalog_edit::edit_catalog,
     column::check_nullability,
     edit::{
-        bound, change_table, constraints, current_table, free_constraint_name, free_index_name, is_name_taken,
-        next_oid, relation_exists, replace_table, require_free_constraint, skip_or_fail, skipping,
+        annotate_table, bound, change_table, constraints, current_table, free_constraint_name, free_index_name,
+        is_name_taken, next_oid, relation_exists, replace_table, require_free_constraint, skip_or_fail, skipping,
     },
     fill::{follow_lost_key, rewrite},
     index::{add_index, prepare_key_column, rebuild_index, repoint_foreign_keys},
@@ -311,17 +311,18 @@ pub fn rename(execution: &mut Execution<'_>, table: &Table, name: &str, new_name
     replace_table(execution, changed).map(drop)
 }
 
+/// Writers have enforced the constraint since it was added, so one snapshot shows whether it holds.
 pub async fn validate(execution: &mut Execution<'_>, table: &Table, name: &str) -> Result<()> {
     let oid = constraint_named(table, name)?;
     if let Some(place) = table.checks.iter().position(|check| check.oid == oid) {
         if !table.checks[place].validated {
-            change_table(execution, table.id, |table| table.checks[place].validated = true)?;
+            annotate_table(execution, table.id, |table| table.checks[place].validated = true)?;
             dml::validate_check(execution, table.id, oid).await?;
         }
     } else if let Some(place) = table.foreign_keys.iter().position(|key| key.oid == oid) {
         // The parent needs no lock: its writers have enforced the key since it was added.
         if !table.foreign_keys[place].validated {
-            change_table(execution, table.id, |table| table.foreign_keys[place].validated = true)?;
+            annotate_table(execution, table.id, |table| table.foreign_keys[place].validated = true)?;
             dml::validate_foreign_key(execution, table.id, oid).await?;
         }
     } else {

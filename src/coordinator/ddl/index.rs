@@ -4,18 +4,19 @@ use super::{
     alter::Rows,
     concurrent,
     edit::{
-        change_parameters, change_table, current_table, free_index_name, is_name_taken, next_oid, relation_exists,
-        replace_table, skipping,
+        annotate_table, change_parameters, change_table, current_table, free_index_name, is_name_taken, next_oid,
+        relation_exists, replace_table, skipping,
     },
     fill::fill_indexes,
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Deferral, Index, IndexState, Table},
-    coordinator::{dml, execution::Execution},
+    catalog::{Deferral, Index, IndexState, Object, Table},
+    coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
     error::{Error, Result},
     sql::define::{CreateIndex, Reindex},
 };
@@ -150,35 +151,43 @@ async fn rebuild_as_recorded(execution: &mut Execution<'_>, table: &Table, oid: 
     rebuilt
 }
 
-/// Rebuilds an index after a change of a function that it calls. In the middle of a migration the function may not run yet, or
-/// triggers may be pending, which only gives a warning.
+/// Rebuilds an index after a change of a function that it calls, or else marks it as stale.
 pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
-    let table = current_table(execution, id)?;
-    let warning = crate::sql::routines::dependent_indexes::not_rebuilt(&table.indexes[place_of(&table, oid)?].name);
-    let open = execution.connection.open_transaction();
-    let savepoint = open.savepoints();
-    open.set_savepoint("", 0)?;
-    execution.connection.settings.savepoint();
+    let (table, catalog) = (current_table(execution, id)?, execution.connection.catalog());
+    // A rebuild runs the function as the table's owner, so only that role may cause one.
+    if !catalog.is_owned_by(Object::Table(id), execution.connection.actor(&catalog).role) {
+        return mark_stale(execution, &table, oid, "Its table belongs to another role.");
+    }
+    let subtransaction = Subtransaction::begin(execution.connection)?;
     execution.connection.begin_statement();
     let rebuilt = match dml::check_no_pending_events(execution, &table, "REINDEX") {
         Ok(()) => rebuild_as_recorded(execution, &table, oid).await,
         refused => refused,
     };
-    let connection = &mut *execution.connection;
-    let outcome = match rebuilt {
-        Err(error) if error.state().as_str().starts_with("42") || error.state() == SqlState::OBJECT_IN_USE => {
-            connection.warning(warning.with_detail(error.message()));
-            connection.open_transaction().rollback_to_savepoint(savepoint).await
-        }
-        Err(error) if error.state().as_str().starts_with('2') => Err(error.with_hint(
-            "The change rebuilds the indexes that call the function. Change the rows or drop the index first.",
-        )),
-        other => other,
-    };
-    connection.open_transaction().release_savepoint(savepoint);
-    connection.settings.release(savepoint);
-    connection.begin_statement();
-    outcome
+    // In the middle of a migration the function may not run yet, or triggers may be pending.
+    if let Err(error) = &rebuilt
+        && (error.state().as_str().starts_with("42") || error.state() == SqlState::OBJECT_IN_USE)
+    {
+        subtransaction.roll_back(execution.connection).await?;
+        return mark_stale(execution, &table, oid, error.message());
+    }
+    subtransaction.release(execution.connection);
+    execution.connection.begin_statement();
+    let hint = "The change rebuilds the indexes that call the function. Change the rows or drop the index first.";
+    rebuilt.map_err(|error| if error.state().as_str().starts_with('2') { error.with_hint(hint) } else { error })
+}
+
+fn mark_stale(execution: &mut Execution<'_>, table: &Table, oid: u32, reason: &str) -> Result<()> {
+    let place = place_of(table, oid)?;
+    let index = &table.indexes[place];
+    let mut hint = "If the results of the function have changed, the owner of the table must run REINDEX.";
+    if index.state.is_built() && execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks) {
+        change_table(execution, table.id, |table| table.indexes[place].state = IndexState::Stale)?;
+        hint = "Queries do not read the index until the owner of the table runs REINDEX.";
+    }
+    let message = format!("index \"{}\" may call the function, and was not rebuilt", index.name);
+    execution.connection.warning(Error::new(SqlState::WARNING, message).with_detail(reason).with_hint(hint));
+    Ok(())
 }
 
 /// Makes the foreign keys that use one index of a table use another.
@@ -210,13 +219,13 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
         let Ok(table) = current_table(execution, id) else { continue };
         dml::check_no_pending_events(execution, &table, "REINDEX")?;
         for index in table.indexes.iter().filter(|index| reindex.only.is_none_or(|oid| oid == index.oid)) {
-            if reindex.concurrently && reindex.only.is_none() && index.state != IndexState::Valid {
+            if reindex.concurrently && reindex.only.is_none() && !index.state.is_built() {
                 let message = format!("cannot reindex invalid index \"{}\" concurrently, skipping", index.name);
                 execution.connection.warning(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             } else if reindex.concurrently && concurrent::is_possible(execution, &table, index) {
                 Box::pin(concurrent::rebuild(execution, id, index.oid)).await?;
             } else {
-                concurrent::lock(execution, id).await?;
+                concurrent::lock(execution, id, concurrent::Step::Rebuild).await?;
                 rebuild_index(execution, id, index.oid).await?;
             }
         }
@@ -239,5 +248,5 @@ pub fn alter_index(
         let named = table.indexes.iter_mut().filter(|index| index.name == name);
         named.for_each(|index| change_parameters(&mut index.parameters, set, reset));
     };
-    change_table(execution, id, change).map(drop)
+    annotate_table(execution, id, change)
 }

@@ -1,14 +1,66 @@
-//! Which tables a DDL statement locks.
+//! Which tables a DDL statement locks, and in which modes.
 
 use crate::{
-    base::ids::TableId,
+    base::{
+        features::Feature,
+        ids::TableId,
+        lock_mode::{LockMode, LockWait},
+    },
     catalog::Catalog,
+    coordinator::execution::Execution,
+    error::Result,
+    kv::Fencing,
     sql::{
         access::{Scope, dropped_tables},
         define::Define,
         syntax::table_change::AlterTable,
     },
 };
+
+/// Locks one of the [`tables_changed`] by a statement.
+pub async fn lock_for_statement(execution: &mut Execution<'_>, define: &Define, table: TableId) -> Result<()> {
+    let mode = match define {
+        Define::CreateIndex(create) if create.concurrently => return lock_yielding(execution, table, true).await,
+        // SHARE would let a second transaction change the table's descriptor at the same time.
+        Define::CreateIndex(_) | Define::CreateTable(_) => LockMode::ShareRowExclusive,
+        Define::AlterTable { table: altered, .. } if *altered != table => LockMode::ShareRowExclusive,
+        Define::AlterTable { actions, .. } => actions.iter().map(mode_of).max().unwrap_or(LockMode::AccessExclusive),
+        // It keeps writers out of each table only when it gets to it.
+        Define::Reindex(reindex) if reindex.concurrently => LockMode::ShareUpdateExclusive,
+        Define::Reindex(_) => LockMode::Exclusive,
+        Define::AlterIndex { .. } => LockMode::ShareUpdateExclusive,
+        _ => LockMode::AccessExclusive,
+    };
+    lock_in(execution, table, mode).await
+}
+
+/// An action with SHARE UPDATE EXCLUSIVE runs beside writers, so it may change the table only with `annotate_table`.
+fn mode_of(action: &AlterTable) -> LockMode {
+    match action {
+        AlterTable::ValidateConstraint(_) | AlterTable::SetParameters { .. } => LockMode::ShareUpdateExclusive,
+        AlterTable::AddForeignKey(_) | AlterTable::SetTriggers { .. } => LockMode::ShareRowExclusive,
+        _ => LockMode::AccessExclusive,
+    }
+}
+
+/// Locks a table in a mode, or in the strongest one while some node lacks the feature `object_locks`.
+pub async fn lock_in(execution: &mut Execution<'_>, table: TableId, mode: LockMode) -> Result<()> {
+    let has_modes = execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks);
+    let mode = if has_modes { mode } else { LockMode::AccessExclusive };
+    Box::pin(execution.connection.lock_table_in(table, mode, LockWait::Wait)).await
+}
+
+/// Takes SHARE UPDATE EXCLUSIVE, and keeps writers out from a moment at which no long transaction has written to the table.
+pub async fn lock_yielding(execution: &mut Execution<'_>, table: TableId, spares_key_share: bool) -> Result<()> {
+    lock_in(execution, table, LockMode::ShareUpdateExclusive).await?;
+    let connection = &mut *execution.connection;
+    if !connection.core.shard.router().is_enabled(Feature::ObjectLocks) {
+        return Ok(());
+    }
+    let (cancel, timeout) = (connection.cancel.clone(), connection.settings.limits().lock);
+    let fencing = Fencing { spares_key_share, yields: true, ..Fencing::default() };
+    Box::pin(connection.open_transaction().kv.fence_table(table, fencing, timeout, cancel.requested())).await
+}
 
 /// The existing tables that a statement changes.
 pub fn tables_changed(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Vec<TableId> {

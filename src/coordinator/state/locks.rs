@@ -27,6 +27,7 @@ impl Connection {
         wait: LockWait,
     ) -> Result<Vec<KeyState>> {
         self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        let is_key_share = mode == RowLockMode::KeyShare && self.core.shard.router().is_enabled(Feature::ObjectLocks);
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
         let open = self.open_transaction();
         // A row that has changed since the statement began was locked at some time during it.
@@ -35,8 +36,13 @@ impl Connection {
         let request =
             LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed, is_covered: false };
         let states = loop {
-            let request = LockRequest { is_covered: open.kv.has_locked_table(table.id), ..request };
-            let tables = open.kv.table_use(table).into_iter().collect();
+            let is_covered =
+                open.kv.has_locked_table(table.id) && (is_key_share || !open.kv.spares_key_share(table.id));
+            let request = LockRequest { is_covered, ..request };
+            let tables = match open.kv.table_use(table) {
+                Some(used) if is_key_share => vec![used, TableUse::key_share(table.id)],
+                used => Vec::from_iter(used),
+            };
             match cancel.race(open.kv.lock_rows(tables, &keys, request, timeout)).await {
                 // Too many row locks escalate to a lock of the table.
                 Err(error)
@@ -126,7 +132,9 @@ impl Connection {
         }
         let is_news = !kv.has_locked_table(table);
         if mode.conflicts_with(LockMode::RowExclusive) {
-            let fencing = Fencing { is_shared: mode == LockMode::Share, no_wait: !waits };
+            let spares_key_share = !mode.conflicts_with(LockMode::RowShare);
+            let fencing =
+                Fencing { is_shared: mode == LockMode::Share, no_wait: !waits, spares_key_share, yields: false };
             match kv.fence_table(table, fencing, timeout, cancel.requested()).await {
                 Err(error) if !waits && error.state() == SqlState::LOCK_NOT_AVAILABLE => return Err(not_available()),
                 fenced => fenced?,

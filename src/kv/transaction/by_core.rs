@@ -47,6 +47,11 @@ impl Groups {
         (groups.len() < participants.len()).then_some(Groups(groups))
     }
 
+    /// Groups any tablets, each group in ascending order.
+    pub fn split(router: &Router, tablets: &[TabletId]) -> Vec<Vec<TabletId>> {
+        Groups::of(router, tablets).map_or_else(|| tablets.iter().map(|it| vec![*it]).collect(), |groups| groups.0)
+    }
+
     /// Prepares on all participants, like [`prepare`](super::commit::prepare). Also tells whether they have the decision already.
     pub async fn prepare(&self, kv: &Kv, id: TransactionId, participants: &[TabletId]) -> (Result<Timestamp>, bool) {
         let calls = self.0.iter().map(|group| Box::pin(prepare_group(kv.router(), id, group, participants)));

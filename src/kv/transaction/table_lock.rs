@@ -4,17 +4,19 @@
 //! with a timeout, an interrupt or a deadlock; a lock that is held on only some tablets is then released. `txn/fence.rs` has the
 //! tablets' side of the protocol.
 
-use super::{Transaction, all, commit::log_undelivered};
+use super::{
+    Transaction,
+    commit::log_undelivered,
+    fence_calls::{self, FenceRequest, lock_timeout},
+};
 use crate::{
     base::{
+        features::Feature,
         ids::{TableId, TabletId, TransactionId},
-        sqlstate::SqlState,
     },
     catalog::Catalog,
     error::{Effect, Error, Result},
     kv::Kv,
-    rpc::calls,
-    txn::Expected,
 };
 use futures_lite::future;
 use std::{
@@ -35,6 +37,10 @@ pub struct Fencing {
     pub is_shared: bool,
     /// It fails with 55P03 instead of waiting for open writers.
     pub no_wait: bool,
+    /// Other transactions may hold and take KEY SHARE locks of its rows.
+    pub spares_key_share: bool,
+    /// New writers do not queue behind it while it waits for a long transaction.
+    pub yields: bool,
 }
 
 /// Locks a table on these tablets, unless the transaction has its lock.
@@ -50,16 +56,24 @@ pub(super) async fn acquire(
         true => transaction.relocked_tables.insert(table),
         false => transaction.relocked_tables.remove(&table),
     };
-    if transaction.has_locked_table(table) || was_held && fencing.is_shared {
+    let (was_exclusive, was_sparing) = (transaction.has_locked_table(table), transaction.spares_key_share(table));
+    if (was_exclusive || was_held && fencing.is_shared) && (fencing.spares_key_share || !was_sparing) {
         return Ok(());
     }
+    let has_modes = transaction.kv.router().is_enabled(Feature::ObjectLocks);
+    let spares_key_share = fencing.spares_key_share && has_modes;
+    // Yielding would release the lock that the transaction has.
+    let fencing = Fencing { spares_key_share, yields: fencing.yields && has_modes && !was_held, ..fencing };
     // Before the first call, so that the lock is also released if this future is dropped.
     transaction.table_locks.entry(table).or_insert(transaction.statement);
-    transaction.shared_tables.insert(table);
+    if !was_exclusive {
+        transaction.shared_tables.insert(table);
+    }
     transaction.lock_tablets.extend(tablets);
     let (kv, id) = (&transaction.kv, transaction.id);
     let expected = kv.router().expecting(was_held);
-    let taking = future::or(async { Err(interrupt.await) }, take(kv, (table, fencing), (id, expected), tablets));
+    let request = FenceRequest { router: kv.router(), transaction: id, table, fencing, expected, tablets };
+    let taking = future::or(async { Err(interrupt.await) }, Box::pin(request.take()));
     let taken = match timeout {
         None => taking.await,
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
@@ -67,7 +81,13 @@ pub(super) async fn acquire(
     if taken.is_ok() && !fencing.is_shared {
         transaction.shared_tables.remove(&table);
     }
-    // After a failed upgrade the transaction still relies on the shared lock.
+    if taken.is_ok() {
+        match spares_key_share {
+            true => transaction.sparing_tables.insert(table),
+            false => transaction.sparing_tables.remove(&table),
+        };
+    }
+    // After a failed upgrade the transaction still relies on the weaker lock.
     if taken.is_err() && !was_held {
         transaction.shared_tables.remove(&table);
         unlock(kv, id, &transaction.lock_tablets, Some(table)).await;
@@ -76,82 +96,27 @@ pub(super) async fn acquire(
     taken
 }
 
-/// Takes a lock on these tablets.
-async fn take(
-    kv: &Kv,
-    (table, fencing): (TableId, Fencing),
-    (transaction, expected): (TransactionId, Expected),
-    tablets: &[TabletId],
-) -> Result<()> {
-    let mut holders = BTreeSet::new();
-    let ask = |tablets: &[TabletId]| {
-        let call = |tablet: TabletId| async move {
-            match fencing.is_shared {
-                true => kv.router().call(tablet, calls::LockTableShared { table, transaction }).await,
-                false => kv.router().call(tablet, calls::LockTable { table, transaction, expected }).await,
-            }
-        };
-        all(tablets.iter().copied().map(call).collect())
-    };
-    // The first tablet decides who comes first, so that no two have half of them each.
-    let (first, others) = tablets.split_at(1);
-    for some in [first, others] {
-        holders.extend(ask(some).await?.into_iter().flatten());
-    }
-    if !holders.is_empty() {
-        if fencing.no_wait {
-            return Err(lock_timeout());
-        }
-        admit_writers(kv, table, transaction, tablets, &holders).await?;
-        drain(kv, table, transaction, tablets).await?;
-        // A holder that has released the table by rolling back to a savepoint is still open, and must not come back.
-        admit_writers(kv, table, transaction, tablets, &BTreeSet::new()).await?;
-    }
-    // Each holder has left the core where it was found by now. It may have gone on to others before, and is perhaps still
-    // committing there.
-    drain(kv, table, transaction, tablets).await
-}
-
-/// Sets which transactions may write to the table on these tablets in spite of the lock.
-async fn admit_writers(
-    kv: &Kv,
-    table: TableId,
-    transaction: TransactionId,
-    tablets: &[TabletId],
-    holders: &BTreeSet<TransactionId>,
-) -> Result<()> {
-    let request = || calls::AdmitWriters { table, transaction, holders: holders.iter().copied().collect() };
-    all(tablets.iter().map(|&tablet| kv.router().call(tablet, request())).collect()).await.map(drop)
-}
-
-/// Waits until nobody else writes to the table on these tablets. Fails if the lock is not held on one.
-async fn drain(kv: &Kv, table: TableId, transaction: TransactionId, tablets: &[TabletId]) -> Result<()> {
-    let request = || calls::DrainWriters { table, transaction };
-    all(tablets.iter().map(|&tablet| kv.router().call(tablet, request())).collect()).await.map(drop)
-}
-
 /// Makes sure that nobody has written to the tables that a transaction changes since it locked them. A tablet that has
 /// another leader since has lost the lock.
 pub(super) async fn check_still_held(transaction: &Transaction, before: &Catalog) -> Result<()> {
-    let kv = &transaction.kv;
+    let (kv, mut by_tablets) = (&transaction.kv, BTreeMap::<Vec<TabletId>, Vec<TableId>>::new());
     for table in transaction.table_locks.keys().copied().filter(|table| before.table(*table).is_some()) {
         let tablets = Vec::from_iter(kv.tablets_for_change(Some(table), before));
-        drain(kv, table, transaction.id, &tablets).await.map_err(|error| error.with_effect(Effect::NotDone))?;
+        by_tablets.entry(tablets).or_default().push(table);
+    }
+    for (tablets, tables) in by_tablets {
+        let confirmed = fence_calls::confirm(kv.router(), transaction.id, &tables, &tablets).await;
+        confirmed.map_err(|error| error.with_effect(Effect::NotDone))?;
     }
     Ok(())
 }
 
 /// Releases the table locks of a transaction, that of one table or all.
 pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, tablets: &BTreeSet<TabletId>, only: Option<TableId>) {
-    let request = || calls::UnlockTable { transaction, only };
-    let calls = tablets.iter().map(|&tablet| kv.router().call(tablet, request())).collect();
-    if let Err(error) = all(calls).await {
+    let tablets = Vec::from_iter(tablets.iter().copied());
+    if let Err(error) = Box::pin(fence_calls::release(kv.router(), transaction, &tablets, only)).await {
         log_undelivered(&error, format_args!("a lock of transaction {transaction} could not be released"));
     }
-}
-
-fn lock_timeout() -> Error {
-    Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
 }
 
 /// Releases the table locks that statements from `first` on have taken.

@@ -335,6 +335,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::CheckOwnWrites { transaction, expected: Expected::Nothing }),
         Request::of(calls::UnlockTable { transaction, only: None }),
         Request::of(calls::UnlockTable { transaction, only: Some(TableId(3)) }),
+        Request::of(calls::ConfirmFences { tables: vec![TableId(3)], transaction, others: Vec::new() }),
+        Request::of(calls::AwaitWriters { table: TableId(3), transaction, spares_key_share: true }),
         Request::of(calls::LoadCatalog),
         Request::of(calls::InstallCatalog { catalog }),
         Request::of(calls::Announce {

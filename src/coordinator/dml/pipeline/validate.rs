@@ -1,4 +1,4 @@
-//! Checks the existing rows of a table against a new constraint. The caller has locked the tables against writers.
+//! Checks the existing rows of a table against a new constraint. Writers are locked out, or enforce it already.
 
 use super::{
     Pipeline, bind,
