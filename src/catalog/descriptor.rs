@@ -17,12 +17,32 @@ use crate::{
     error::Result,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Database {
     pub id: DatabaseId,
     pub name: String,
+    /// The built-in functions whose privileges were changed here. A key is a name, a space and the argument types.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secured_functions: BTreeMap<String, SecuredFunction>,
+}
+
+impl Database {
+    /// One in which every role may call every built-in function.
+    pub fn new(id: DatabaseId, name: &str) -> Database {
+        Database { id, name: name.into(), secured_functions: BTreeMap::new() }
+    }
+}
+
+/// A built-in function that has privileges of its own in one database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecuredFunction {
+    /// The oid under which its privileges are stored. Its oid in `pg_proc` differs between builds.
+    pub oid: u32,
+    /// The extension that it is dropped with.
+    pub extension: Option<u32>,
 }
 
 /// A schema within a database.

@@ -97,8 +97,12 @@ impl Footprint {
         }
         let Footprint { mut exclusive, mut shared } = found.footprint;
         let is_known = |it: &Resource| committed.header.has_issued_oid(it.oid);
-        exclusive.retain(is_known);
-        shared.retain(|it| is_known(it) && !exclusive.contains(it));
+        // A drop needs no other lock of its object. With one it could deadlock with a change that waits for the drop.
+        let dropped =
+            BTreeSet::from_iter(exclusive.iter().filter(|it| it.aspect == Aspect::Existence).map(|it| it.oid));
+        let is_needed = |it: &Resource| is_known(it) && (it.aspect == Aspect::Existence || !dropped.contains(&it.oid));
+        exclusive.retain(is_needed);
+        shared.retain(|it| is_needed(it) && !exclusive.contains(it));
         Footprint { exclusive, shared }
     }
 

@@ -266,6 +266,9 @@ impl Catalog {
         if self.table(TableId(oid)).is_some() {
             return self.remove_table(TableId(oid));
         }
+        if let Some(database) = self.extension(oid).and_then(|it| self.schema(it.schema)).map(|it| it.database) {
+            self.forget_secured_functions(database, |_, function| function.extension == Some(oid));
+        }
         self.relinked(oid, |catalog| catalog.forget_entry(oid));
         self.security.remove(&oid);
         self.objects.comments.remove(&oid);

@@ -298,7 +298,7 @@ mod tests {
         catalog.remove_database(catalog.database("distdb").unwrap().id);
         assert_eq!(name_of_records(&catalog), "postgres.kv_1.records");
         let id = DatabaseId(catalog.next_oid());
-        catalog.put_database(Database { id, name: "distdb".into() });
+        catalog.put_database(Database::new(id, "distdb"));
         catalog.return_records_to(id);
         assert_eq!(name_of_records(&catalog), "distdb.kv.records");
     }

@@ -3,7 +3,7 @@
 //! This lies beside the object's descriptor, under its oid, so a grant changes no table version and disturbs no writer. Oids are
 //! never used twice: an object that is created under an old name has none of the old grants.
 
-use super::{Acl, Catalog, ObjectKind, Privileges};
+use super::{Acl, Catalog, Database, ObjectKind, Privileges, descriptor::SecuredFunction};
 use crate::{
     base::{
         ids::{DatabaseId, RoleId, SchemaId, TableId},
@@ -24,6 +24,7 @@ pub enum Object {
     Table(TableId),
     View(u32),
     Sequence(u32),
+    /// Also one of [`Database::secured_functions`].
     Routine(u32),
     Type(u32),
     Extension(u32),
@@ -117,6 +118,7 @@ impl Catalog {
         match object {
             Object::Database(id) => self.databases.get(&id).map(|database| database.name.as_str()),
             Object::Schema(id) => self.schema(id).map(|schema| schema.name.as_str()),
+            Object::Routine(oid) if self.routine(oid).is_none() => self.secured_function_of(oid)?.1.split(' ').next(),
             _ => self.schema_and_name(object.oid()).map(|(_, name)| name),
         }
     }
@@ -135,6 +137,9 @@ impl Catalog {
         match object {
             Object::Database(_) => None,
             Object::Schema(id) => self.schema(id).map(|schema| Object::Database(schema.database)),
+            Object::Routine(oid) if self.routine(oid).is_none() => {
+                Some(Object::Database(self.secured_function_of(oid)?.0))
+            }
             _ => self.schema_and_name(object.oid()).map(|(schema, _)| Object::Schema(schema)),
         }
     }
@@ -250,6 +255,56 @@ impl Catalog {
     /// Replaces the list of an object.
     pub fn set_acl(&mut self, object: Object, acl: Acl) {
         self.put_security(Security { object, owner: self.owner(object), acl: Some(acl) });
+    }
+
+    /// Whether a built-in function has privileges of its own. Builds without `Feature::ObjectLocks` would ignore them.
+    pub fn has_secured_functions(&self) -> bool {
+        self.databases().any(|database| !database.secured_functions.is_empty())
+    }
+
+    /// The object that has the privileges of a built-in function; `None` if they were never changed. Most databases have no such
+    /// function, so the key is made only on demand.
+    pub fn secured_function(&self, database: DatabaseId, key: impl FnOnce() -> String) -> Option<Object> {
+        let database = self.databases.get(&database).filter(|it| !it.secured_functions.is_empty())?;
+        database.secured_functions.get(&key()).map(|function| Object::Routine(function.oid))
+    }
+
+    /// The database and the key of such an object.
+    pub fn secured_function_of(&self, oid: u32) -> Option<(DatabaseId, &str)> {
+        self.databases().find_map(|database| {
+            let (key, _) = database.secured_functions.iter().find(|(_, function)| function.oid == oid)?;
+            Some((database.id, key.as_str()))
+        })
+    }
+
+    /// Finds or creates the object that has the privileges of a built-in function; `None` if the database does not exist.
+    pub fn secure_function(&mut self, database: DatabaseId, key: String, extension: Option<u32>) -> Option<Object> {
+        self.secured_function(database, || key.clone()).or_else(|| {
+            let mut database = Database::clone(self.databases.get(&database)?);
+            let oid = self.next_oid();
+            database.secured_functions.insert(key, SecuredFunction { oid, extension });
+            self.put_database(database);
+            Some(Object::Routine(oid))
+        })
+    }
+
+    /// Gives the chosen built-in functions their initial privileges again.
+    pub fn forget_secured_functions(
+        &mut self,
+        database: DatabaseId,
+        is_chosen: impl Fn(&Catalog, SecuredFunction) -> bool,
+    ) {
+        let Some(old) = self.databases.get(&database).cloned() else { return };
+        let mut new = Database::clone(&old);
+        for (key, function) in &old.secured_functions {
+            if is_chosen(self, *function) {
+                new.secured_functions.remove(key);
+                self.security.remove(&function.oid);
+            }
+        }
+        if new != *old {
+            self.put_database(new);
+        }
     }
 
     pub(super) fn put_security(&mut self, security: Security) {

@@ -28,6 +28,8 @@ const INITIALIZE_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NamespaceUse {
     Read,
+    /// A read for update.
+    Lock,
     Write,
     Delete,
 }
@@ -173,10 +175,22 @@ impl Access<'_> {
     pub fn check_namespace(self, principal: &Principal, namespace: &str, purpose: NamespaceUse) -> Result<()> {
         let privileges = match purpose {
             NamespaceUse::Read => Privileges::SELECT,
+            NamespaceUse::Lock => Privileges::SELECT | Privileges::UPDATE,
             NamespaceUse::Write => Privileges::INSERT | Privileges::UPDATE,
             NamespaceUse::Delete => Privileges::DELETE,
         };
         self.check(principal, |catalog, role| require(catalog, role, namespace_table(catalog, namespace)?, privileges))
+    }
+
+    /// Whether it could keep rows of the namespace's table locked with SQL, which takes UPDATE or DELETE.
+    pub fn may_hold_locks(self, principal: &Principal, namespace: &str) -> bool {
+        self.with_catalog(|catalog| {
+            // Only a superuser passes the check of a read before this node knows the namespace.
+            let Ok(table) = namespace_table(catalog, namespace) else { return true };
+            let held = catalog.held(principal.role(), Object::Table(table.id)).privileges;
+            !(held & (Privileges::UPDATE | Privileges::DELETE)).is_empty()
+                && !is_read_only(catalog, principal.role(), namespace)
+        })
     }
 
     /// Fails with 25006 if its SQL sessions in the namespace's database would begin read-only.
@@ -199,10 +213,14 @@ impl Access<'_> {
         self.check(principal, |catalog, role| require(catalog, role, &*name.resolve(catalog)?, privileges))
     }
 
-    /// Fails with 42501 unless it owns a table.
+    /// Fails with 42501 unless it owns a table or its database, as ANALYZE requires.
     pub async fn check_table_owner(self, principal: &Principal, name: &TableName) -> Result<()> {
         self.check_table(principal, name, Privileges::NONE).await?;
-        self.check(principal, |catalog, role| catalog.require_owner(role, Object::Table(name.resolve(catalog)?.id)))
+        self.check(principal, |catalog, role| {
+            let table = Object::Table(name.resolve(catalog)?.id);
+            let owns_database = catalog.ancestry(table).last().is_some_and(|it| catalog.is_owned_by(it, role));
+            if owns_database { Ok(()) } else { catalog.require_owner(role, table) }
+        })
     }
 
     /// Applies a rule to all but superusers, and records a denial.

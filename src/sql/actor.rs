@@ -46,6 +46,8 @@ pub enum Need {
     ThroughView(Option<RoleId>, Object, Privileges),
     /// EXECUTE on a routine that the statement calls.
     Routine { oid: u32, may_write: bool },
+    /// EXECUTE on a built-in function whose privileges are stored under this oid.
+    BuiltIn(u32),
     /// The name of a system catalog that only superusers may read, after the owner of the view that reads it.
     Superuser(Option<RoleId>, &'static str),
 }

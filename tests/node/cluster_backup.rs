@@ -41,6 +41,7 @@ const QUERIES: &[&str] = &[
     "SELECT datname FROM pg_database ORDER BY 1",
     "SELECT has_table_privilege('ann', 'ring', 'SELECT'), has_table_privilege('ann', 'ring', 'INSERT')",
     "SELECT tablename FROM pg_tables WHERE tableowner = 'ann'",
+    "SELECT has_function_privilege('ann', 'pg_sleep(float8)', 'EXECUTE')",
 ];
 
 fn rows(node: &Node, sql: &str) -> Vec<String> {
@@ -131,6 +132,7 @@ fn three_nodes_under_load_are_restored_into_two_and_into_one() {
     rows(&nodes[0], "INSERT INTO large SELECT n, repeat(md5(n::text), 8) FROM generate_series(101, 8000) n");
     rows(&nodes[0], "CREATE TABLE hot (id int PRIMARY KEY, n int) WITH (replication = 'multi')");
     rows(&nodes[0], "INSERT INTO hot VALUES (1, 0)");
+    rows(&nodes[0], "REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC");
     let (status, body) = nodes[0].http("POST", "/cluster/actions/mark_hot_key?table=hot&key=1&buckets=4");
     assert!(status.contains("200"), "{body}");
     rows(&nodes[0], "UPDATE hot SET n = 77 WHERE id = 1");

@@ -118,6 +118,9 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     if backup.has_application_sql() {
         kv.router().require_feature(Feature::ApplicationSql)?;
     }
+    if backup.has_secured_functions() {
+        kv.router().require_feature(Feature::ObjectLocks)?;
+    }
     let mut transaction = lock(kv).await?;
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());

@@ -50,14 +50,17 @@ pub fn check_type_usage(execution: &Execution<'_>, before: &Catalog) -> Result<(
         .try_for_each(|oid| catalog.require(role, Object::Type(oid), Privileges::USAGE))
 }
 
-/// Fails if the transaction would give the catalog its first rows about roles while a node of the cluster cannot read them.
+/// Fails if the transaction would give the catalog roles or privileges that a node of the cluster cannot read.
 pub fn check_readable_by_all_nodes(execution: &Execution<'_>) -> Result<()> {
-    match execution.connection.catalog_change() {
-        Some(change) if change.current.uses_roles() && !change.base.uses_roles() => {
-            execution.connection.core.shard.router().require_feature(Feature::Roles)
-        }
-        _ => Ok(()),
+    let Some(change) = execution.connection.catalog_change() else { return Ok(()) };
+    let router = execution.connection.core.shard.router();
+    if change.current.uses_roles() && !change.base.uses_roles() {
+        router.require_feature(Feature::Roles)?;
     }
+    if change.current.has_secured_functions() && !change.base.has_secured_functions() {
+        router.require_feature(Feature::ObjectLocks)?;
+    }
+    Ok(())
 }
 
 /// Has the statement written to the audit log when its transaction commits.

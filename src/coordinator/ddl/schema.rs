@@ -24,7 +24,7 @@ pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId)
     }
     let catalog = execution.connection.catalog_mut()?;
     let database = DatabaseId(catalog.next_oid());
-    catalog.put_database(Database { id: database, name: name.to_string() });
+    catalog.put_database(Database::new(database, name));
     let id = SchemaId(catalog.next_oid());
     catalog.put_schema(Schema { id, database, name: "public".into() });
     catalog.adopt(Object::Database(database), owner);

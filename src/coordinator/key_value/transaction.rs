@@ -93,6 +93,8 @@ pub(super) struct RecordTransaction {
     memory: Held,
     /// A request for locks has failed in a way that leaves open whether it still waits.
     is_broken: bool,
+    /// The current call is optimistic whatever the strategy, because its caller may not hold locks.
+    pub defers_locks: bool,
 }
 
 impl RecordTransaction {
@@ -113,6 +115,7 @@ impl RecordTransaction {
             keys: 0,
             memory,
             is_broken: false,
+            defers_locks: false,
         })
     }
 
@@ -434,7 +437,7 @@ impl RecordTransaction {
     }
 
     fn locks_at_once(&self) -> bool {
-        self.options.lock_strategy == LockStrategy::TwoPhase
+        self.options.lock_strategy == LockStrategy::TwoPhase && !self.defers_locks
     }
 
     fn accesses(&self, namespace: &Namespace) -> Option<&Accesses> {

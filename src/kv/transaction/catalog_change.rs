@@ -44,6 +44,7 @@ pub(super) async fn commit(transaction: &mut Transaction) -> Result<()> {
         Error::new(SqlState::LOCK_NOT_AVAILABLE, "another change of the catalog is still being committed")
     };
     let locked = CatalogLocks(transaction).before_commit(None, timeout).await;
+    // Without the lock its ids cannot be issued either, so the rollback must not find the change.
     let Some(change) = transaction.catalog_change.take().filter(|_| locked.is_ok()) else {
         transaction.abort().await;
         return locked;

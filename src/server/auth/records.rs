@@ -6,19 +6,19 @@ use crate::{
     error::Result,
 };
 
-/// Fails with 42501 unless the principal may use the namespace in all these ways, and with 25006 if it is read-only.
+/// Fails with 42501 unless the principal may use the namespace in this way, and with 25006 if it is read-only.
 #[inline]
 pub(in crate::server) async fn check_use(
     coordinator: &Coordinator,
     principal: &Principal,
     namespace: &str,
-    uses: &[NamespaceUse],
+    wanted: NamespaceUse,
 ) -> Result<()> {
     let access = coordinator.access();
-    if uses.iter().any(|wanted| *wanted != NamespaceUse::Read) {
+    if wanted != NamespaceUse::Read {
         access.check_writable(principal, namespace)?;
     }
-    let check = || uses.iter().try_for_each(|wanted| access.check_namespace(principal, namespace, *wanted));
+    let check = || access.check_namespace(principal, namespace, wanted);
     match check() {
         // Another node may just have created it.
         Err(error) if error.state() == SqlState::UNDEFINED_TABLE => {}
@@ -40,7 +40,7 @@ pub(in crate::server) async fn check_change(
         return coordinator.access().check_writable(principal, namespace);
     }
     let is_delete = matches!(change, RecordChange::Write { value: None, .. });
-    check_use(coordinator, principal, namespace, &[if is_delete { NamespaceUse::Delete } else { NamespaceUse::Write }])
+    check_use(coordinator, principal, namespace, if is_delete { NamespaceUse::Delete } else { NamespaceUse::Write })
         .await?;
     match coordinator.records().shows_merged_state(namespace).await? {
         true => coordinator.access().check_namespace(principal, namespace, NamespaceUse::Read),

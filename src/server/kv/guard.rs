@@ -80,14 +80,14 @@ pub(super) async fn authorize(
     namespace: &str,
     call: &Call,
 ) -> Result<()> {
-    let check = |uses: &'static [NamespaceUse]| check_use(coordinator, principal, namespace, uses);
+    let check = |wanted| check_use(coordinator, principal, namespace, wanted);
     match call {
-        Call::Get(_) | Call::ScanRange(_) | Call::ListByIndex(_) => check(&[NamespaceUse::Read]).await,
-        Call::GetForUpdate(_) => check(&[NamespaceUse::Read, NamespaceUse::Write]).await,
+        Call::Get(_) | Call::ScanRange(_) | Call::ListByIndex(_) => check(NamespaceUse::Read).await,
+        Call::GetForUpdate(_) => check(NamespaceUse::Lock).await,
         // A map's bounds are keys, but whoever may use a namespace at all needs them to find its nodes.
         Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_) => {
             let may = |wanted| coordinator.access().check_namespace(principal, namespace, wanted).is_ok();
-            let outcome = check(&[NamespaceUse::Read]).await;
+            let outcome = check(NamespaceUse::Read).await;
             if outcome.is_err() && (may(NamespaceUse::Write) || may(NamespaceUse::Delete)) { Ok(()) } else { outcome }
         }
         // Checked by `check_change` once the change is decoded.

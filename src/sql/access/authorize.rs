@@ -32,7 +32,9 @@ pub fn check_needs(needs: &[Need], catalog: &Catalog, role: RoleId) -> Result<()
         Need::Named(object, privileges) => {
             catalog.require_schema_of(role, object.oid()).and_then(|()| catalog.require(role, object, privileges))
         }
-        Need::Routine { oid, .. } => catalog.require(role, Object::Routine(oid), Privileges::EXECUTE),
+        Need::Routine { oid, .. } | Need::BuiltIn(oid) => {
+            catalog.require(role, Object::Routine(oid), Privileges::EXECUTE)
+        }
     })
 }
 

@@ -111,6 +111,7 @@ impl Binder<'_> {
             _ => return Err(self.error(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array", span)),
         }
         let mut resolved = function::resolve(name, &types).map_err(|error| self.at(error, span))?;
+        self.context.need_built_in(name, resolved.declared);
         resolved.arguments.last_mut().into_iter().for_each(|last| last.array = true);
         let mut arguments = vec![literal(Value::text(name), TypeKind::Text)];
         for ((argument, tree), to) in bound.into_iter().zip(resolved.arguments) {

@@ -10,6 +10,7 @@ use crate::{
     error::Result,
     sql::{
         actor::{Actor, Need, Scope},
+        expr::{kinds, registry, resolve::Slot},
         plan::statistics::Statistics,
     },
 };
@@ -39,6 +40,17 @@ impl<'a> BindContext<'a> {
     /// The part that checks of privileges look at.
     pub fn scope(&self) -> Scope<'a> {
         Scope { actor: self.actor, database: self.database, search_path: self.search_path, style: self.style }
+    }
+
+    /// Records that the statement calls an overload of a built-in function.
+    pub(super) fn need_built_in(&self, name: &str, declared: &'static [Slot]) {
+        if let Some(function) = self.catalog.secured_function(self.database, || registry::key(name, declared)) {
+            self.state.need(Need::BuiltIn(function.oid()));
+        }
+        // PostgreSQL defines these as calls of `pg_sleep`, so revoking that stops them too.
+        if matches!(name, "pg_sleep_for" | "pg_sleep_until") {
+            self.need_built_in("pg_sleep", &[kinds::FLOAT8]);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Binds what the write pipeline needs of a table: its stored SQL, and queries for the rows with given keys.
 
-use super::{BindContext, Binder, stored::Row};
+use super::{BindContext, Binder, planning::plan_lookup, stored::Row};
 use crate::{
     base::{
         types::{DataType, DeclaredType},
@@ -19,7 +19,6 @@ use crate::{
             logical::Logical,
             write::{RowProgram, TableRules},
         },
-        prepare::plan_query,
     },
 };
 use sqlparser::tokenizer::Span;
@@ -84,7 +83,7 @@ pub fn rows_with_keys(
             Some(is_listed) => is_listed,
         });
     }
-    plan_query(Logical::Scan { table: table.clone(), columns: columns.to_vec(), filter, with_key: true }, context)
+    plan_lookup(Logical::Scan { table: table.clone(), columns: columns.to_vec(), filter, with_key: true }, context)
 }
 
 /// Expressions without correlated subqueries as a program.
@@ -129,7 +128,10 @@ fn declared(column: &Column) -> DeclaredType {
 fn stored_program(context: &BindContext<'_>, bind: impl FnOnce() -> Result<Vec<Expr>>) -> Result<Option<RowProgram>> {
     let (expressions, needs) = context.state.with_needs(bind)?;
     // A stored expression has no subquery, and so needs nothing else.
-    let routines = needs.iter().filter_map(|need| if let Need::Routine { oid, .. } = need { Some(*oid) } else { None });
+    let routines = needs.iter().filter_map(|need| match need {
+        Need::Routine { oid, .. } | Need::BuiltIn(oid) => Some(*oid),
+        _ => None,
+    });
     Ok((!expressions.is_empty()).then(|| RowProgram { routines: routines.collect(), ..program(expressions) }))
 }
 
@@ -145,6 +147,14 @@ impl Binder<'_> {
             return self.assign(default, &column.name, column.data_type, Span::empty());
         }
         self.default_of(column)
+    }
+
+    /// The default of a column in its type; NULL if it has none.
+    pub(super) fn default_of(&mut self, column: &Column) -> Result<Expr> {
+        match &column.default {
+            Some(stored) => self.stored_expression(stored, Row::None, Some(column.data_type)),
+            None => Ok(Expr::Literal { value: Value::Null, data_type: column.data_type }),
+        }
     }
 
     /// Whether a column's values must be checked against a domain.

@@ -115,6 +115,8 @@ impl<F: Copy> Signature<F> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved<F> {
     pub function: F,
+    /// The arguments of the overload's signature.
+    pub declared: &'static [Slot],
     /// Each argument is cast (implicitly) to the type at its place, unless it has it already.
     pub arguments: Vec<DataType>,
     pub result: DataType,
@@ -255,6 +257,7 @@ fn finish<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> Result<Reso
     };
     Ok(Resolved {
         function: candidate.function,
+        declared: candidate.arguments,
         arguments: inputs.iter().enumerate().map(|(i, &input)| place(candidate.slot(i), input)).collect(),
         result: place(candidate.result, UNKNOWN),
         strict: candidate.strict,

@@ -24,7 +24,7 @@ use crate::{
     },
     sql::edit::extension::EXTENSIONS,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The oids of the catalogs that hold each kind of object.
 const CLASS: u32 = 1259;
@@ -248,16 +248,21 @@ fn dependencies(viewer: &Viewer<'_>) -> Vec<Row> {
 /// The roles that own, or hold privileges on, the objects of the session's database and the databases themselves.
 fn owners(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
+    let built_in: BTreeMap<u32, u32> =
+        functions::built_in().filter_map(|it| Some((it.secured(viewer)?.oid(), it.oid))).collect();
     for security in viewer.catalog.secured_objects() {
-        let (database, catalog) = match (security.object, place(viewer, Address::of(security.object.oid()))) {
-            (Object::Database(_), _) => (0, DATABASE),
-            (_, Some((catalog, ..))) => (viewer.database.0, catalog),
-            (_, None) => continue,
+        let (database, catalog, oid) = match (security.object, place(viewer, Address::of(security.object.oid()))) {
+            (Object::Database(id), _) => (0, DATABASE, id.0),
+            (_, Some((catalog, oid, _))) => (viewer.database.0, catalog, oid),
+            (object, None) => match built_in.get(&object.oid()) {
+                Some(oid) => (viewer.database.0, PROC, *oid),
+                None => continue,
+            },
         };
         let grantees = security.acl.iter().flat_map(|acl| acl.grants()).map(|grant| grant.grantee);
         for role in BTreeSet::from_iter(grantees.chain([security.owner])) {
             if ![RoleId::PUBLIC, RoleId::ADMINISTRATOR].contains(&role) {
-                let (oid, kind) = (security.object.oid(), if role == security.owner { 'o' } else { 'a' });
+                let kind = if role == security.owner { 'o' } else { 'a' };
                 rows.push(row! { dbid: database, classid: catalog, objid: oid, refclassid: AUTHID, refobjid: role, deptype: kind });
             }
         }

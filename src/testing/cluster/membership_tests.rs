@@ -124,6 +124,29 @@ fn features_are_enabled_when_the_last_node_is_upgraded() {
 }
 
 #[test]
+fn privileges_of_built_in_functions_wait_for_the_last_upgrade() {
+    const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC";
+    with_machines_of(plan(1), |scenario| async move {
+        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
+        old.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::ObjectLocks as u32));
+        scenario.begin_with_table().await;
+        scenario.env.sleep(BALANCED).await;
+        insist(&scenario, upgraded, "CREATE ROLE sleeper").await;
+        let refused = ask(&mut session(upgraded), REVOKE).await.unwrap_err();
+        assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{refused:?}");
+        assert!(!shard(upgraded).catalog().has_secured_functions());
+
+        old.build.replace(Build::current());
+        restart(&scenario, old).await;
+        insist(&scenario, upgraded, REVOKE).await;
+        restart(&scenario, old).await;
+        until(&scenario, "the new catalog", || shard(old).catalog().has_secured_functions()).await;
+        let denied = ask(&mut session(old), "SET ROLE sleeper; SELECT pg_sleep(0)").await.unwrap_err();
+        assert_eq!(denied.state(), SqlState::INSUFFICIENT_PRIVILEGE, "{denied:?}");
+    });
+}
+
+#[test]
 fn a_transaction_that_outlasts_an_upgrade_expects_what_it_wrote_before() {
     // As a leader of the older build does once its list is full.
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsAborts);

@@ -1,8 +1,11 @@
 //! Who may do what: every statement, route and call as each kind of user; and how users prove who they are.
 
+mod built_in;
 mod callers;
 mod connections;
 mod logins;
+mod matrix;
+mod operations;
 mod records;
 mod roles;
 mod routes;

@@ -21,11 +21,12 @@ pub(super) fn group() -> Group {
 }
 
 async fn analyze(request: Request) -> Result<Response> {
-    let (_, table) = table_of(&request)?;
+    let (name, table) = table_of(&request)?;
     let coordinator = request.coordinator()?;
     coordinator.access().check_table_owner(request.principal()?, &table).await?;
     coordinator.statistics().analyze(&table).await?;
-    row_count(request).await
+    // An owner needs no SELECT for this number, which `pg_class.reltuples` now shows to every role.
+    Response::json(&json!({ "table": name, "row_count": coordinator.statistics().row_count(&table).await? }))
 }
 
 async fn row_count(request: Request) -> Result<Response> {
