@@ -112,3 +112,17 @@ fn statements_on_three_nodes_stay_within_their_budgets() {
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }
+
+#[test]
+fn a_schema_change_locks_its_table_with_calls_per_core_and_not_per_tablet() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, async |meter| {
+        // The first lock finds the leaders.
+        meter.setup(&["CREATE TABLE warm (k INT PRIMARY KEY)", "ALTER TABLE warm ADD v INT"]).await;
+        let mut session = meter.session(0, 0);
+        let create = meter.statements(&mut session, 10, |n| format!("CREATE TABLE t{n} (k INT PRIMARY KEY)")).await;
+        let alter = meter.statements(&mut session, 10, |n| format!("ALTER TABLE t{n} ADD v INT")).await;
+        assert!(create.calls <= 21.0, "{create:?}");
+        // The table's name, and for each core the lock, its confirmation with an epoch, and the unlock.
+        assert!(alter.calls <= create.calls + 14.0, "{alter:?}, {create:?}");
+    });
+}

@@ -91,6 +91,24 @@ fn an_upgrade_does_not_hide_that_a_table_lock_was_lost() {
     upgrade_table_lock(true, Some(SqlState::SERIALIZATION_FAILURE));
 }
 
+/// One call confirms the locks of all tablets of a core, and must not stop at the tablet that it is addressed to.
+#[test]
+fn a_schema_change_fails_if_the_last_tablet_of_a_core_has_lost_its_lock() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (_, other) = system_leader(&machines);
+        let mut holder = session(other);
+        ask(&mut holder, "CREATE TABLE t (k INT PRIMARY KEY)").await.unwrap();
+        ask(&mut holder, "BEGIN; ALTER TABLE t ADD v INT; COMMIT").await.unwrap();
+        ask(&mut holder, "BEGIN; ALTER TABLE t ADD w INT").await.unwrap();
+        let mut tablets = shard(other).tablets().led();
+        tablets.sort_by_key(|tablet| tablet.id);
+        let has_lost = tablets.iter().rev().any(|tablet| !tablet.transactions.abandon(|_, _| true).is_empty());
+        assert!(has_lost);
+        assert_eq!(state(&mut holder, "COMMIT").await, Some(SqlState::SERIALIZATION_FAILURE));
+    });
+}
+
 /// Cuts off a node with holders of a session-level and a transaction-level lock. Tells whether both had been stopped when a rival
 /// got either lock.
 fn are_holders_stopped_first(adjust: Adjust, is_on_leader: bool) -> bool {
