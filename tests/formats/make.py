@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity] [definitions]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity] [definitions] [locks]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -44,6 +44,8 @@ class Node:
         own = ["--node-id", f"node{number}", "--data-dir", f"data{number}", "--cores", str(cores), "--memory", "128MiB"]
         own += ["--pg-port", str(self.pg), "--http-port", str(self.http), "--log", "warn"]
         self.process = subprocess.Popen([binary, "start", *own, *flags], cwd=folder)
+        self.psql = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", f"host=127.0.0.1 port={self.pg} user=distdb dbname=distdb"]
+        self.open_sessions: list[subprocess.Popen[str]] = []
 
     def wait(self):
         for _ in range(1800):
@@ -56,8 +58,15 @@ class Node:
         sys.exit(f"{self.description['name']} did not start")
 
     def sql(self, text):
-        command = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", f"host=127.0.0.1 port={self.pg} user=distdb dbname=distdb"]
-        return subprocess.run(command, input=text, text=True, stdout=subprocess.PIPE, check=True).stdout.splitlines()
+        return subprocess.run(self.psql, input=text, text=True, stdout=subprocess.PIPE, check=True).stdout.splitlines()
+
+    def leave_open(self, text: str) -> None:
+        """Runs statements in a transaction that is still open when the node is killed."""
+        session = subprocess.Popen(self.psql, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.open_sessions.append(session)
+        print(f"BEGIN; {text} SELECT 'open';", file=session.stdin, flush=True)
+        if session.stdout is None or session.stdout.readline() != "open\n":
+            sys.exit(f"{text} has failed")
 
     def action(self, name, **parameters):
         body = json.dumps({**parameters, "wait": True}).encode()
@@ -151,6 +160,19 @@ def fill_definitions(node: Node) -> list[str]:
             "SELECT id FROM visit WHERE at AT TIME ZONE 'Europe/Berlin' = '2020-01-15 13:00'"]
 
 
+def fill_locks(node: Node) -> list[str]:
+    """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
+    node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
+    node.sql(f"CREATE TABLE beside ({COLUMNS}); CREATE INDEX ON beside (name); {rows('beside', 1, 400)}")
+    node.sql(f"BEGIN; CREATE TABLE undone ({COLUMNS}); {rows('undone', 1, 50)} ROLLBACK;")
+    node.sql(f"CREATE TABLE resident ({COLUMNS}) WITH (engine = 'memory'); {rows('resident', 1, 50)}")
+    node.sql("""CREATE ROLE allowed; CREATE ROLE denied;
+        REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC; GRANT EXECUTE ON FUNCTION pg_sleep(float8) TO allowed;""")
+    return ["SELECT relname, oid FROM pg_class WHERE relname IN ('unfinished', 'beside', 'undone', 'resident') ORDER BY 1",
+            "SELECT id FROM beside WHERE name = 'name 5' ORDER BY id", "SELECT count(*), sum(id) FROM resident",
+            *(f"SELECT has_function_privilege('{role}', 'pg_sleep(float8)', 'EXECUTE')" for role in ["allowed", "denied"])]
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
@@ -185,7 +207,7 @@ def make(binary, kind):
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "integrity": fill_integrity,
-                       "definitions": fill_definitions}.get(kind)
+                       "definitions": fill_definitions, "locks": fill_locks}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
@@ -193,6 +215,8 @@ def make(binary, kind):
                 node.process.kill()
             for node in nodes:
                 node.process.wait()
+                for session in node.open_sessions:
+                    session.communicate()
         records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1 and not special]
         with open(os.path.join(folder, "expected.json"), "w") as file:
             json.dump(
@@ -203,7 +227,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "application", "ingested", "integrity", "definitions"]
+    kinds = ["single", "cluster", "application", "ingested", "integrity", "definitions", "locks"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

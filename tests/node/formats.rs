@@ -158,19 +158,33 @@ fn every_fixture_opens_whole() {
 }
 
 #[test]
-fn the_views_of_a_release_keep_their_meaning_when_types_change() {
+fn the_definitions_of_a_release_keep_their_meaning_when_types_change() {
     let (folder, expected) = unpack("2-older-definitions.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);
     let mut client = nodes[0].connect();
-    for (statement, state) in
-        [("ALTER TABLE rate DROP high", "2BP01"), ("ALTER TYPE spot RENAME ATTRIBUTE x TO z", "0A000")]
-    {
-        assert_eq!(client.batch_execute(statement).unwrap_err().code().unwrap().code(), state, "{statement}");
-    }
-    let changes = "ALTER TYPE spot ADD ATTRIBUTE y text; ALTER TYPE light RENAME VALUE 'red' TO 'stop';
-        ALTER TABLE rate RENAME high TO top; ALTER TABLE rate RENAME low TO high";
+    assert_eq!(client.batch_execute("ALTER TABLE rate DROP high").unwrap_err().code().unwrap().code(), "2BP01");
+    let changes = "ALTER TYPE spot RENAME ATTRIBUTE x TO z; ALTER TYPE spot ADD ATTRIBUTE y text;
+        ALTER TYPE light RENAME VALUE 'red' TO 'stop'; ALTER TYPE light RENAME VALUE 'green' TO 'go';
+        ALTER TABLE rate RENAME high TO top; ALTER TABLE rate RENAME low TO high; ALTER TABLE site RENAME shows TO l";
     client.batch_execute(changes).unwrap();
     assert_eq!(rows(&nodes[0], "SELECT *, showing() FROM spread, highs"), ["2|1|4|1"]);
+    client.batch_execute("INSERT INTO rate VALUES (1, 0)").unwrap();
+    assert_eq!(client.batch_execute("INSERT INTO rate VALUES (0, 1)").unwrap_err().code().unwrap().code(), "23514");
+}
+
+#[test]
+fn overlapping_schema_changes_go_on_from_the_stored_id_slots() {
+    let (folder, expected) = unpack("2-locks.tar.xz");
+    let nodes = start(folder.path(), &expected.nodes);
+    let mut open = nodes[0].connect();
+    open.batch_execute("BEGIN; CREATE TABLE unfinished (id int PRIMARY KEY)").unwrap();
+    rows(&nodes[0], "CREATE TABLE later (id int PRIMARY KEY)");
+    open.batch_execute("COMMIT").unwrap();
+    let by_oid =
+        "SELECT relname FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace ORDER BY oid";
+    assert_eq!(rows(&nodes[0], by_oid), ["unfinished", "beside", "resident", "later"]);
+    let counts = "SELECT (SELECT count(*) FROM unfinished), (SELECT count(*) FROM later), count(*) FROM beside";
+    assert_eq!(rows(&nodes[0], counts), ["0|0|400"]);
 }
 
 #[test]
