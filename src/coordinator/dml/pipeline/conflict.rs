@@ -17,8 +17,8 @@ use super::{
     rows::{Row, Stage, decode},
 };
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
-    catalog::{Table, trigger::TriggerEvent},
+    base::{key, sqlstate::SqlState, value::Value},
+    catalog::{IndexState, Table, trigger::TriggerEvent},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
     fragment::scratch::KeyMap,
@@ -174,6 +174,9 @@ impl Upsert {
         entries: &Values,
         view: ReadView,
     ) -> Result<(Values, Held)> {
+        if table.indexes.iter().any(|index| index.state == IndexState::Stale) {
+            Box::pin(check_stale_entries(execution, (table, layout), entries, view)).await?;
+        }
         let existing = || entries.iter().filter(|_| self.update.is_some());
         let key_of = |(key, value): (&Vec<u8>, &Vec<u8>)| row_key(table, layout, key, value);
         load_keys(execution, &mut pipeline.changed, || existing().map(key_of).collect()).await?;
@@ -287,6 +290,27 @@ impl Upsert {
     fn done_to(&self, key: &[u8]) -> Option<Done> {
         self.done.get(key).map(|is_written| if is_written { Done::Written } else { Done::Freed })
     }
+}
+
+/// A delete leaves an entry behind in a stale index if the row's key now computes differently. That is neither corruption nor a
+/// conflict that a retry could resolve.
+async fn check_stale_entries(
+    execution: &mut Execution<'_>,
+    (table, layout): (&Table, &Layout<'_>),
+    entries: &Values,
+    view: ReadView,
+) -> Result<()> {
+    for index in table.indexes.iter().filter(|index| index.state == IndexState::Stale) {
+        let own = entries.iter().filter(|(entry, _)| key::split(entry).is_some_and(|(_, id, ..)| id == index.id));
+        let keys = own.map(|(entry, value)| row_key(table, layout, entry, value)).collect::<Result<Vec<_>>>()?;
+        let (rows, _held) = values_of(execution, keys.clone(), view).await?;
+        if keys.iter().any(|key| !rows.contains_key(key)) {
+            let message = format!("stale index \"{}\" has an entry of a deleted row", index.name);
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("A function that the index calls has changed. The owner of the table must run REINDEX."));
+        }
+    }
+    Ok(())
 }
 
 /// Of some rows with their values, those that the transaction has written since a view that differs only in its statement number.
