@@ -162,6 +162,20 @@ class Cluster:
             port = ["--http-port", str(writer.node.http_port)]
             subprocess.run([binary, *setting, *port], check=True, capture_output=True)
 
+    def check_row_order(self, node: Node) -> None:
+        """Older builds compare the jsonb fields of anonymous rows as text, so a new node must not leave that to them."""
+        self.insist(node, "CREATE TABLE IF NOT EXISTS docs (k int PRIMARY KEY, doc jsonb)")
+        self.insist(node, "INSERT INTO docs SELECT i, i::text::jsonb FROM generate_series(1, 200) i ON CONFLICT DO NOTHING")
+        for query, expected in [
+            ("SELECT k FROM docs ORDER BY ROW(doc, k)", range(1, 201)),
+            ("SELECT k FROM docs ORDER BY ROW(doc, k) LIMIT 20", range(1, 21)),
+            ("SELECT k FROM docs WHERE ARRAY[ROW(doc)] < ARRAY[ROW('30'::jsonb)] ORDER BY k", range(1, 30)),
+        ]:
+            self.wait_for_answer(node, query, list(map(str, expected)))
+
+    def wait_for_answer(self, node: Node, query: str, expected: list[str]) -> None:
+        wait_until(f"the right answer to {query}", lambda: (node.sql(query) or "").split() == expected)
+
     def check_rows(self) -> None:
         for writer in self.writers:
             writer.is_done.set()
@@ -186,6 +200,8 @@ def upgrade(cluster: Cluster, old: str, new: str) -> None:
     for node, binary in [(first, new), (second, new), (second, old), (third, new)]:
         cluster.restart(node, binary)
         check(first.features() == before, "a feature was enabled beside an old node")
+        if "application_sql" in before:
+            cluster.check_row_order(first)
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
     cluster.restart(second, new)
     wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))

@@ -4,7 +4,8 @@
 //! do not conflict can commit in either order (`rebase.rs`). Statistics are estimates, and conflict with nothing.
 
 use super::{
-    Acl, Catalog, Database, Edge, Node, Object, Role, Security, Table, key_constraint_oid, objects::Entry, relations_of,
+    Acl, Catalog, Database, DefaultPrivileges, Edge, Node, Object, Role, Security, StoredSetting, Table,
+    key_constraint_oid, objects::Entry, relations_of,
 };
 use crate::base::{
     ids::{KeyspaceId, RoleId, TEMPORARY_OIDS, TableId},
@@ -47,22 +48,22 @@ const CLUSTER: u32 = 0;
 pub struct Resource {
     oid: u32,
     aspect: Aspect,
-    /// Names with the same hash wait for each other needlessly.
-    name_hash: u32,
+    /// The hash of a name, or the database of a role's entries. Names with the same hash wait for each other needlessly.
+    detail: u32,
 }
 
 impl Resource {
     fn of(aspect: Aspect, oid: u32) -> Resource {
-        Resource { oid, aspect, name_hash: 0 }
+        Resource { oid, aspect, detail: 0 }
     }
 
     fn name(aspect: Aspect, within: u32, name: &str) -> Resource {
-        Resource { oid: within, aspect, name_hash: xxhash_rust::xxh3::xxh3_64(name.as_bytes()) as u32 }
+        Resource { oid: within, aspect, detail: xxhash_rust::xxh3::xxh3_64(name.as_bytes()) as u32 }
     }
 
-    /// Its aspect, which is never 0, its object and the hash of its name.
+    /// Its aspect, which is never 0, its object and its detail.
     pub fn numbers(self) -> [u32; 3] {
-        [self.aspect as u32, self.oid, self.name_hash]
+        [self.aspect as u32, self.oid, self.detail]
     }
 }
 
@@ -258,6 +259,10 @@ impl Collector<'_> {
     fn security(&mut self, oid: u32, old: Option<&Security>, new: Option<&Security>) {
         self.writes(Aspect::Grants, oid);
         let owner = |security: Option<&Security>| security.map_or(RoleId::ADMINISTRATOR, |it| it.owner);
+        // Or an open change of the former owner would later run with the privileges of the new one.
+        if owner(old) != owner(new) {
+            self.writes(Aspect::Descriptor, oid);
+        }
         // A table's new sequences get its owner.
         if owner(old) != owner(new) && self.new.table(TableId(oid)).is_some() {
             self.writes(Aspect::Definition, oid);
@@ -279,13 +284,17 @@ impl Collector<'_> {
         }
         self.needs_new(old.map(references), new.map(references));
         let Some((old, new)) = old.zip(new) else { return };
-        let differs = [
-            (Aspect::Password, old.verifier != new.verifier),
-            (Aspect::Memberships, old.member_of != new.member_of),
-            (Aspect::DefaultPrivileges, old.default_privileges != new.default_privileges),
-            (Aspect::Settings, old.settings != new.settings),
-        ];
+        let differs =
+            [(Aspect::Password, old.verifier != new.verifier), (Aspect::Memberships, old.member_of != new.member_of)];
         differs.into_iter().filter(|(_, differs)| *differs).for_each(|(aspect, _)| self.writes(aspect, id.0));
+        let per_database = [
+            (Aspect::DefaultPrivileges, changed_databases(&old.default_privileges, &new.default_privileges)),
+            (Aspect::Settings, changed_databases(&old.settings, &new.settings)),
+        ];
+        for (aspect, databases) in per_database {
+            self.footprint.exclusive.extend(databases.into_iter().map(|detail| Resource { oid: id.0, aspect, detail }));
+        }
+        self.needs(id.0);
         for joined in new.member_of.iter().filter(|it| old.member_of.iter().all(|had| had.role != it.role)) {
             self.writes(Aspect::NewMemberships, id.0);
             let above = after.memberships(joined.role).into_iter();
@@ -298,6 +307,33 @@ impl Collector<'_> {
 pub(super) fn attributes(role: &Role) -> Role {
     let (member_of, default_privileges, settings) = Default::default();
     Role { verifier: None, member_of, default_privileges, settings, ..role.clone() }
+}
+
+/// An entry in a role's row that is locked and merged together with the others of its database.
+pub(super) trait PerDatabase: Clone + PartialEq {
+    fn database(&self) -> u32;
+}
+
+impl PerDatabase for DefaultPrivileges {
+    fn database(&self) -> u32 {
+        self.database.0
+    }
+}
+
+impl PerDatabase for StoredSetting {
+    fn database(&self) -> u32 {
+        self.database.map_or(CLUSTER, |id| id.0)
+    }
+}
+
+/// The databases whose entries differ.
+pub(super) fn changed_databases<T: PerDatabase>(old: &[T], new: &[T]) -> BTreeSet<u32> {
+    let mut databases = BTreeSet::from_iter(old.iter().chain(new).map(T::database));
+    databases.retain(|database| {
+        let is_of = |entry: &&T| entry.database() == *database;
+        old.iter().filter(is_of).ne(new.iter().filter(is_of))
+    });
+    databases
 }
 
 fn roles_in(acl: &Acl) -> impl Iterator<Item = u32> {

@@ -80,6 +80,12 @@ pub struct ZoneRules {
     /// `TimeZone` and `search_path` of the session that built the index. Routines can depend on both.
     pub time_zone: String,
     pub search_path: Vec<String>,
+    /// If it calls routines, that session's settings for the text of values, such as `DateStyle`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub text_settings: Vec<(String, String)>,
+    /// The routines that the build may have called, directly or not. Its transaction locks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routines: Vec<u32>,
 }
 
 /// A computed key column.
@@ -128,7 +134,7 @@ impl IndexMethod {
     }
 }
 
-/// How far CREATE INDEX CONCURRENTLY has come.
+/// Whether writes maintain an index, and queries read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexState {
     #[default]
@@ -137,6 +143,16 @@ pub enum IndexState {
     Building,
     /// Neither maintained nor read, until REINDEX.
     Invalid,
+    /// A function that it calls has changed since it was built. Writes maintain it and check its uniqueness, but queries do not read
+    /// it until REINDEX. Needs the feature `object_locks`.
+    Stale,
+}
+
+impl IndexState {
+    /// Whether a build has run to its end.
+    pub fn is_built(self) -> bool {
+        matches!(self, IndexState::Valid | IndexState::Stale)
+    }
 }
 
 /// What an index holds in place of a column's value.
@@ -197,6 +213,11 @@ impl Index {
     #[inline]
     pub fn is_readable(&self) -> bool {
         self.method.has_entries() && self.state == IndexState::Valid
+    }
+
+    /// Whether it is readable or stale.
+    pub fn is_built(&self) -> bool {
+        self.method.has_entries() && self.state.is_built()
     }
 
     /// Whether it is readable, has an entry for every row, and needs no stored SQL for its keys.

@@ -106,6 +106,13 @@ impl ParameterMode {
 }
 
 impl Routine {
+    /// The same with a record of what the names of its body mean.
+    pub(crate) fn with_meanings(self, meanings: Meanings) -> Routine {
+        let mut uses: Vec<u32> = meanings.uses.iter().map(|used| used.oid).filter(|oid| *oid != self.oid).collect();
+        uses.dedup();
+        Routine { uses, meanings: Some(meanings), ..self }
+    }
+
     /// A function without an oid or parameters, and with the default options.
     pub fn new(
         schema: SchemaId,

@@ -39,6 +39,12 @@ pub struct Meanings {
     pub literals: Vec<StoredLiteral>,
     /// The objects and columns that cannot be dropped without it.
     pub uses: Vec<Address>,
+    /// The name that qualifies the parameters in the body of a routine, if the routine was renamed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routine_name: Option<String>,
+    /// The record of a view or expression is known to have all fields and labels. Needs the feature `bound_definitions`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_complete: bool,
 }
 
 impl Meanings {

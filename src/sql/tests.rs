@@ -23,15 +23,22 @@ use crate::{
 use std::{collections::BTreeMap, fmt::Write, path::Path};
 
 #[derive(Default)]
-struct Known(BTreeMap<TableId, TableStatistics>);
+struct Known {
+    tables: BTreeMap<TableId, TableStatistics>,
+    has_older_nodes: bool,
+}
 
 impl Statistics for Known {
+    fn has_bound_definitions(&self) -> bool {
+        !self.has_older_nodes
+    }
+
     fn rows(&self, table: &Table) -> Option<f64> {
-        self.0.get(&table.id).map(|found| found.rows)
+        self.tables.get(&table.id).map(|found| found.rows)
     }
 
     fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
-        self.0.get(&table.id)
+        self.tables.get(&table.id)
     }
 }
 
@@ -91,7 +98,7 @@ impl World {
         let name = words.next().unwrap();
         let database = self.catalog.database("distdb").unwrap().id;
         let table = self.catalog.resolve_table(database, &self.search_path, None, name).unwrap().clone();
-        let known = self.known.0.entry(table.id).or_insert_with(|| TableStatistics {
+        let known = self.known.tables.entry(table.id).or_insert_with(|| TableStatistics {
             table: table.id,
             storage: table.storage,
             version: 0,
@@ -300,6 +307,25 @@ scripts!(
     unnesting,
     partitions
 );
+
+#[test]
+fn older_nodes_compare_no_rows_with_jsonb_fields() {
+    let mut world = World::new();
+    world.run("CREATE TABLE docs (k int PRIMARY KEY, doc jsonb)");
+    for (query, step) in [
+        ("SELECT k FROM docs ORDER BY ROW(doc, k)", "Sort Key"),
+        ("SELECT k FROM docs ORDER BY ROW(doc, k) LIMIT 5", "Sort Key"),
+        ("SELECT count(*) FROM (SELECT ROW(doc, k) AS r FROM docs) d GROUP BY r", "Group Key"),
+        ("SELECT k FROM docs WHERE ARRAY[ROW(doc)] < ARRAY[ROW('30'::jsonb)]", "Filter"),
+    ] {
+        for has_older_nodes in [false, true] {
+            world.known.has_older_nodes = has_older_nodes;
+            let plan = world.run(query);
+            let (_, fragment) = plan.split_once("Gather").unwrap();
+            assert!(plan.contains(step) && fragment.contains(step) != has_older_nodes, "{plan}");
+        }
+    }
+}
 
 #[test]
 fn a_join_of_many_tables_is_planned_soon() {

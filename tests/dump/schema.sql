@@ -89,6 +89,22 @@ INSERT INTO shop.orders (customer, net, count) VALUES (1, 10.5, 2), (2, 99, 1);
 INSERT INTO shop.lines VALUES (10, 1, E'two\nlines'), (10, 2, NULL);
 INSERT INTO "Odd Names"."Select" VALUES ('a', '\x00ff', '1 day 02:03:04.5', '1010', '10.0.0.1/8', '12:30', 'NaN', '{{1,2},{3,4}}');
 
+-- A dump must qualify these names, and creates the keys after the function.
+CREATE TABLE stock (id integer PRIMARY KEY, name text UNIQUE, n integer, tags text[]);
+CREATE TABLE moves (id integer, n integer);
+CREATE FUNCTION restock(who text, amount integer) RETURNS integer BEGIN ATOMIC
+    INSERT INTO moves VALUES (1, NULL), (2, DEFAULT);
+    INSERT INTO moves SELECT id, n FROM stock WHERE name = who;
+    INSERT INTO stock AS s (id, name, tags[1]) VALUES (amount, 'a', 'b')
+        ON CONFLICT (name) DO UPDATE SET n = s.n + excluded.n WHERE s.n > 0;
+    WITH gone AS (DELETE FROM moves USING stock s WHERE s.id = moves.id RETURNING moves.id)
+        UPDATE stock SET (n, name) = (1, 'x'), tags = DEFAULT FROM gone WHERE gone.id = stock.id;
+    SELECT id, name FROM stock WHERE n > amount;
+    UPDATE stock SET n = n + restock.amount WHERE name = who RETURNING id;
+END;
+ALTER TABLE stock RENAME name TO label;
+ALTER FUNCTION restock RENAME TO refill;
+
 CREATE MATERIALIZED VIEW shop.totals AS SELECT name, total FROM shop.a_summary;
 CREATE UNIQUE INDEX totals_name ON shop.totals (name);
 CREATE MATERIALIZED VIEW shop.later AS SELECT 1 AS one WITH NO DATA;

@@ -74,6 +74,34 @@ fn constraints_are_checked_with_the_stored_settings_of_their_database() {
 }
 
 #[test]
+fn an_index_is_also_checked_with_the_settings_of_its_build() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let schema = "
+        CREATE SCHEMA app;
+        SET search_path = app;
+        SET timezone = 'Asia/Tokyo';
+        SET datestyle = German;
+        CREATE TABLE suffix AS SELECT 'a' AS letter;
+        CREATE FUNCTION shown(timestamptz) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1::text; END';
+        CREATE FUNCTION marked(timestamptz) RETURNS text IMMUTABLE LANGUAGE plpgsql AS
+            'BEGIN RETURN shown($1) || (SELECT letter FROM suffix); END';
+        CREATE TABLE visit AS SELECT timestamptz '2020-01-02 01:00' AS moment;
+        CREATE INDEX ON visit (shown(moment));
+        CREATE INDEX by_mark ON visit (marked(moment))";
+    client.batch_execute(schema).unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert_eq!(status, Some(0), "{report}");
+    client.batch_execute("UPDATE suffix SET letter = 'b'").unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert!(status == Some(1) && report.contains("2 faults found"), "{report}");
+    client.batch_execute("ALTER FUNCTION shown RENAME TO hidden").unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert!(status == Some(0) && report.contains("index \"by_mark\" is stale"), "{report}");
+}
+
+#[test]
 fn a_failed_index_build_names_the_rows_that_prevent_it() {
     let folder = Folder::new();
     let node = folder.start();

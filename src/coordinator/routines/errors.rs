@@ -9,7 +9,10 @@ use crate::{
     base::{sqlstate::SqlState, types::TypeKind, value::Value},
     coordinator::{
         execution::nested::send_notices,
-        state::connection::{Connection, Notice},
+        state::{
+            connection::{Connection, Notice},
+            subtransaction::Subtransaction,
+        },
     },
     error::{Effect, Error, Result},
     sql::syntax::{
@@ -24,13 +27,10 @@ const NOTICE_BYTES_MAX: usize = 8 << 10;
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
 pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     let (connection, cursors) = (&mut *frame.execution.connection, frame.routines.cursors.mark());
-    let savepoint = connection.open_transaction().savepoints();
-    // No SQL identifier is empty, so no statement can name it.
-    connection.open_transaction().set_savepoint("", 0)?;
-    connection.settings.savepoint();
+    let subtransaction = Subtransaction::begin(connection)?;
     let error = match run_steps(frame, &block.body).await {
         Ok(flow) => {
-            release(frame.execution.connection, savepoint);
+            subtransaction.release(frame.execution.connection);
             return Ok(flow);
         }
         Err(error) => error,
@@ -40,18 +40,12 @@ pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     let located = frame.located(error.clone());
     let connection = &mut *frame.execution.connection;
     let Some(handler) = handler.filter(|_| connection.cancel.check().is_ok() && may_be_caught(&located)) else {
-        release(connection, savepoint);
+        subtransaction.release(connection);
         return Err(error);
     };
     frame.routines.cursors.close_since(cursors);
-    connection.settings.roll_back_to(savepoint + 1);
     connection.open_transaction().kv.reads_mut().note_error(&error);
-    let undone = connection.open_transaction().rollback_to_savepoint(savepoint).await;
-    connection.release_advisory_since_savepoint().await;
-    release(connection, savepoint);
-    undone?;
-    // An enclosing statement goes on writing, which it must not do under a number that was rolled back.
-    connection.begin_statement();
+    subtransaction.roll_back(connection).await?;
     let error = connection.facts().style.types.resolve_error(located);
     frame.provide(block.error_slot, Typed::text(error.state().as_str()));
     frame.provide(block.error_slot + 1, Typed::text(error.message()));
@@ -59,11 +53,6 @@ pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     let flow = run_steps(frame, &handler.body).await;
     frame.caught = outer;
     flow
-}
-
-fn release(connection: &mut Connection, savepoint: usize) {
-    connection.open_transaction().release_savepoint(savepoint);
-    connection.settings.release(savepoint);
 }
 
 /// Conflicts and lost leaders are for the session, which runs the whole statement again. They say nothing about the data.

@@ -30,6 +30,7 @@ pub mod settings;
 pub mod shared;
 pub(crate) mod statement_locks;
 pub(crate) mod statements;
+pub(crate) mod subtransaction;
 pub(crate) mod temporary;
 pub mod transaction;
 pub mod visibility;

@@ -3,7 +3,7 @@
 use super::{
     FindingKind,
     finding::{Checked, show_key},
-    rows::{Checker, ROWS_AT_ONCE, Row, unless_unchecked},
+    rows::{Checker, ROWS_AT_ONCE, Row},
     source::{Page, Source},
 };
 use crate::{
@@ -151,11 +151,6 @@ pub(super) async fn check_entries(
     page: &Page,
     checked: &mut Checked,
 ) -> Result<()> {
-    let outcome = find_strays(checker, index, page, checked).await;
-    unless_unchecked(outcome, &format!("index \"{}\"", index.name), checked)
-}
-
-async fn find_strays(checker: &mut Checker<'_>, index: &Index, page: &Page, checked: &mut Checked) -> Result<()> {
     let Some(entries) = Entries::new(checker, index).await? else { return Ok(()) };
     let (catalog, source) = (checker.catalog, checker.source);
     let (mut by_tablet, mut owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());

@@ -221,7 +221,10 @@ fn zone_mismatches(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding
 /// The notes about the parts of a table that promise nothing, and so are not checked.
 fn skipped(catalog: &Catalog, table: &Table) -> Vec<Finding> {
     let indexes = table.indexes.iter().filter(|index| index.method.has_entries() && !index.is_readable());
-    let indexes = indexes.map(|index| format!("index \"{}\" is invalid or being built", index.name));
+    let indexes = indexes.map(|index| match index.is_built() {
+        true => format!("index \"{}\" is stale, because a function that it calls has changed", index.name),
+        false => format!("index \"{}\" is invalid or being built", index.name),
+    });
     let checks = table.checks.iter().filter(|check| !check.validated).map(|check| &check.name);
     let keys = table.foreign_keys.iter().filter(|key| !key.validated).map(|key| &key.name);
     let constraints = checks.chain(keys).map(|name| format!("constraint \"{name}\" is NOT VALID"));

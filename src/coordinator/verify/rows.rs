@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, key, merge, row::RowReader, types::DataType, value::Value},
-    catalog::{Catalog, Object, Table},
+    catalog::{Catalog, Index, Object, Table},
     coordinator::{
         ddl::{backfill::is_transient, duplicates::show_row},
         execution::{Execution, StatementState, plan::with_bind_context},
@@ -26,6 +26,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         BindContext,
+        bind::index_zones::{calls_routines, recorded_settings},
         expr::{self, Context, Expr},
         modify::Layout,
     },
@@ -69,6 +70,13 @@ impl<'p> Row<'p> {
     }
 }
 
+/// What the check of an index starts from.
+#[derive(Clone, Copy)]
+enum Side<'p> {
+    Rows(&'p [Row<'p>]),
+    Entries(&'p Page),
+}
+
 /// What the checks of one page work with.
 pub(super) struct Checker<'a> {
     pub source: Source<'a>,
@@ -94,7 +102,7 @@ impl<'a> Checker<'a> {
         let (mut checker, mut timer) = (Checker::open(core, source, part)?, Timer::default());
         timer.start(core.shard.env(), &checker.connection.cancel, PAGE_TIME_MAX);
         let outcome = match part.table.index(part.index) {
-            Some(index) => Box::pin(indexes::check_entries(&mut checker, index, page, checked)).await,
+            Some(index) => Box::pin(checker.check_index(index, Side::Entries(page), checked)).await,
             None => Box::pin(checker.check_rows(page, checked)).await,
         };
         checker.connection.roll_back().await;
@@ -146,10 +154,46 @@ impl<'a> Checker<'a> {
         }
         constraints::check(self, &rows, checked).await?;
         for index in table.indexes.iter().filter(|index| index.is_readable()) {
-            let outcome = indexes::check_rows(self, index, &rows, checked).await;
-            unless_unchecked(outcome, &format!("index \"{}\"", index.name), checked)?;
+            self.check_index(index, Side::Rows(&rows), checked).await?;
         }
         Ok(())
+    }
+
+    /// A routine may have computed the entries under the stored settings, as writers usually do, or under those of the build. The
+    /// page is judged by the settings that fit it better.
+    async fn check_index(&mut self, index: &Index, side: Side<'_>, checked: &mut Checked) -> Result<()> {
+        let mut best = Box::pin(self.check_side(index, side, checked)).await?;
+        if !best.faults.is_empty() && calls_routines(index) && index.zone_rules.is_some() {
+            let settings = self.connection.settings.values();
+            for (name, value) in recorded_settings(index) {
+                self.connection.set(&name, Some(&value), false, true)?;
+            }
+            self.renew_context();
+            let second = Box::pin(self.check_side(index, side, checked)).await?;
+            self.connection.settings.restore(&settings);
+            self.renew_context();
+            best = std::cmp::min_by_key(best, second, |it| {
+                (it.faults.iter().any(|fault| fault.kind == FindingKind::Unchecked), it.faults.len())
+            });
+        }
+        best.faults.append(&mut checked.faults);
+        *checked = best;
+        Ok(())
+    }
+
+    fn renew_context(&mut self) {
+        self.context = Execution { connection: &mut self.connection, state: &mut self.state }.context(Vec::new());
+    }
+
+    /// Gives only the new faults.
+    async fn check_side(&mut self, index: &Index, side: Side<'_>, so_far: &Checked) -> Result<Checked> {
+        let mut checked = Checked { keys: so_far.keys, next: so_far.next.clone(), ..Checked::default() };
+        let outcome = match side {
+            Side::Rows(rows) => indexes::check_rows(self, index, rows, &mut checked).await,
+            Side::Entries(page) => indexes::check_entries(self, index, page, &mut checked).await,
+        };
+        unless_unchecked(outcome, &format!("index \"{}\"", index.name), &mut checked)?;
+        Ok(checked)
     }
 
     /// Binds stored SQL with the catalog of the snapshot.

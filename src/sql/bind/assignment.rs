@@ -57,7 +57,7 @@ enum Written<'t> {
 }
 
 /// Whether a value is the word DEFAULT.
-pub(super) fn is_default(tree: &ast::Expr) -> bool {
+pub(in crate::sql) fn is_default(tree: &ast::Expr) -> bool {
     matches!(tree, ast::Expr::Identifier(ast::Ident { value, quote_style: None, span: _ }) if value.eq_ignore_ascii_case("default"))
 }
 
@@ -83,7 +83,7 @@ pub(in crate::sql) fn row_fields(tree: &ast::Expr) -> Option<Vec<&ast::Expr>> {
 }
 
 /// A target such as `a.b[1]` as its column and the steps into it.
-fn steps_of(tree: &ast::Expr) -> Option<(ast::Ident, Vec<AccessExpr>)> {
+pub(in crate::sql) fn steps_of(tree: &ast::Expr) -> Option<(ast::Ident, Vec<AccessExpr>)> {
     match tree {
         ast::Expr::Identifier(name) => Some((name.clone(), Vec::new())),
         ast::Expr::CompoundIdentifier(parts) => {

@@ -45,12 +45,16 @@ impl Binder<'_> {
             Some(_) => return Err(no_such_clause(self.source, "INSERT", "ON DUPLICATE KEY UPDATE", span)),
         };
         let table = &target.table;
+        // A dump creates routines before keys and indexes.
+        let may_lack_key =
+            self.lookup.only_describes && (self.context.settings)("check_function_bodies").as_deref() != Some("on");
         let arbiters = match (conflict_target, action) {
+            (Some(ConflictTarget::OnConstraint(_)), _) if may_lack_key => Vec::new(),
             (Some(ConflictTarget::Columns(keys)), _) => self.infer_arbiters(table, keys, own)?,
             (Some(ConflictTarget::OnConstraint(name)), _) => vec![self.arbiter_named(table, name)?],
             (None, OnConflictAction::DoNothing) => {
                 let primary = table.primary_key.iter().map(|_| IndexId::PRIMARY);
-                let others = table.indexes.iter().filter(|index| index.unique && index.is_readable());
+                let others = table.indexes.iter().filter(|index| index.unique && index.is_built());
                 primary.chain(others.map(|index| index.id)).collect()
             }
             (None, OnConflictAction::DoUpdate(_)) => {
@@ -84,12 +88,15 @@ impl Binder<'_> {
             let item = markers::list_item(ident);
             match item {
                 ListItem::Predicate => {
-                    let bound =
-                        parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope));
+                    let bound = parse::with_expression_at(self.source, span, |tree| {
+                        self.condition(tree, "WHERE", scope).inspect(|_| self.lookup.keep_trace(span, tree))
+                    });
                     known = Some(folded(bound?));
                 }
                 ListItem::Expression => {
-                    let key = parse::with_expression_at(self.source, span, |tree| self.expression(tree, scope))?;
+                    let key = parse::with_expression_at(self.source, span, |tree| {
+                        self.expression(tree, scope).inspect(|_| self.lookup.keep_trace(span, tree))
+                    })?;
                     wanted.push(folded(self.settle(key, span)?));
                 }
                 ListItem::Column => wanted.push(self.find_column(&[name], scope, span)?.expression),
@@ -107,8 +114,7 @@ impl Binder<'_> {
         let fits = |keys: &[Expr]| covers(keys, &wanted) && covers(&wanted, keys);
         let primary: Vec<Expr> = table.key_positions().map(|position| live_column(table, position)).collect();
         let mut found = Vec::from_iter((!primary.is_empty() && fits(&primary)).then_some(IndexId::PRIMARY));
-        for index in table.indexes.iter().filter(|index| index.unique && index.is_readable() && index.field().is_none())
-        {
+        for index in table.indexes.iter().filter(|index| index.unique && index.is_built() && index.field().is_none()) {
             if !fits(&self.index_keys(table, index)?) {
                 continue;
             }
@@ -117,7 +123,7 @@ impl Binder<'_> {
                 found.push(index.id);
             }
         }
-        if found.is_empty() {
+        if found.is_empty() && !self.lookup.only_describes {
             let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
@@ -160,7 +166,7 @@ impl Binder<'_> {
     fn conflict_update(&mut self, tree: &ast::DoUpdate, target: &Target, own: &Namespace) -> Result<ConflictUpdate> {
         let ast::DoUpdate { assignments: set, selection } = tree;
         let mut namespace = own.clone();
-        let mut excluded = Namespace::of_table("excluded", None, own.columns.clone());
+        let mut excluded = Namespace::of_table("excluded", None, own.columns.clone()).into_target();
         let width = target.table.readable_columns().count();
         excluded.shift(width);
         namespace.tables.extend(excluded.tables);

@@ -2,7 +2,7 @@
 
 use crate::{
     catalog::{Catalog, Index, Routine},
-    sql::parse::names_in,
+    sql::parse::{called_names_in, names_in},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,22 @@ pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &
     while let Some(oid) = open.pop() {
         if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {
             open.extend_from_slice(
-                callees.entry((oid, path.to_vec())).or_insert_with(|| callees_of(catalog, routine, path)),
+                callees
+                    .entry((oid, path.to_vec()))
+                    .or_insert_with(|| [named_callees(catalog, routine, path), routine.uses.clone()].concat()),
             );
         }
     }
     seen
 }
 
-/// A body that is a string is bound only when it runs, so every name in it counts. Schemas that it has nothing to do with do not:
-/// their owners must not be able to make others' tables wait for a rebuild.
-fn callees_of(catalog: &Catalog, caller: &Routine, path: &[String]) -> Vec<u32> {
+/// The routines that a body may find by name when it runs. Schemas that it has nothing to do with do not count: their owners must
+/// not be able to make others' indexes stale.
+pub fn named_callees(catalog: &Catalog, caller: &Routine, path: &[String]) -> Vec<u32> {
+    if caller.meanings.is_some() {
+        return Vec::new();
+    }
+    let called = called_names_in(&caller.body);
     let mut names = names_in(&caller.body);
     names.extend(caller.settings.iter().flat_map(|(_, value)| names_in(value)));
     let is_in_reach = |callee: &Routine| {
@@ -37,6 +43,6 @@ fn callees_of(catalog: &Catalog, caller: &Routine, path: &[String]) -> Vec<u32> 
                     || path.contains(&other.name))
         })
     };
-    let named = catalog.routines().filter(|callee| names.contains(&callee.name) && is_in_reach(callee));
-    named.map(|callee| callee.oid).chain(caller.uses.iter().copied()).collect()
+    let named = catalog.routines().filter(|callee| called.contains(&callee.name) && is_in_reach(callee));
+    named.map(|callee| callee.oid).collect()
 }

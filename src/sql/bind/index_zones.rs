@@ -23,26 +23,46 @@ use std::collections::BTreeMap;
 const ZONE_WORDS: [&str; 7] =
     ["date_trunc", "execute", "make_timestamptz", "set_config", "timestamptz", "timetz", "to_timestamp"];
 
+/// The settings that change how values are converted to and from text.
+const TEXT_SETTINGS: [&str; 4] = ["DateStyle", "IntervalStyle", "bytea_output", "extra_float_digits"];
+
 /// What to record for an index that this node fills. `None` if it computes nothing.
-pub fn current_rules(catalog: &Catalog, index: &Index, time_zone: &str, path: &[String]) -> Option<ZoneRules> {
-    index.stored_sql().next().map(|_| ZoneRules {
+pub fn current_rules(
+    catalog: &Catalog,
+    index: &Index,
+    setting: &dyn Fn(&str) -> Option<String>,
+    path: &[String],
+) -> Option<ZoneRules> {
+    index.stored_sql().next()?;
+    let time_zone = setting("TimeZone").unwrap_or_default();
+    let names = TEXT_SETTINGS.into_iter().filter(|_| calls_routines(index));
+    Some(ZoneRules {
         release: tzdb::version().to_owned(),
-        zones: zones_of(catalog, index, Some(time_zone), path),
-        time_zone: time_zone.to_owned(),
+        zones: zones_of(catalog, index, Some(&time_zone), path),
+        time_zone,
         search_path: path.to_vec(),
+        routines: Vec::from_iter(routines_of(catalog, index, path, &mut BTreeMap::new())),
+        text_settings: names.filter_map(|name| Some((name.to_owned(), setting(name)?))).collect(),
     })
+}
+
+/// Whether the keys of an index can depend on settings.
+pub fn calls_routines(index: &Index) -> bool {
+    index.stored_sql().any(|sql| !sql.meanings().routines.is_empty())
 }
 
 /// The settings under which a rebuild that no user has asked for must run, so that routines compute the same keys.
 pub fn recorded_settings(index: &Index) -> Vec<(String, String)> {
     let Some(rules) = &index.zone_rules else { return Vec::new() };
     let path = Vec::from_iter(rules.search_path.iter().map(|schema| quote(schema))).join(", ");
-    vec![("TimeZone".to_owned(), rules.time_zone.clone()), ("search_path".to_owned(), path)]
+    let mut settings = vec![("TimeZone".to_owned(), rules.time_zone.clone()), ("search_path".to_owned(), path)];
+    settings.extend_from_slice(&rules.text_settings);
+    settings
 }
 
 /// Whether an index calls routines under settings that were not recorded. Only its user can rebuild it, so it stays in use.
 pub fn has_unknown_settings(index: &Index) -> bool {
-    index.zone_rules.is_none() && index.stored_sql().any(|sql| !sql.meanings().routines.is_empty())
+    index.zone_rules.is_none() && calls_routines(index)
 }
 
 /// The value of [`ZoneRules::zones`].

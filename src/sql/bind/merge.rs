@@ -74,7 +74,7 @@ impl Binder<'_> {
             return Err(Error::unsupported(format_args!("MERGE into {kind}"))
                 .with_hint("Use INSERT … ON CONFLICT, UPDATE and DELETE."));
         }
-        let source = self.from(&[ast::TableWithJoins { relation: source.clone(), joins: Vec::new() }])?;
+        let (source, _) = self.factor(source, self.around.len())?;
         let (source_names, offset) = (source.1.clone(), source.0.width());
         let (mut plan, both) = self.cross(source, target.rows(), JoinKind::Left, span)?;
         let bound = self.condition(on, "JOIN/ON", Scope { namespace: &both, clause: Clause::JoinCondition })?;

@@ -63,7 +63,7 @@ impl Statistics for WithCatalog<'_> {
     }
 
     fn has_bound_definitions(&self) -> bool {
-        self.0.statistics.has_bound_definitions()
+        self.bind.statistics.has_bound_definitions()
     }
 
     fn is_filled(&self, index: &Index) -> bool {

@@ -36,6 +36,8 @@ pub struct ScopeTable {
     pub oid: Option<u32>,
     /// Its rows are those of a table, not of a query.
     pub is_relation: bool,
+    /// It is the table or view that the statement changes, or `excluded`.
+    pub is_target: bool,
     /// An outer join may fill its columns with NULLs.
     pub is_nullable: bool,
 }
@@ -71,6 +73,7 @@ impl Namespace {
             hidden: Vec::new(),
             oid: None,
             is_relation: false,
+            is_target: false,
             is_nullable: false,
         };
         Namespace { tables: vec![table], columns }
@@ -79,7 +82,13 @@ impl Namespace {
     /// The namespace of the table that a statement changes: by its alias, or else by its name with or without schema.
     pub fn of_target(table: &Table, name: &Name, alias: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let schema = name.schema.as_deref().filter(|_| alias.is_none());
-        Namespace::of_table(alias.unwrap_or(&name.name), schema, columns).with_hidden(table)
+        Namespace::of_table(alias.unwrap_or(&name.name), schema, columns).with_hidden(table).into_target()
+    }
+
+    /// Marks its tables with [`ScopeTable::is_target`].
+    pub fn into_target(mut self) -> Namespace {
+        self.tables.iter_mut().for_each(|table| table.is_target = true);
+        self
     }
 
     /// The same with the hidden columns of its only table, at their places in [`scan`](super::from::scan).

@@ -157,8 +157,28 @@ pub fn completed_query(stored: &StoredSql, context: &BindContext<'_>) -> Result<
     parse::with_query(stored.text(), |tree, source| {
         let mut binder = Binder::with_lookup(context, source, Lookup::completing(stored));
         binder.described(tree)?;
-        Ok(StoredSql::new(stored.text(), binder.lookup.take_meanings()))
+        Ok(complete(stored.text(), binder.lookup.take_meanings(), context))
     })
+}
+
+/// The same for a stored expression.
+pub fn completed_expression(
+    stored: &StoredSql,
+    row: Row<'_>,
+    to: DataType,
+    context: &BindContext<'_>,
+) -> Result<StoredSql> {
+    parse::with_expression(stored.text(), |tree, source| {
+        let mut binder = Binder::with_lookup(context, source, Lookup::completing(stored));
+        context.state.unevaluated(|| binder.over_row(tree, row, Some(to)))?;
+        Ok(complete(stored.text(), binder.lookup.take_meanings(), context))
+    })
+}
+
+/// A text without names stays a plain string.
+fn complete(text: &str, meanings: Meanings, context: &BindContext<'_>) -> StoredSql {
+    let is_complete = context.statistics.has_bound_definitions() && meanings != Meanings::default();
+    StoredSql::new(text, Meanings { is_complete, ..meanings })
 }
 
 /// Stored SQL does not look up the names of its relations again, so its author needs USAGE on their schemas.
@@ -177,7 +197,7 @@ pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, 
         let fields = binder.described(tree)?;
         let meanings = binder.lookup.take_meanings();
         require_schemas(&meanings, context)?;
-        Ok((StoredSql::new(text, meanings), fields))
+        Ok((complete(text, meanings, context), fields))
     });
     stored.map_err(Error::without_position)
 }
@@ -245,7 +265,7 @@ fn store(
         }
         let mut meanings = binder.lookup.take_meanings();
         meanings.row = named_columns(row, &bound, text);
-        Ok(StoredSql::new(text, meanings))
+        Ok(complete(text, meanings, context))
     });
     let stored = stored.map_err(Error::without_position)?;
     // What every later statement will get, which has no literal left that depends on the session.

@@ -99,7 +99,7 @@ impl Target {
             }
             Some(view) => {
                 let schema = self.name.schema.as_deref().filter(|_| alias.is_none());
-                Namespace::of_table(alias.unwrap_or(&self.name.name), schema, view.columns.clone())
+                Namespace::of_table(alias.unwrap_or(&self.name.name), schema, view.columns.clone()).into_target()
             }
         }
     }

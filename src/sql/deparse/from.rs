@@ -18,12 +18,26 @@ impl Printer<'_> {
         let traced = parts.first().and_then(|first| self.trace.columns_at(first.span.start).first());
         Piece::atom(match (traced, parts) {
             (Some(column), _) => self.traced(column).0,
-            (None, [name]) if self.source.variables.find(&[fold(name)]).is_some() => quote(&fold(name)),
+            (None, _) if let Some(parameter) = self.parameter(parts) => parameter,
             (None, [table]) if bound.is_some_and(|bound| bound.data_type().kind.is_row()) => {
                 format!("{}.*", self.whole_row(Some(table)))
             }
             (None, _) => parts.iter().map(|part| self.name_part(part)).collect::<Vec<_>>().join("."),
         })
+    }
+
+    /// A parameter of the routine with any fields, in a form that no column hides.
+    fn parameter(&self, parts: &[ast::Ident]) -> Option<String> {
+        let (routine, names) = (self.routine?, Vec::from_iter(parts.iter().map(fold)));
+        let (number, taken) = self.source.variables.find(&names)?;
+        let mut relations = self.meanings.relations.iter().filter_map(|it| self.names.catalog.schema_and_name(it.oid));
+        let may_be_table = relations.any(|(_, name)| name == routine.name) || self.trace.has_table(&routine.name);
+        let text = match (self.has_tables.get(), may_be_table) {
+            (false, _) => quote(&names[taken - 1]),
+            (true, false) => format!("{}.{}", quote(&routine.name), quote(&names[taken - 1])),
+            (true, true) => format!("${}", number + 1),
+        };
+        Some(parts[taken..].iter().fold(text, |row, field| format!("({row}).{}", self.name_part(field))))
     }
 
     /// A column as it is to be written now, and its name alone.
@@ -47,7 +61,7 @@ impl Printer<'_> {
         }
         let (_, recorded) = self.meanings.columns.iter().find(|(relation, _)| *relation == oid)?;
         recorded.iter().find(|(it, name)| *it == id && *name == column.name)?;
-        self.column_name(oid, id).filter(|_| self.former_names(oid).is_none())
+        self.column_name(oid, id).filter(|_| column.is_of_target || self.former_names(oid).is_none())
     }
 
     /// The name that a field of a row has now.
@@ -73,7 +87,8 @@ impl Printer<'_> {
 
     /// The names that the columns of a relation had, if one was renamed and a join may match columns by name. They become aliases.
     fn former_names(&self, oid: u32) -> Option<String> {
-        let joins_by_name = self.words.contains("using") || self.words.contains("natural");
+        let joins_by_name =
+            self.words.contains("join") && (self.words.contains("using") || self.words.contains("natural"));
         let (_, recorded) = self.meanings.columns.iter().find(|(relation, _)| joins_by_name && *relation == oid)?;
         let pairs = || recorded.iter().filter_map(|(id, former)| Some((former, self.column_name(oid, *id)?)));
         let names = || pairs().map(|(former, _)| quote(former)).collect::<Vec<_>>().join(", ");
@@ -81,7 +96,7 @@ impl Printer<'_> {
     }
 
     /// The name that an item of FROM goes by now. That of a renamed relation follows it, unless the text uses the new name.
-    fn exposed<'n>(&'n self, written: &'n str) -> &'n str {
+    pub(super) fn exposed<'n>(&'n self, written: &'n str) -> &'n str {
         let relation = self.meanings.relations.iter().find(|it| it.name == written);
         let present = relation.and_then(|it| self.names.catalog.schema_and_name(it.oid)).map(|(_, name)| name);
         present.filter(|name| !self.words.contains(*name)).unwrap_or(written)
@@ -126,7 +141,7 @@ impl Printer<'_> {
         text
     }
 
-    fn factor(&self, factor: &TableFactor) -> String {
+    pub(super) fn factor(&self, factor: &TableFactor) -> String {
         let ordinality = |is_numbered: &bool| if *is_numbered { " WITH ORDINALITY" } else { "" };
         let lateral = |is_lateral: &bool| if *is_lateral { "LATERAL " } else { "" };
         let call = |name: &ast::ObjectName, arguments: &[ast::FunctionArg]| {

@@ -3,15 +3,30 @@
 use super::{
     Printer,
     constant::{is_untyped, unnested},
+    modify,
 };
-use crate::sql::{
-    bind::output_name,
-    names::{fold, quote},
+use crate::{
+    base::types::DataType,
+    sql::{
+        bind::{assignment::is_default, output_name},
+        names::{fold, quote},
+        parse::{self, markers},
+    },
 };
 use sqlparser::ast::{self, SelectItem, SetExpr, Spanned};
 
 /// The indentation of a nested query.
-const LEVEL: usize = 8;
+pub(super) const LEVEL: usize = 8;
+
+/// The type that an untyped literal in a select list takes.
+#[derive(Clone, Copy)]
+pub(super) enum Untyped<'t> {
+    Text,
+    /// That of its column in a set operation.
+    Operand,
+    /// That of the column that INSERT puts it into.
+    Assigned(&'t [DataType]),
+}
 
 /// An item of a select list.
 struct Output {
@@ -31,18 +46,30 @@ impl Printer<'_> {
 
     /// `columns` replace the names of its first outputs.
     pub(super) fn query(&self, query: &ast::Query, columns: &[&str]) -> String {
-        self.query_with_outputs(query, columns, false).0
+        self.query_with_outputs(query, columns, Untyped::Text).0
     }
 
-    fn query_with_outputs(&self, query: &ast::Query, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
+    /// A query with the number of its outputs, if that is known.
+    pub(super) fn query_with_width(&self, query: &ast::Query, untyped: Untyped<'_>) -> (String, Option<usize>) {
+        let (text, outputs) = self.query_with_outputs(query, &[], untyped);
+        (text, outputs.iter().all(|output| !output.text.ends_with('*')).then_some(outputs.len()))
+    }
+
+    pub(super) fn returning(&self, items: Option<&[SelectItem]>) -> String {
+        let Some(items) = items else { return String::new() };
+        format!("{}RETURNING{}", self.line(2), self.select_list(items, &[], Untyped::Text).0)
+    }
+
+    fn query_with_outputs(&self, query: &ast::Query, columns: &[&str], untyped: Untyped<'_>) -> (String, Vec<Output>) {
         let visible = self.with_names.borrow().len();
         let mut text = query.with.iter().map(|with| self.with(with)).collect::<String>();
-        let (body, outputs) = self.body(&query.body, columns, is_operand);
+        let has_tables = query.body.as_select().is_none_or(|select| !select.from.is_empty());
+        let (body, outputs) = self.with_tables(has_tables, || self.body(&query.body, columns, untyped));
         text += &body;
         if let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), .. }) = &query.order_by {
             let is_select = matches!(*query.body, SetExpr::Select(_));
-            let keys: Vec<String> =
-                self.indented(LEVEL, || keys.iter().map(|key| self.sort_key(key, &outputs, is_select)).collect());
+            let keys = keys.iter().map(|key| self.sort_key(key, &outputs, is_select));
+            let keys = self.with_tables(true, || self.indented(LEVEL, || Vec::from_iter(keys)));
             text += &format!("{}ORDER BY {}", self.line(2), keys.join(", "));
         }
         match &query.limit_clause {
@@ -56,7 +83,12 @@ impl Printer<'_> {
             None => {}
         }
         text.extend(query.fetch.iter().map(|fetch| self.line(1) + &self.generic(fetch, 0)));
-        text.extend(query.locks.iter().map(|lock| self.line(1) + &lock.to_string()));
+        for lock in &query.locks {
+            let (mode, table) = markers::row_lock_mode(lock);
+            text += &(self.line(1) + mode.clause());
+            text.extend(table.last().map(|table| format!(" OF {}", quote(self.exposed(&fold(table))))));
+            text.extend(lock.nonblock.as_ref().map(|policy| format!(" {policy}")));
+        }
         self.with_names.borrow_mut().truncate(visible);
         (text, outputs)
     }
@@ -74,45 +106,52 @@ impl Printer<'_> {
         format!(" WITH {}{}{}", if with.recursive { "RECURSIVE " } else { "" }, definitions.join(", "), self.line(0))
     }
 
-    /// Also gives the outputs, or those of the leftmost operand. In an operand an untyped literal takes the type of its column.
-    fn body(&self, body: &SetExpr, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
+    /// Also gives the outputs, or those of the leftmost operand.
+    fn body(&self, body: &SetExpr, columns: &[&str], untyped: Untyped<'_>) -> (String, Vec<Output>) {
         match body {
-            SetExpr::Select(select) => self.select(select, columns, is_operand),
+            SetExpr::Select(select) => self.select(select, columns, untyped),
             SetExpr::Query(query) => {
-                let (text, outputs) = self.indented(0, || self.query_with_outputs(query, columns, is_operand));
+                let (text, outputs) = self.indented(0, || self.query_with_outputs(query, columns, untyped));
                 (format!("({text})"), outputs)
             }
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                let (left, outputs) = self.indented(0, || self.body(left, columns, true));
-                let (right, _) = self.indented(0, || self.body(right, columns, true));
+                let (left, outputs) = self.indented(0, || self.body(left, columns, Untyped::Operand));
+                let (right, _) = self.indented(0, || self.body(right, columns, Untyped::Operand));
                 let all = if *set_quantifier == ast::SetQuantifier::All { " ALL" } else { "" };
                 (format!("{left}{0}{op}{all}{0}{right}", self.line(0)), outputs)
             }
-            SetExpr::Values(values) => {
-                let row = |row: &ast::Parens<Vec<ast::Expr>>| {
-                    let items: Vec<String> = row.content.iter().map(|item| self.expression(item, None).text).collect();
-                    let text = items.join(",");
-                    // A part of a long list comes with its own parentheses.
-                    let is_part = matches!(row.content.as_slice(), [ast::Expr::Value(it)] if matches!(it.value, ast::Value::Placeholder(_)));
-                    if is_part { text } else { format!("({text})") }
-                };
-                (format!(" VALUES {}", values.rows.iter().map(row).collect::<Vec<_>>().join(", ")), Vec::new())
+            SetExpr::Values(values) => (self.values(values), Vec::new()),
+            SetExpr::Insert(tree) | SetExpr::Update(tree) | SetExpr::Delete(tree) | SetExpr::Merge(tree)
+                if let Some(text) = modify::statement(self, tree) =>
+            {
+                (text, Vec::new())
             }
             other => (format!(" {other}"), Vec::new()),
         }
     }
 
-    fn select(&self, select: &ast::Select, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
-        let nested = |print: &dyn Fn() -> Vec<String>, separator: &str| self.indented(LEVEL, print).join(separator);
-        let outputs: Vec<Output> =
-            self.indented(LEVEL, || select.projection.iter().flat_map(|it| self.outputs(it, is_operand)).collect());
-        let keys =
-            |trees: &[ast::Expr]| nested(&|| trees.iter().map(|tree| self.key(tree, &outputs, true)).collect(), ", ");
-        let mut text = match &select.distinct {
-            Some(ast::Distinct::On(trees)) => format!(" SELECT DISTINCT ON ({})", keys(trees)),
-            Some(ast::Distinct::Distinct) => " SELECT DISTINCT".to_owned(),
-            _ => " SELECT".to_owned(),
+    pub(super) fn values(&self, values: &ast::Values) -> String {
+        let row = |row: &ast::Parens<Vec<ast::Expr>>| {
+            let item = |tree: &ast::Expr| {
+                if is_default(tree) { "DEFAULT".to_owned() } else { self.expression(tree, None).text }
+            };
+            let text = Vec::from_iter(row.content.iter().map(item)).join(",");
+            // A part of a long list comes with its own parentheses.
+            if matches!(row.content.as_slice(), [only] if parse::is_deferred(only)) {
+                text
+            } else {
+                format!("({text})")
+            }
         };
+        format!(" VALUES {}", values.rows.iter().map(row).collect::<Vec<_>>().join(", "))
+    }
+
+    fn select_list(&self, items: &[SelectItem], columns: &[&str], untyped: Untyped<'_>) -> (String, Vec<Output>) {
+        let (mut text, mut outputs) = (String::new(), Vec::<Output>::new());
+        for item in items {
+            let position = outputs.len();
+            outputs.extend(self.indented(LEVEL, || self.outputs(item, untyped, position)));
+        }
         for (position, output) in outputs.iter().enumerate() {
             let name = columns.get(position).copied().unwrap_or(&output.name);
             let is_named = output.implied.as_deref() == Some(name)
@@ -126,6 +165,20 @@ impl Printer<'_> {
             };
             text += &format!("{}{start}{}{alias}", if position > 0 { "," } else { "" }, output.text);
         }
+        (text, outputs)
+    }
+
+    fn select(&self, select: &ast::Select, columns: &[&str], untyped: Untyped<'_>) -> (String, Vec<Output>) {
+        let nested = |print: &dyn Fn() -> Vec<String>, separator: &str| self.indented(LEVEL, print).join(separator);
+        let (list, outputs) = self.select_list(&select.projection, columns, untyped);
+        let keys =
+            |trees: &[ast::Expr]| nested(&|| trees.iter().map(|tree| self.key(tree, &outputs, true)).collect(), ", ");
+        let mut text = match &select.distinct {
+            Some(ast::Distinct::On(trees)) => format!(" SELECT DISTINCT ON ({})", keys(trees)),
+            Some(ast::Distinct::Distinct) => " SELECT DISTINCT".to_owned(),
+            _ => " SELECT".to_owned(),
+        };
+        text += &list;
         let condition =
             |tree: &Option<ast::Expr>| nested(&|| tree.iter().map(|it| self.expression(it, None).text).collect(), "");
         let groups = match &select.group_by {
@@ -147,7 +200,7 @@ impl Printer<'_> {
         (text, outputs)
     }
 
-    fn outputs(&self, item: &SelectItem, is_operand: bool) -> Vec<Output> {
+    fn outputs(&self, item: &SelectItem, untyped: Untyped<'_>, position: usize) -> Vec<Output> {
         let star = |start, written: String| {
             let column = |column| {
                 let (text, implied) = self.traced(column);
@@ -186,7 +239,11 @@ impl Printer<'_> {
         };
         let implied =
             first.and_then(|first| self.trace.columns_at(first.span.start).first()).map(|it| self.traced(it).1);
-        let text = if is_operand { self.expression(tree, None) } else { self.settled(tree) }.text;
+        let text = match untyped {
+            Untyped::Assigned(types) if let Some(to) = types.get(position) => modify::value(self, tree, *to),
+            Untyped::Assigned(_) | Untyped::Operand => self.expression(tree, None).text,
+            Untyped::Text => self.settled(tree).text,
+        };
         // A whole row that is an output must not be expanded.
         let text = if first.is_some() { text.trim_end_matches(".*").to_owned() } else { text };
         let is_constant = is_untyped(tree) || matches!(unnested(tree), ast::Expr::Value(_) | ast::Expr::UnaryOp { .. });

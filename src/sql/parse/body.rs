@@ -33,8 +33,9 @@ pub fn input_types(routine: &Routine) -> Option<Vec<Option<DataType>>> {
 
 /// [`statements`] with another resolution than their own.
 pub fn statements_with(routine: &Routine, resolution: Resolution) -> Result<Vec<Parsed>> {
+    let label = routine.meanings.as_ref().and_then(|it| it.routine_name.as_ref()).unwrap_or(&routine.name);
     let name = |parameter: &RoutineParameter| VariableName {
-        label: Some(routine.name.clone()),
+        label: Some(label.clone()),
         name: parameter.name.clone().unwrap_or_default(),
     };
     let variables = Variables { list: routine.inputs().map(name).collect(), resolution, ..Variables::default() };

@@ -49,6 +49,11 @@ pub fn items<'t>(source: &'t Source, written: &'t [ast::Expr]) -> impl Iterator<
     members(source, written, marked, Postgres::expression)
 }
 
+/// Whether an item stands for a chunk of a long list.
+pub fn is_deferred(item: &ast::Expr) -> bool {
+    marked(item).is_some()
+}
+
 /// The rows of VALUES.
 pub fn rows<'t>(source: &'t Source, written: &'t [Row]) -> impl Iterator<Item = Result<Cow<'t, Row>>> {
     members(source, written, |row: &Row| row.content.first().and_then(marked), row)

@@ -73,7 +73,7 @@ pub use super::syntax::{
     copy::{CopyOptionValue, CopyTree},
     utility::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
 };
-pub(super) use deferred::{items, rows, with_expression_at};
+pub(super) use deferred::{is_deferred, items, rows, with_expression_at};
 pub use script::Script;
 pub use source::Source as SourceText;
 pub use tree::{CreateFromQuery, ExplainTree, Tree};
@@ -250,6 +250,18 @@ pub fn names_in(text: &str) -> BTreeSet<String> {
     let (mut scanner, mut names) = (Scanner::new(text, 0..text.len()), BTreeSet::new());
     while let Ok(Some(lexeme)) = scanner.next() {
         names.insert(super::names::cut(super::names::unquoted(lexeme.text)));
+    }
+    names
+}
+
+/// The names of a text that stand before an opening parenthesis.
+pub fn called_names_in(text: &str) -> BTreeSet<String> {
+    let (mut scanner, mut names, mut previous) = (Scanner::new(text, 0..text.len()), BTreeSet::new(), "");
+    while let Ok(Some(lexeme)) = scanner.next() {
+        if lexeme.text == "(" && !previous.is_empty() {
+            names.insert(super::names::cut(super::names::unquoted(previous)));
+        }
+        previous = lexeme.text;
     }
     names
 }

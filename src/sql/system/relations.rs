@@ -141,7 +141,7 @@ fn index_row(table: &Table, index: &Index) -> Row {
         indnullsnotdistinct: index.nulls_not_distinct,
         indisprimary: index.primary,
         indimmediate: !index.deferral.is_deferrable(),
-        indisvalid: index.state == IndexState::Valid,
+        indisvalid: index.state.is_built(),
         indisready: index.state != IndexState::Invalid,
         indislive: true,
         indkey: Vec::from_iter(keys.chain(index.include.iter().copied().map(number))),

@@ -108,7 +108,10 @@ impl AlterComposite {
             AttributeChange::Rename { from, to } => {
                 let position = existing(&fields, from)?;
                 free(&fields, to)?;
-                require_recorded(edit, &found, position)?;
+                // Older nodes select fields by name.
+                if !edit.session().statistics.has_bound_definitions() {
+                    require_unnamed(edit, &found, position)?;
+                }
                 fields[position].name.clone_from(to);
             }
         }
@@ -137,17 +140,6 @@ fn require_unstored(edit: &Editor<'_>, found: &UserType) -> Result<()> {
     match stored_columns(&edit.catalog, found.oid).first() {
         Some((table, column)) => Err(super::used_by(found, table, column)),
         None => Ok(()),
-    }
-}
-
-/// An expression of an older release has no record of a type's fields, and selects them by name.
-fn require_recorded(edit: &Editor<'_>, found: &UserType, position: usize) -> Result<()> {
-    let (catalog, field) = (&edit.catalog, Address::column(found.oid, ColumnId(position as u16)));
-    let mut meanings =
-        catalog.users_of(found.oid).flat_map(|user| catalog.expressions_of(user)).map(|it| it.meanings());
-    match meanings.any(|it| it.uses.contains(&field) && it.columns_of(found.oid).is_none()) {
-        true => require_unnamed(edit, found, position),
-        false => Ok(()),
     }
 }
 

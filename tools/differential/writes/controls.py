@@ -38,12 +38,12 @@ CONTROLS = [
         B: UPDATE t SET n = 1 + (SELECT n FROM t WHERE id = 2) WHERE id = 1
         A: UPDATE t SET n = 5 WHERE id = 2"""),
     ('a stale index entry', 'index', """
-        setup: CREATE FUNCTION step(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 + 1'
-        setup: CREATE FUNCTION other(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT nullif($1, 0)'
+        setup: CREATE SCHEMA aside
+        setup: CREATE FUNCTION aside.step(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 + 1'
+        setup: CREATE FUNCTION step(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT nullif($1, 0)'
         setup: CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT step($1)'
-        setup: CREATE INDEX ON t (shifted(n))
-        setup: DROP FUNCTION step
-        setup: ALTER FUNCTION other RENAME TO step"""),
+        setup: DO $$ BEGIN PERFORM set_config('search_path', 'aside, ' || current_schema, true); CREATE INDEX ON t (shifted(n)); END $$
+        setup: DROP SCHEMA aside CASCADE"""),
     ('a child without a parent', 'constraint', """
         setup: CREATE TABLE child (id int REFERENCES t)
         setup: ALTER TABLE child DISABLE TRIGGER ALL

@@ -15,6 +15,7 @@ mod lookup;
 mod merge_join;
 mod nested;
 mod partitioning;
+mod row_order;
 mod runtime_filter;
 mod scan;
 mod sort;
@@ -78,7 +79,10 @@ impl Placed {
 }
 
 /// The physical plan with its rows on the coordinator, and its estimates. `expected` has the rows of the logical operators.
-pub fn planned(plan: Logical, expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
+pub fn planned(mut plan: Logical, mut expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
+    if !known.has_bound_definitions() {
+        row_order::keep_on_coordinator(&mut plan, &mut expected);
+    }
     let placed = gathered(placed(plan, expected, known), None);
     (placed.node, placed.estimate)
 }

@@ -1,0 +1,54 @@
+//! Finds the indexes whose entries depend on a function that a statement changes.
+//!
+//! A write computes the old entries of a row to remove them. After the change it would compute others, and leave the real ones
+//! behind. So the coordinator rebuilds those indexes, or marks them as stale (`coordinator/ddl/index.rs`).
+
+use super::Editor;
+use crate::{
+    catalog::{Catalog, Index, Routine},
+    sql::bind::index_routines::{Callees, named_callees, routines_of},
+};
+
+/// After CREATE or ALTER. A new function counts too: a body that is a string may name it already.
+pub fn follow_definition(edit: &mut Editor<'_>, oid: u32) {
+    let Some(new) = edit.catalog.routine(oid) else { return };
+    if edit.session().catalog.routine(oid).is_some_and(|old| has_same_results(old, new)) {
+        return;
+    }
+    let mut callees = Callees::new();
+    note_indexes(edit, |catalog, index, path| routines_of(catalog, index, path, &mut callees).contains(&oid));
+}
+
+/// After a function was renamed, moved or dropped, which only concerns the bodies that find it by name.
+pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
+    let before = edit.session.catalog;
+    if before.routine(oid).is_none() {
+        return;
+    }
+    let mut known = [Callees::new(), Callees::new()];
+    note_indexes(edit, |after, index, path| {
+        [before, after].into_iter().zip(&mut known).any(|(catalog, callees)| {
+            let mut callers =
+                routines_of(catalog, index, path, callees).into_iter().filter_map(|it| catalog.routine(it));
+            callers.any(|caller| named_callees(catalog, caller, path).contains(&oid))
+        })
+    });
+}
+
+/// `is_affected` gets the search path under which an index was built.
+fn note_indexes(edit: &mut Editor<'_>, mut is_affected: impl FnMut(&Catalog, &Index, &[String]) -> bool) {
+    for table in edit.catalog.tables() {
+        for index in table.indexes.iter().filter(|index| index.is_maintained()) {
+            let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
+            if is_affected(&edit.catalog, index, path) && !edit.effects.stale_indexes.contains(&(table.id, index.oid)) {
+                edit.effects.locks.push(table.id);
+                edit.effects.stale_indexes.push((table.id, index.oid));
+            }
+        }
+    }
+}
+
+fn has_same_results(old: &Routine, new: &Routine) -> bool {
+    let Routine { volatility, is_leakproof, parallel, cost, rows, .. } = *old;
+    *old == Routine { volatility, is_leakproof, parallel, cost, rows, ..new.clone() }
+}
