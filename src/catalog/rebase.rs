@@ -1,6 +1,9 @@
 //! Moves a transaction's change of the catalog onto a version that other transactions have committed since.
 
-use super::{Catalog, FIRST_USER_OID, Role, apply, differences, footprint::attributes};
+use super::{
+    Catalog, FIRST_USER_OID, Role, apply, differences,
+    footprint::{PerDatabase, attributes, changed_databases},
+};
 use crate::error::Result;
 
 /// `newer` with the change from `base` to `own`. The caller has checked that their footprints do not conflict.
@@ -36,10 +39,16 @@ fn merged_role(base: &Role, own: &Role, newer: &Role) -> Role {
     Role {
         verifier: side(base.verifier != own.verifier).verifier.clone(),
         member_of: side(base.member_of != own.member_of).member_of.clone(),
-        default_privileges: side(base.default_privileges != own.default_privileges).default_privileges.clone(),
-        settings: side(base.settings != own.settings).settings.clone(),
+        default_privileges: merged_entries([base, own, newer].map(|role| &role.default_privileges[..])),
+        settings: merged_entries([base, own, newer].map(|role| &role.settings[..])),
         ..attributes(side(attributes(base) != attributes(own)))
     }
+}
+
+fn merged_entries<T: PerDatabase>([base, own, newer]: [&[T]; 3]) -> Vec<T> {
+    let changed = changed_databases(base, own);
+    let is_own = |entry: &&T| changed.contains(&entry.database());
+    newer.iter().filter(|entry| !is_own(entry)).chain(own.iter().filter(is_own)).cloned().collect()
 }
 
 /// Before a commit: removes the keyspaces that have lost their last table since `base`. When two transactions drop the last two,

@@ -138,7 +138,7 @@ mod tests {
     fn with_database(catalog: &Catalog, id: u32, name_bytes: usize) -> Catalog {
         let mut next = catalog.clone();
         next.advance();
-        next.put_database(Database { id: DatabaseId(id), name: "d".repeat(name_bytes) });
+        next.put_database(Database::new(DatabaseId(id), &"d".repeat(name_bytes)));
         next
     }
 

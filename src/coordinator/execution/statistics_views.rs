@@ -162,7 +162,7 @@ fn lock_row(viewer: &Viewer<'_>, lock: &LockInfo) -> Row {
         LockTarget::Table(table) | LockTarget::Row(table) => {
             row! { database: viewer.catalog.ancestry(Object::Table(table)).nth(2).map(Object::oid), relation: table }
         }
-        LockTarget::Object([aspect, oid, name_hash]) => row! { classid: name_hash, objid: oid, objsubid: aspect },
+        LockTarget::Object([aspect, oid, detail]) => row! { classid: detail, objid: oid, objsubid: aspect },
         LockTarget::Advisory(key) => {
             row! { database: key.database, classid: key.class, objid: key.object, objsubid: u32::from(key.sub) }
         }

@@ -11,7 +11,7 @@ use crate::{
     cluster::proto::Proto,
     error::{Effect, Error, Result},
     kv::{
-        Kv, Transaction,
+        CatalogAccess, CatalogLocks, Kv, Transaction,
         quorum::{Consistency, Quorums},
         records::Retry,
     },
@@ -145,7 +145,8 @@ impl Tightened {
 
     async fn drop_constraints(&self, kv: &Kv) -> Result<()> {
         let mut transaction = Transaction::begin(kv);
-        transaction.lock_catalog(LOCK_TIMEOUT, pending()).await?;
+        // The constraint is false, so no open schema change may delay this. One of the same table fails instead.
+        CatalogLocks(&mut transaction).begin(CatalogAccess::Metadata, LOCK_TIMEOUT, pending()).await?;
         let catalog = transaction.catalog_mut()?;
         if let Some(mut table) = catalog.table_of_storage(self.table.storage).map(|table| Table::clone(table)) {
             self.positions.iter().for_each(|position| table.columns[*position].not_null = false);

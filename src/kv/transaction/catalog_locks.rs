@@ -35,7 +35,7 @@ const OBJECT_LOCKS_MAX: usize = 20_000;
 /// What a statement needs in order to change the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatalogAccess {
-    /// It draws no ids and changes no table, as GRANT and ANALYZE.
+    /// It draws no ids and touches no rows, as GRANT and ANALYZE.
     Metadata,
     Objects,
     /// No change of objects may be open.
