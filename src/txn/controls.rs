@@ -67,6 +67,10 @@ pub enum Broken {
     ForgetsRetiredStorages,
     /// An origin stamps a write without reading the clocks of its quorum.
     StampsAlone,
+    /// A schema change moves onto a newer catalog without comparing the footprints.
+    IgnoresFootprints,
+    /// Every schema change draws its ids from the first slot, whichever it has locked.
+    SharesIdSlot,
 }
 
 impl Broken {

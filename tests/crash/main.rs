@@ -14,6 +14,7 @@
 mod cluster;
 mod damage;
 mod errors;
+mod migrations;
 mod scaling;
 
 use distdb::testing::{

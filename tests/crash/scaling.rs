@@ -22,6 +22,7 @@ fn plan(cores: u16, restarts: Vec<Restart>) -> Plan {
         restarts,
         faults: 0,
         multi_clients: 0,
+        migration_clients: 0,
         errands,
         away: None,
         outage_after: None,

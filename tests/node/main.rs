@@ -11,6 +11,7 @@ mod certificates;
 mod client_errors;
 mod cluster;
 mod cluster_backup;
+mod concurrent_ddl;
 mod concurrent_index;
 mod constraints;
 mod copy_input;

@@ -36,6 +36,8 @@ pub struct Plan {
     pub serializable_clients: u64,
     /// Further clients, which keep transactions open for seconds.
     pub ledger_clients: u64,
+    /// Further clients, which change the schema concurrently.
+    pub migration_clients: u64,
     /// If set, further clients delete parents and insert their children.
     pub families: Option<Enforcement>,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
@@ -98,6 +100,7 @@ impl Plan {
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             leader_tables: seed >= 1000 && Random::new(seed, 72).one_in(5),
             ledger_clients: 0,
+            migration_clients: if seed >= 1000 && Random::new(seed, 81).one_in(8) { 3 } else { 0 },
             sync_latency,
             drift_micros: 10_000,
             faults,

@@ -127,6 +127,23 @@ fn a_schema_change_may_stay_open_while_the_horizon_moves() {
 }
 
 #[test]
+fn garbage_collection_keeps_the_spilled_rows_of_an_open_schema_change() {
+    let limits = Limits { buffer_bytes: Some(256), ..Limits::default() };
+    with_table_of(Plan { limits, ..plan(1) }, |scenario| async move {
+        let (writer, other) = (&mut with_hot_rows(&scenario).await, &mut session(&scenario.machines.all[1]));
+        let create = "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE TABLE slow AS SELECT generate_series(1, 500) AS k";
+        ask(other, create).await.unwrap();
+        ask(writer, "CREATE TABLE later AS SELECT 1 AS k").await.unwrap();
+        for next in ["SELECT 1", "SELECT 1", "COMMIT", "SELECT 1"] {
+            scenario.env.sleep(SETTLED).await;
+            ask(writer, "VACUUM").await.unwrap();
+            ask(other, next).await.unwrap();
+            assert_eq!(ask(other, "SELECT count(*) FROM slow").await.unwrap(), "Int8(500)\nSELECT 1");
+        }
+    });
+}
+
+#[test]
 fn a_memory_table_is_bounded_and_is_read_without_the_disk_after_a_restart() {
     let adjust: Adjust = |options| {
         let small = lsm::Options { cache_bytes: 0, resident_bytes_max: 200 << 10, ..lsm::Options::new("", 8 << 20) };

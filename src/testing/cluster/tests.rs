@@ -35,6 +35,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         limits: Limits::default(),
         long_partition: None,
         ledger_clients: 0,
+        migration_clients: 0,
         leader_tables: false,
         ..Plan::of(seed)
     }

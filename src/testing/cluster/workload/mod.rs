@@ -9,6 +9,7 @@
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
+//! - `migrations`, in some runs: concurrent schema changes; no name or oid is used twice, and no dependency dangles.
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `failovers`, in some runs: leader-follower tables, whose acknowledged rows are kept or listed.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
@@ -26,6 +27,7 @@ mod generations;
 mod late;
 pub(crate) mod ledgers;
 mod lists;
+pub(super) mod migrations;
 mod multi;
 mod real_time;
 mod registers;
@@ -103,6 +105,7 @@ pub struct Workload {
     families: families::Families,
     generations: generations::Generations,
     ledgers: ledgers::Ledgers,
+    migrations: migrations::Migrations,
     multi: multi::Multi,
     late: late::Late,
     real_time: real_time::RealTime,
@@ -124,6 +127,7 @@ impl Workload {
             families: Default::default(),
             generations: Default::default(),
             ledgers: Default::default(),
+            migrations: Default::default(),
             multi: Default::default(),
             late: Default::default(),
             real_time: Default::default(),
@@ -249,6 +253,19 @@ impl Workload {
     /// Compares the tables of those transactions with what their clients were told.
     pub async fn check_ledgers(&self, client: &mut Client) {
         self.ledgers.check(client, &self.trace).await;
+    }
+
+    /// The life of a client that runs migrations.
+    pub async fn migrate(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(600))).await;
+            self.migrations.step(&mut client, &self.trace).await;
+        }
+    }
+
+    /// Compares the objects of those migrations with what their clients were told.
+    pub async fn check_migrations(&self, client: &mut Client) {
+        self.migrations.check(client, &self.trace).await;
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.
