@@ -29,7 +29,7 @@ use crate::{
     base::{ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
     cluster::proto::PendingLoad,
     error::Error,
-    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable},
+    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable, View},
 };
 use bytes::Bytes;
 use std::{cell::Cell, ops::RangeInclusive, rc::Rc};
@@ -408,7 +408,8 @@ impl Transactions {
     async fn look(&self, transaction: TransactionId, bulk: &Bulk, before: Option<Look>) -> Result<Look, Stop> {
         let (snapshot, own) = self.seen_by(transaction)?;
         let mut check = |row: BulkRow<'_>, newest| self.check_row(row, newest, snapshot, &own);
-        let looked = self.0.lsm.look(bulk, before, &mut check).await;
+        let writer = View { snapshot, own: own.clone() };
+        let looked = self.0.lsm.look(bulk, &writer, before, &mut check).await;
         if matches!(looked, Err(Stop::Failed(_))) {
             // What it has met may be on its way to the device still.
             self.note_applied().await.map_err(Stop::Failed)?;

@@ -27,7 +27,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind, check_key_bytes, check_row_bytes},
     },
-    storage::lsm::{Newest, Resolution},
+    storage::lsm::{Newest, Resolution, View},
 };
 use hashbrown::hash_map::Entry;
 use std::{mem, ops::RangeInclusive, rc::Rc, time::Duration};
@@ -239,19 +239,25 @@ impl Transactions {
     }
 
     fn try_write(&self, writer: &Writer, write: &mut Write) -> Result<Tried<()>, Failure> {
-        let is_new = {
+        let (is_new, spilled) = {
             let mut state = self.0.state.borrow_mut();
             let open = writer.open(&mut state)?;
             open.locked.are_wanted |= matches!(write.kind, WriteKind::Lock);
             let is_new = open.buffer.newest(&write.key) == Own::Nothing;
+            // An insert also needs to know whether the version that it sees is live.
+            let may_skip = !open.own.is_empty() && !matches!(write.kind, WriteKind::Insert(_));
+            let spilled = may_skip.then(|| View { snapshot: open.snapshot, own: open.own.clone() });
             let mode = mode_of(write);
             if (is_new || mode == LockMode::AccessExclusive)
                 && let Some(obstacle) = take_lock(&mut state, writer, &write.key, mode)?
             {
                 return Ok(Tried::Wait(obstacle));
             }
-            is_new
+            (is_new, spilled)
         };
+        if spilled.is_some_and(|view| self.0.lsm.rules_out_conflict(&view, &write.key)) {
+            return self.check_and_buffer(writer, write, Newest::Absent, is_new);
+        }
         match self.0.lsm.newest_cached(&write.key)? {
             Newest::Unknown => Ok(Tried::Read),
             newest => self.check_and_buffer(writer, write, newest, is_new),
@@ -479,14 +485,14 @@ impl Transactions {
     }
 
     /// The view that the tree is read with.
-    pub(super) fn tree_view(&self, view: &ReadView) -> crate::storage::lsm::View {
+    pub(super) fn tree_view(&self, view: &ReadView) -> View {
         let own = match view.transaction {
             None => None,
             Some(transaction) => {
                 self.0.state.borrow().readable(transaction).map(|open| open.own_before(view.statement))
             }
         };
-        crate::storage::lsm::View { snapshot: view.snapshot, own: own.unwrap_or_else(|| self.0.no_versions.clone()) }
+        View { snapshot: view.snapshot, own: own.unwrap_or_else(|| self.0.no_versions.clone()) }
     }
 }
 

@@ -117,8 +117,10 @@ impl Question<'_> {
         }
         self.kept = (self.all * estimate::selectivity(self.filter, self.table, self.columns, self.known)).max(1.0);
         let mut best = self.way(IndexId::PRIMARY, &[], false, candidates, &Predicate::default());
+        let prefers_keys = self.known.prefers_keys(self.table);
+        let rank = |way: &Way| (prefers_keys && way.whole.len() < self.filter.len(), way.total);
         let mut consider = |way: Way| {
-            if way.total < best.total {
+            if rank(&way) < rank(&best) {
                 best = way;
             }
         };

@@ -28,6 +28,10 @@ pub trait Statistics {
     fn is_filled(&self, _: &Index) -> bool {
         true
     }
+    /// Whether a key or an index that serves all conditions on a table is to be used whatever the estimates say.
+    fn prefers_keys(&self, _: &Table) -> bool {
+        false
+    }
     /// Whether a cursor of the session must learn which rows of a table are deleted or get new keys.
     fn is_followed(&self, _: &Table) -> bool {
         false

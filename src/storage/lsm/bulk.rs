@@ -13,11 +13,12 @@
 
 use super::Newest;
 use super::arena::{Mark, Place};
+use super::conflicts::sees_table;
 use super::engine::Engine;
 use super::head::{common_bytes, head_of};
 use super::lookup::{self, Held, Lookup};
 use super::memtable::Memtable;
-use super::retention::Resolution;
+use super::retention::{Resolution, View};
 use super::run::{Reading, RunCursor, Walk};
 use super::tree::Builder;
 use super::version::{Sealed, Snapshot};
@@ -55,6 +56,7 @@ pub struct Bulk {
 struct Group {
     rows: Vec<Row>,
     unsorted: bool,
+    has_inserts: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -178,6 +180,7 @@ impl Bulk {
             {
                 group.unsorted = self.memtable.entry(last.place).key >= self.memtable.entry(place).key;
             }
+            group.has_inserts |= insert;
             group.rows.push(Row { place, number, insert });
         }
         Ok(())
@@ -189,7 +192,7 @@ impl Bulk {
         for group in self.groups.values_mut().filter(|group| group.unsorted) {
             let rows = std::mem::take(&mut group.rows);
             match sorted(&self.memtable, rows, env).await {
-                Ok(rows) => *group = Group { rows, unsorted: false },
+                Ok(rows) => (group.rows, group.unsorted) = (rows, false),
                 Err(twice) => return Some(twice.shown(&self.memtable)),
             }
         }
@@ -342,17 +345,18 @@ fn take<'h>(from: &'h [Head], to: &mut Vec<Head>) -> &'h [Head] {
 impl Lsm {
     /// Shows the owner the newest version (not aborted) of each key of a sorted bulk that the tree may have; after a look
     /// `before`, of those that have got one since. The look is to be had again, with [`Lsm::look_again`], when the bulk is
-    /// installed.
+    /// installed. Writes that are no inserts may be left out if the `writer` sees all versions of their keys.
     pub async fn look<E: From<Error>>(
         &self,
         bulk: &Bulk,
+        writer: &View,
         before: Option<Look>,
         show: &mut impl FnMut(BulkRow<'_>, Newest) -> Result<(), E>,
     ) -> Result<Look, E> {
         let engine = self.engine();
         let look = Look::at(engine.current());
         let Some((newer, _)) = before.and_then(|before| before.newer(&look.snapshot)) else {
-            self.look_at_all(bulk, &look.snapshot, show).await?;
+            self.look_at_all(bulk, writer, &look.snapshot, show).await?;
             return Ok(look);
         };
         for (memtable, mark) in &newer {
@@ -369,13 +373,16 @@ impl Lsm {
     async fn look_at_all<E: From<Error>>(
         &self,
         bulk: &Bulk,
+        writer: &View,
         snapshot: &Rc<Snapshot>,
         show: &mut impl FnMut(BulkRow<'_>, Newest) -> Result<(), E>,
     ) -> Result<(), E> {
         let engine = self.engine();
         let mut looked = 0;
         for (group, first, last) in bulk.spans() {
-            if !touches(snapshot, first, last).await? {
+            let provisional = &engine.options.retention.provisional;
+            let matters = |table: &Table| group.has_inserts || !sees_table(table, first, writer, &provisional.borrow());
+            if !touches(snapshot, first, last, matters).await? {
                 continue;
             }
             for row in &group.rows {
@@ -461,15 +468,15 @@ async fn newest(engine: &Engine, snapshot: &Snapshot, key: &[u8]) -> Result<Newe
     }
 }
 
-/// Whether there is any version of a key in `first..=last`.
-async fn touches(snapshot: &Snapshot, first: &[u8], last: &[u8]) -> Result<bool> {
+/// Whether there is any version of a key in `first..=last`, in memory or in a table that matters.
+async fn touches(snapshot: &Snapshot, first: &[u8], last: &[u8], matters: impl Fn(&Table) -> bool) -> Result<bool> {
     if snapshot.deleted.iter().any(|range| range.touches(first, last))
         || snapshot.memtables().any(|memtable| memtable.touches(first, last))
     {
         return Ok(true);
     }
     for table in snapshot.version.tables().filter(|table| table.meta.overlaps(first, last)) {
-        if table_touches(table, first, last).await? {
+        if matters(table) && table_touches(table, first, last).await? {
             return Ok(true);
         }
     }

@@ -7,6 +7,7 @@
 //! background task that empties `Store::garbage` (nothing is removed in `Drop`).
 
 use super::cache::{Content, Name};
+use super::conflicts::CommitBounds;
 use super::manifest::edit::TableMeta;
 use super::memory::SharedMemory;
 use super::options::Options;
@@ -141,6 +142,7 @@ pub struct Table {
     pinned: Vec<Pinned>,
     pinned_bytes: Cell<usize>,
     pub(super) resident: RefCell<PinnedBlocks>,
+    pub(super) commit_bounds: CommitBounds,
     holders: Rc<Holders>,
 }
 
@@ -208,8 +210,8 @@ impl Table {
         store.metadata_bytes.set(store.metadata_bytes.get() + metadata.bytes());
         let pinned = metadata.parts.iter().map(|_| Pinned::default()).collect();
         let holders = Rc::new(Holders { store: store.clone(), number: meta.number, obsolete: Cell::new(false) });
-        let (pinned_bytes, resident) = Default::default();
-        Table { meta, metadata, store: store.clone(), file, pinned, pinned_bytes, resident, holders }
+        let (pinned_bytes, resident, commit_bounds) = Default::default();
+        Table { meta, metadata, store: store.clone(), file, pinned, pinned_bytes, resident, commit_bounds, holders }
     }
 
     /// The same file was opened before: it stays for who holds it there, too.

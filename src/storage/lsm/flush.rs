@@ -71,7 +71,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
         Err(error) => Err(error),
     };
     let committed = match tables {
-        Ok(tables) => {
+        Ok((tables, commits)) => {
             let edit = Edit {
                 flushed: Some(sealed.position),
                 attachment: Some(sealed.attachment.to_vec()),
@@ -80,7 +80,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
                 deleted: sealed.memtable.deleted(),
                 ..Edit::default()
             };
-            engine.commit(edit, Some(&sealed.memtable)).await
+            engine.commit(edit, Some(&sealed.memtable)).await.map(|()| commits.attach(&engine.current().version))
         }
         Err(error) => Err(error),
     };

@@ -22,6 +22,7 @@ mod bulk;
 pub mod cache;
 mod cleanup;
 pub mod compaction;
+mod conflicts;
 mod cursor;
 mod deleted;
 mod engine;
@@ -289,6 +290,12 @@ impl Lsm {
                 Lookup::Need(need) => held.load(need).await?,
             }
         }
+    }
+
+    /// Whether the open transaction of this view surely sees all changes of a key, so that it can overwrite the key. Reads no block.
+    pub fn rules_out_conflict(&self, writer: &View, key: &[u8]) -> bool {
+        let engine = self.engine();
+        conflicts::sees_key(&engine.snapshot.borrow(), key, writer, &engine.options.retention.provisional.borrow())
     }
 
     /// The newest version that was not aborted, without waiting or allocating.

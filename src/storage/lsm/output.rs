@@ -5,6 +5,7 @@
 //! Invariant: all versions of a user key go into the same table.
 
 use super::compaction::keep::{Keeper, Verdict};
+use super::conflicts::WrittenCommits;
 use super::file::Store;
 use super::ingest::Sstable;
 use super::manifest::edit::TableMeta;
@@ -53,6 +54,7 @@ pub struct Output<'a> {
     begun: Vec<u64>,
     current: Option<TableWriter>,
     finished: Vec<TableMeta>,
+    commits: WrittenCommits,
 }
 
 /// Entries handled between two chances for others.
@@ -70,6 +72,7 @@ impl<'a> Output<'a> {
             begun: Vec::new(),
             current: None,
             finished: Vec::new(),
+            commits: WrittenCommits::default(),
         }
     }
 
@@ -144,6 +147,7 @@ impl<'a> Output<'a> {
             Some(writer) => writer,
             None => self.begin().await?,
         };
+        let number = writer.number();
         writer.add(key, at, value);
         if open {
             writer.builder.note_provisional(at);
@@ -151,6 +155,7 @@ impl<'a> Output<'a> {
         if writer.is_due() {
             writer.drain().await?;
         }
+        self.commits.note(number, key, at, open);
         Ok(())
     }
 
@@ -184,7 +189,7 @@ impl<'a> Output<'a> {
 
     /// Completes the last table and makes all of them durable in the folder. Ends the process if that cannot be synced: another
     /// try might say that it is, and not know.
-    pub async fn finish(mut self) -> Result<Vec<TableMeta>> {
+    pub(super) async fn finish(mut self) -> Result<(Vec<TableMeta>, WrittenCommits)> {
         self.close().await?;
         let Store { env, dir, .. } = &**self.store;
         if !self.finished.is_empty()
@@ -192,7 +197,7 @@ impl<'a> Output<'a> {
         {
             env.halt(&format!("cannot sync the folder {}: {error}", dir.display())).await;
         }
-        Ok(self.finished)
+        Ok((self.finished, self.commits))
     }
 
     /// Numbers of all tables begun: when the work failed, also if a sync did, their files go and others are written.

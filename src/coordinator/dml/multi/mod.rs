@@ -80,10 +80,15 @@ async fn modify_rows(
     let may_repeat = has_join(&change.input);
     while let Some(batch) = execution.next_batch(&mut query).await? {
         let (read, assigned) = batch.columns.split_at(read_columns);
+        let key_of = |row: usize| match read.get(own).map(|keys| keys.value(row)) {
+            Some(Value::Bytea(key)) => Ok(key),
+            _ => Err(Error::internal("a row that is to be changed came without its key")),
+        };
+        writer
+            .load_keys(execution, || (0..batch.rows).map(|row| key_of(row).map(|key| key.to_vec())).collect())
+            .await?;
         for row in 0..batch.rows {
-            let Some(Value::Bytea(key)) = read.get(own).map(|keys| keys.value(row)) else {
-                return Err(Error::internal("a row that is to be changed came without its key"));
-            };
+            let key = key_of(row)?;
             if may_repeat && !writer.note_key(&key)? {
                 continue;
             }

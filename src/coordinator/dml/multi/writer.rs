@@ -12,6 +12,7 @@ use crate::{
     },
     catalog::Table,
     coordinator::{
+        dml::pipeline::changed::{key_map, load_keys},
         execution::{Execution, kept::Kept, write::ROWS_BETWEEN_YIELDS},
         state::{
             deferred::StatementWrites,
@@ -19,6 +20,7 @@ use crate::{
         },
     },
     error::{Effect, Error, Result},
+    fragment::scratch::KeyMap,
     kv::quorum::WriteOptions,
     sql::{
         execute::memory::Held,
@@ -46,8 +48,7 @@ pub struct Writer {
     merged_rows: Vec<Vec<u8>>,
     held: Held,
     /// Keys that the statement has dealt with.
-    keys: BTreeSet<Vec<u8>>,
-    keys_held: Held,
+    keys: KeyMap,
     returning: Option<Vec<Expr>>,
     /// For RETURNING: the row of each mutation, as far as it is known before the origin answers.
     shown: Batch,
@@ -83,8 +84,7 @@ impl Writer {
             mutations: Vec::new(),
             merged_rows: Vec::new(),
             held: budget.hold(0),
-            keys: BTreeSet::new(),
-            keys_held: budget.hold(0),
+            keys: key_map(execution),
             shown: Batch::new(shown),
             returned: Kept::for_change(execution.connection, returning.is_some()),
             returning,
@@ -100,21 +100,29 @@ impl Writer {
         self.shown.columns.extend(Batch::new(types.iter().copied()).columns);
     }
 
+    /// Lets [`Writer::note_key`] and [`Writer::has_key`] answer for these keys, until the next call.
+    pub async fn load_keys(
+        &mut self,
+        execution: &Execution<'_>,
+        keys: impl FnOnce() -> Result<Vec<Vec<u8>>>,
+    ) -> Result<()> {
+        load_keys(execution, &mut self.keys, keys).await
+    }
+
     /// Remembers a key; false if it was known.
     pub fn note_key(&mut self, key: &[u8]) -> Result<bool> {
-        self.keys_held.grow(key.len() + ENTRY_BYTES)?;
-        Ok(self.keys.insert(key.to_vec()))
+        let is_new = !self.has_key(key);
+        self.keys.insert(key.to_vec(), true).map(|()| is_new)
     }
 
     pub fn has_key(&self, key: &[u8]) -> bool {
-        self.keys.contains(key)
+        self.keys.get(key).is_some()
     }
 
     /// Forgets the keys if all their writes have been sent: the session's reads find these rows from now on.
-    pub fn forget_sent_keys(&mut self) {
+    pub fn forget_sent_keys(&mut self, execution: &Execution<'_>) {
         if self.mutations.is_empty() {
-            self.keys.clear();
-            self.keys_held.change(0);
+            self.keys = key_map(execution);
         }
     }
 

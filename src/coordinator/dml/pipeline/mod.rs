@@ -14,7 +14,7 @@
 //!
 //! Start at [`statement::run_write`].
 
-mod changed;
+pub(super) mod changed;
 mod conflict;
 pub mod deferred;
 mod event_queue;
@@ -25,6 +25,7 @@ mod lookup;
 mod output;
 mod part;
 pub mod program;
+mod repeats;
 mod row_locks;
 pub mod rows;
 mod run;

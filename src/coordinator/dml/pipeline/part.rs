@@ -7,6 +7,7 @@ use super::{
     conflict::Upsert,
     lookup::row_key,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
+    repeats::may_repeat_rows,
     row_locks::{lock_first_rows, old_keys},
     rows::{Row, Stage, at_positions, by_position, with_failing_row},
     run::Run,
@@ -25,7 +26,7 @@ use crate::{
     error::{Error, Result},
     fragment::scratch::{KeyMap, RowStore},
     sql::plan::{
-        JoinKind, Node,
+        Node,
         expressions::RoutineCalls,
         write::{Change, ChangeSource, MergeAction, Needs, RowProgram},
     },
@@ -88,8 +89,9 @@ impl Part {
             let input = query.insert(run.open(execution, plan.input, plan.place.is_none()).await?);
             ahead = lock_first_rows(execution, run, (change, &stages[..]), input).await?;
         }
-        let may_repeat =
-            !matches!(change.source, ChangeSource::Insert) && !change.rules.is_view && may_repeat_rows(plan.input);
+        let may_repeat = !matches!(change.source, ChangeSource::Insert)
+            && !change.rules.is_view
+            && may_repeat_rows(plan.input, change.rules.live.len());
         let reader = RowReader { seen: may_repeat.then(|| key_map(execution)) };
         Ok(Part { query, computed: 0, ahead, done: 0, stages, upsert, reader, count: 0 })
     }
@@ -286,21 +288,6 @@ fn check_views(
         }
     }
     Ok(())
-}
-
-/// Whether a plan may put out a row of its table more than once.
-fn may_repeat_rows(mut plan: &Node) -> bool {
-    loop {
-        plan = match plan {
-            Node::Scan(_) | Node::Values { .. } => return false,
-            Node::Gather(gather) => &gather.input,
-            Node::Filter { input, .. } | Node::Project { input, .. } | Node::Sort { input, .. } => input,
-            Node::HashJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
-            | Node::MergeJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. }
-            | Node::LoopJoin { left, kind: JoinKind::Semi | JoinKind::Anti, .. } => left,
-            _ => return true,
-        };
-    }
 }
 
 /// Turns the input of a change into rows.

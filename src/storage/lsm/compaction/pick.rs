@@ -214,11 +214,15 @@ pub(super) fn overlapping<'a>(state: &'a State, level: usize, smallest: &[u8], l
 
 /// The level that is furthest over its target; level 0, which every lookup reads, goes first unless another is far worse.
 fn largest_need(state: &State, situation: &Situation, options: &Options) -> Option<Choice> {
+    let zero = mergeable(state, 0, &situation.damaged);
     let depth_wanted = match situation.at_rest {
         true => options.level_zero_depth.min(LEVEL_ZERO_DEPTH_AT_REST),
+        // A quarter of the way to the maximum, which is half of the way to where writers are slowed.
+        false if is_early_for_spills(state, &zero) => {
+            options.level_zero_depth + options.level_zero_depth_max.saturating_sub(options.level_zero_depth) / 4
+        }
         false => options.level_zero_depth,
     };
-    let zero = mergeable(state, 0, &situation.damaged);
     let zero_percent = (depth(&zero) * 100 / depth_wanted.max(1)) as u64;
     let percent = |level: usize| {
         let bytes: u64 = mergeable(state, level, &situation.damaged).iter().map(|table| table.file_bytes).sum();
@@ -232,6 +236,16 @@ fn largest_need(state: &State, situation: &Situation, options: &Options) -> Opti
         (false, true) => one_table_down(state, level, situation, options),
         (false, false) => None,
     }
+}
+
+/// Whether level 0 is mostly the spills of large transactions, and small beside what a merge would rewrite in level 1. More spills
+/// will follow, and each merge would rewrite the same data again.
+fn is_early_for_spills(state: &State, zero: &[&TableMeta]) -> bool {
+    let bytes: u64 = zero.iter().map(|table| table.file_bytes).sum();
+    let spills = zero.iter().filter(|table| !table.provisionals().is_empty());
+    let below = state.levels[1].iter().filter(|table| is_touching(zero, table));
+    2 * spills.map(|table| table.file_bytes).sum::<u64>() > bytes
+        && below.map(|table| table.file_bytes).sum::<u64>() > 2 * bytes
 }
 
 /// The oldest of these tables of level 0, with what must and may go along, into level 1.

@@ -251,13 +251,14 @@ async fn merge(
     };
     drop(merge);
     let committed = match finished {
-        Ok(tables) => {
+        Ok((tables, commits)) => {
             let (counters, bytes_written) =
                 (&engine.counters, tables.iter().map(|table| table.file_bytes).sum::<u64>());
             counters.compaction_bytes_read.set(counters.compaction_bytes_read.get() + bytes_read);
             counters.compaction_bytes_written.set(counters.compaction_bytes_written.get() + bytes_written);
             let added = tables.into_iter().map(|table| (target, table.written_without(&deleted))).collect();
-            engine.commit(Edit { removed, added, horizon: Some(horizon), ..Edit::default() }, None).await
+            let edit = Edit { removed, added, horizon: Some(horizon), ..Edit::default() };
+            engine.commit(edit, None).await.map(|()| commits.attach(&engine.current().version))
         }
         Err(error) => Err(error),
     };

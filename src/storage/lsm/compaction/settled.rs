@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// See the module.
 pub struct Settled<'a> {
     provisional: &'a Provisional,
-    /// Committed versions by commit time, with the table that each is in, or none for a memtable.
+    /// By commit time, the last version in each table, or with no table in the memtables. A large transaction has thousands in each.
     committed: BTreeMap<Timestamp, Vec<(Timestamp, Option<&'a TableMeta>)>>,
 }
 
@@ -29,10 +29,14 @@ impl<'a> Settled<'a> {
     ) -> Settled<'a> {
         let in_tables =
             tables.flat_map(|table| table.provisionals().iter().map(move |&version| (version, Some(table))));
-        let mut committed: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut committed: BTreeMap<_, Vec<(Timestamp, Option<&TableMeta>)>> = BTreeMap::new();
         for (version, table) in in_memory.map(|version| (version, None)).chain(in_tables) {
             if let Some(Resolution::Committed(at)) = provisional.get(version) {
-                committed.entry(at).or_default().push((version, table));
+                let (places, number) = (committed.entry(at).or_default(), table.map(|table: &TableMeta| table.number));
+                match places.last_mut().filter(|(_, place)| place.map(|place| place.number) == number) {
+                    Some((last, _)) => *last = version.max(*last),
+                    None => places.push((version, table)),
+                }
             }
         }
         Settled { provisional, committed }

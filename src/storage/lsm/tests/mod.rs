@@ -1,6 +1,7 @@
 //! What the tree promises, seen from outside.
 
 mod cleanup;
+mod conflicts;
 mod crash;
 mod damage;
 mod deleted;

@@ -17,7 +17,7 @@ impl World {
             shown.insert(row.key.to_vec(), newest);
             Ok::<(), Error>(())
         };
-        let look = self.lsm.look(bulk, None, &mut show).await.unwrap();
+        let look = self.lsm.look(bulk, &View::at(bulk.at()), None, &mut show).await.unwrap();
         for key in bulk.keys() {
             let newest = shown.get(key).copied().unwrap_or(Newest::Absent);
             let later = self.newest(key).await;
@@ -39,7 +39,7 @@ impl World {
             later.insert(row.key.to_vec(), newest);
             Ok::<(), Error>(())
         };
-        self.lsm.look(bulk, Some(look), &mut show).await.unwrap();
+        self.lsm.look(bulk, &View::at(bulk.at()), Some(look), &mut show).await.unwrap();
         let mut newer = false;
         for key in bulk.keys() {
             let newest = self.newest(key).await;
@@ -110,11 +110,20 @@ impl World {
         seen.into_iter().all(|at| self.expected(&View::at(Timestamp(at)), key).is_none())
     }
 
+    /// Tombstones are left to `tests/conflicts.rs`, because compaction may have dropped one.
+    fn check_ruled_out_conflict(&self, view: &View, key: &[u8]) {
+        let mut versions = self.model.get(key).into_iter().flatten().rev();
+        let newest = versions.find(|version| self.resolutions.get(&version.at) != Some(&Resolution::Aborted));
+        let conflicts = newest.is_some_and(|version| version.value.is_some() && self.sees(view, version.at).is_none());
+        assert!(!(self.lsm.rules_out_conflict(view, key) && conflicts), "{key:?} {view:?}");
+    }
+
     pub(super) async fn check_get(&mut self) {
         let (view, key) = (self.view(), self.key());
         if self.is_dropped(&key) {
             return;
         }
+        self.check_ruled_out_conflict(&view, &key);
         let expected = self.expected(&view, &key);
         match self.lsm.get_cached(&view, &key).unwrap() {
             Cached::Found(value) => {
