@@ -40,6 +40,12 @@ impl Catalog {
         }
     }
 
+    /// Whether a sequence, routine, type or view of `old` was altered or dropped.
+    pub fn has_replaced(&self, old: &Catalog, oid: u32) -> bool {
+        old.entry(oid)
+            .is_some_and(|before| self.entry(oid).is_none_or(|now| !std::ptr::eq(before, now) && before != now))
+    }
+
     /// The schema of `old` that had the name of one of this catalog.
     fn same_schema_in(&self, old: &Catalog, id: SchemaId) -> Option<SchemaId> {
         let Some(schema) = self.schema(id) else { return Some(id) };

@@ -219,6 +219,28 @@ impl Catalog {
         self.roles.has_privileges_of(role, self.owner(object))
     }
 
+    /// Whether a role may have lost an attribute, a membership, a privilege or an ownership that it had in `old`.
+    pub fn has_withdrawn_from(&self, old: &Catalog, role: RoleId) -> bool {
+        if self.roles.is_superuser(role) {
+            return false;
+        }
+        let roles = old.roles.memberships(role);
+        let has_changed = |id: RoleId| {
+            let [before, now] = [old, self].map(|catalog| catalog.roles.get(id));
+            before.map(|it| &it.member_of) != now.map(|it| &it.member_of)
+                || before.map(super::footprint::attributes) != now.map(super::footprint::attributes)
+        };
+        let has_less = |object: Object| {
+            let (before, now) = (old.held(role, object), self.held(role, object));
+            !now.privileges.contains(before.privileges)
+                || !now.grantable.contains(before.grantable)
+                || old.is_owned_by(object, role) && !self.is_owned_by(object, role)
+        };
+        let changed = old.security.changes(&self.security);
+        old.roles.stored.changes(&self.roles.stored).any(|(id, ..)| roles.contains(&id) && has_changed(id))
+            || changed.filter_map(|(oid, ..)| old.object(oid).and(self.object(oid))).any(has_less)
+    }
+
     /// Fails with 42501 unless it may.
     pub fn require_owner(&self, role: RoleId, object: Object) -> Result<()> {
         if self.is_owned_by(object, role) {

@@ -118,7 +118,7 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     if backup.has_application_sql() {
         kv.router().require_feature(Feature::ApplicationSql)?;
     }
-    if backup.has_secured_functions() {
+    if backup.has_secured_functions() || backup.header().has_several_slots() {
         kv.router().require_feature(Feature::ObjectLocks)?;
     }
     let mut transaction = lock(kv).await?;

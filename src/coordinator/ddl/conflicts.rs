@@ -7,10 +7,10 @@
 use crate::{
     base::value::Value,
     coordinator::{
-        execution::{Execution, plan::CachedPlan},
+        execution::{Execution, pinned, plan::CachedPlan},
         state::{checkpoint::Checkpoint, connection::Connection},
     },
-    error::{Error, Result},
+    error::Result,
     kv::{CatalogLocks, concurrent_change},
 };
 
@@ -60,7 +60,7 @@ async fn run_outermost(execution: &mut Execution<'_>, plan: &CachedPlan, values:
         };
         let is_final = match &outcome {
             Ok(_) => cancel.race(CatalogLocks(&mut open.kv).lock_changed(timeout)).await?,
-            Err(error) => !is_due_to_pin(connection, error),
+            Err(error) => !error.is_stale_catalog() || pinned::outdated(connection).is_none(),
         };
         if is_final {
             return outcome;
@@ -70,11 +70,4 @@ async fn run_outermost(execution: &mut Execution<'_>, plan: &CachedPlan, values:
         start.undo_definitions(connection).await?;
     }
     Err(concurrent_change())
-}
-
-/// Whether a query of the statement has met a table that was changed after the pinned version.
-fn is_due_to_pin(connection: &Connection, error: &Error) -> bool {
-    let newest = connection.core.shard.router().catalog_version();
-    error.is_stale_catalog()
-        && connection.catalog_change().is_some_and(|it| it.pinned().is_some() && it.base.version() < newest)
 }

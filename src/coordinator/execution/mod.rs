@@ -25,6 +25,7 @@ mod nested_retry;
 pub(crate) mod outcomes;
 pub(crate) mod page;
 pub(crate) mod page_plan;
+pub(crate) mod pinned;
 pub(crate) mod pipelined;
 pub mod plan;
 pub(crate) mod plan_size;

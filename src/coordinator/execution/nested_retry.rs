@@ -61,6 +61,10 @@ impl NestedRetry {
         self.start.undo_definitions(connection).await?;
         if error.is_stale_catalog() {
             connection.refresh_catalog().await?;
+            // Only another run of the enclosing DDL statement gets the new catalog.
+            if super::pinned::outdated(connection).is_some() {
+                return Err(error);
+            }
         }
         if !connection.refresh_snapshot(self.start.mark).await? {
             return Err(error);

@@ -155,6 +155,7 @@ impl CachedPlan {
             Some(statement) => statement,
             None => Box::pin(self.replan(connection)).await?,
         };
+        super::pinned::check_statement(connection, &statement)?;
         if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
             return Box::pin(self.with_own_rows(connection)).await;
         }

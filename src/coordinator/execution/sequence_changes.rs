@@ -39,6 +39,7 @@ struct Ended {
 pub async fn set_value(connection: &Connection, mut sequence: Arc<Sequence>, value: SequenceValue) -> Result<()> {
     let mut awaited = None;
     loop {
+        super::pinned::check_sequence(connection, &sequence)?;
         match reset(connection, &sequence, Reset::Set(value), awaited).await? {
             Ok(_) => return Ok(()),
             Err(epoch) => (sequence, awaited) = await_alter(connection, &sequence, epoch).await?,

@@ -66,6 +66,7 @@ pub async fn next_value(connection: &Connection, mut sequence: Arc<Sequence>, is
     let (core, cancel) = (&*connection.core, &*connection.cancel);
     let (mut began, mut awaited) = (core.shard.env().now(), None);
     loop {
+        super::pinned::check_sequence(connection, &sequence)?;
         if let Some(value) = take_value(core, &sequence, is_for_multi) {
             return Ok(value);
         }
