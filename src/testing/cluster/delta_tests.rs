@@ -13,8 +13,9 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 
 const THREE_NODES: Shape = Shape::Cluster { nodes: 3, cores: 2 };
-/// The length of a comment that stands for a large catalog. A test's other traffic is far less.
+/// The length of the comments that stand for a large catalog. A test's other traffic is far less.
 const BALLAST_BYTES: u64 = 600_000;
+const BALLAST_COLUMNS: u64 = 10;
 const CHANGES: [&str; 6] = [
     "CREATE TYPE mood AS ENUM ('low', 'high')",
     "CREATE TABLE a (id serial PRIMARY KEY, m mood); CREATE TABLE b (id int REFERENCES a); CREATE INDEX ON a (m)",
@@ -26,11 +27,14 @@ const CHANGES: [&str; 6] = [
 ];
 
 fn comment(letter: &str) -> String {
-    format!("COMMENT ON TABLE ballast IS '{}'", letter.repeat(BALLAST_BYTES as usize))
+    let text = letter.repeat((BALLAST_BYTES / BALLAST_COLUMNS) as usize);
+    Vec::from_iter((0..BALLAST_COLUMNS).map(|number| format!("COMMENT ON COLUMN ballast.c{number} IS '{text}'")))
+        .join(";")
 }
 
 async fn add_ballast(meter: &Meter) {
-    meter.setup(&["CREATE TABLE ballast (id int)", &comment("a")]).await;
+    let columns = Vec::from_iter((0..BALLAST_COLUMNS).map(|number| format!("c{number} int"))).join(", ");
+    meter.setup(&[&format!("CREATE TABLE ballast ({columns})"), &comment("a")]).await;
 }
 
 fn received_bytes(meter: &Meter) -> u64 {

@@ -42,11 +42,16 @@ fn a_page_takes_one_call_to_each_core_and_a_join_one_more() {
     });
 }
 
-/// How many pages of the join are stale or torn while both tables change together.
+/// How many pages of the join are stale or torn while both tables change together. Not every schedule has a commit between the
+/// two reads of a page.
 fn wrong_pages(shape: Shape, adjust: Adjust) -> u32 {
+    (1..=6).map(|seed| wrong_pages_of(Plan { adjust, ..plan(seed) }, shape)).sum()
+}
+
+fn wrong_pages_of(plan: Plan, shape: Shape) -> u32 {
     let wrong = Rc::new(Cell::new(0));
     let count = wrong.clone();
-    with_meter_of(Plan { adjust, ..plan(1) }, shape, move |meter| async move {
+    with_meter_of(plan, shape, move |meter| async move {
         meter.setup(&TABLES).await;
         let (acknowledged, is_done, env) = (Cell::new(0), Cell::new(false), &meter.scenario.env);
         let write = async {
