@@ -14,6 +14,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -174,17 +175,19 @@ def measure(name: str, options: argparse.Namespace) -> bool:
         node(options.bin, options.port) as pid,
         contextlib.closing(connect(options.port)) as connection,
         connect(options.port) as listener,
+        ThreadPoolExecutor(1) as pool,
     ):
         for statement in case.setup:
             connection.execute(statement.format(n=size))
         listener.execute("LISTEN c")
         connection.execute(f"SET statement_timeout = '{options.timeout}s'")
+        # A listener that reads only after the commit would exceed its queue.
+        arriving = listener.notifies(timeout=options.timeout, stop_after=size) if case.notifies else iter(())
+        delivered = pool.submit(lambda: sum(1 for _ in arriving))
         before = cpu_seconds(pid)
         try:
             result = connection.execute(case.statement.format(n=size))
-            is_delivered = not case.notifies or size == sum(
-                1 for _ in listener.notifies(timeout=options.timeout, stop_after=size)
-            )
+            is_delivered = not case.notifies or delivered.result() == size
             seconds = cpu_seconds(pid) - before
             if case.check:
                 result = connection.execute(case.check.format(n=size))

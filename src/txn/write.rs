@@ -538,6 +538,10 @@ pub(super) fn take_lock(
 
 /// Leaves an open transaction these modes of a lock, if it holds that.
 pub(super) fn reduce_lock(state: &mut State, transaction: TransactionId, hash: u64, kept: LockModes) {
+    // Under a table lock most keys are not locked at all, and each would search all claims.
+    if state.locks.modes_of(hash, transaction) == kept {
+        return;
+    }
     let Some(open) = state.open.get_mut(&transaction) else { return };
     let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash) else { return };
     if kept.is_empty() {
