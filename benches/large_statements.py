@@ -7,22 +7,15 @@ Compare two scales to see how the cost grows.
 
 import argparse
 import contextlib
-import os
-import re
-import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from pathlib import Path
 
 import psycopg
+from local_node import conninfo, cpu_seconds, new_node, peak_mib
 
 MEMORY_MIB = 512
 PEAK_MIB_MAX = MEMORY_MIB + 64
-START_SECONDS_MAX = 60
 Connection = psycopg.Connection[tuple[object, ...]]
 
 
@@ -131,34 +124,7 @@ CASES = {
 
 
 def connect(port: int) -> Connection:
-    return psycopg.connect(host="127.0.0.1", port=port, user="distdb", dbname="distdb", autocommit=True)
-
-
-@contextlib.contextmanager
-def node(binary: str, port: int) -> Iterator[int]:
-    """Gives the process id of a node that accepts connections."""
-    with tempfile.TemporaryDirectory(prefix="distdb-large.", dir=os.environ.get("TMPDIR", "/var/tmp")) as folder:
-        ports = ["--pg-port", str(port), "--http-port", str(port + 1), "--port", str(port + 2)]
-        size = ["--cores", "2", "--memory", f"{MEMORY_MIB}MiB"]
-        with subprocess.Popen([binary, "start", "--data-dir", folder, *ports, *size, "--log", "error"]) as process:
-            try:
-                status, deadline = [binary, "status", *ports[2:4]], time.monotonic() + START_SECONDS_MAX
-                while subprocess.run(status, capture_output=True, check=False).returncode != 0:
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit("the node has not started")
-                    time.sleep(0.1)
-                yield process.pid
-            finally:
-                process.kill()
-
-
-def cpu_seconds(pid: int) -> float:
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
-
-
-def peak_mib(pid: int) -> int:
-    return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) >> 10
+    return psycopg.connect(conninfo(port), autocommit=True)
 
 
 def is_true(cursor: psycopg.Cursor[tuple[object, ...]], size: int) -> bool:
@@ -172,7 +138,7 @@ def measure(name: str, options: argparse.Namespace) -> bool:
     case = CASES[name]
     size = max(1, min(round(case.size * options.scale), case.size_max))
     with (
-        node(options.bin, options.port) as pid,
+        new_node(options.bin, options.port, MEMORY_MIB) as pid,
         contextlib.closing(connect(options.port)) as connection,
         connect(options.port) as listener,
         ThreadPoolExecutor(1) as pool,

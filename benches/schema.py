@@ -9,7 +9,6 @@ import argparse
 import contextlib
 import itertools
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -17,6 +16,8 @@ import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+
+from local_node import cpu_seconds
 
 START_SECONDS_MAX = 180
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -79,21 +80,15 @@ def servers(options: argparse.Namespace, count: int) -> Iterator[list[int]]:
         yield [process.pid for process in processes]
 
 
-def cpu_seconds(pids: list[int]) -> float:
-    """User and system time of all threads."""
-    stats = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
-
-
 def measure(options: argparse.Namespace, count: int) -> float:
     statements, middle = list(itertools.islice(migrations(), options.statements)), options.statements // 2
     psql = ["psql", "-Xq", "-v", "ON_ERROR_STOP=1", f"host=127.0.0.1 port={options.port} user=distdb dbname=distdb"]
     with servers(options, count) as pids:
         began, halves = time.monotonic(), []
         for half in (statements[:middle], statements[middle:]):
-            before = cpu_seconds(pids)
+            before = cpu_seconds(*pids)
             subprocess.run(psql, input=";\n".join(half), text=True, check=True)
-            halves.append(cpu_seconds(pids) - before)
+            halves.append(cpu_seconds(*pids) - before)
         elapsed = time.monotonic() - began
     name = "1 node" if count == 1 else f"{count} nodes"
     print(f"{name}: {sum(halves):.2f} s of CPU (halves: {halves[0]:.2f} and {halves[1]:.2f}) in {elapsed:.1f} s", flush=True)

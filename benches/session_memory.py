@@ -7,24 +7,21 @@ than 64 MiB, gives any other error, or stops answering. It needs psycopg.
 
 import argparse
 import contextlib
-import re
 import resource
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psycopg
+from local_node import conninfo, new_node, peak_mib
 from psycopg.rows import TupleRow
 
 ROOT = Path(__file__).resolve().parent.parent
 MEMORY_MIB = 512
 MARGIN_MIB = 64
-START_SECONDS_MAX = 60
 REFUSALS = {"53200", "54000"}
 
 Session = psycopg.Connection[TupleRow]
@@ -40,8 +37,7 @@ class Load:
         return max(1, round(count * self.scale))
 
     def connect(self) -> Session:
-        target = f"host=127.0.0.1 port={self.port} user=distdb dbname=distdb sslmode=disable"
-        session = psycopg.connect(target, autocommit=True, prepare_threshold=None)
+        session = psycopg.connect(conninfo(self.port), autocommit=True, prepare_threshold=None)
         self.stack.callback(session.close)
         return session
 
@@ -109,29 +105,6 @@ def notices(load: Load) -> Counter[str]:
 CASES: dict[str, Callable[[Load], Counter[str]]] = {it.__name__: it for it in (plans, cursors, notifications, notices)}
 
 
-@contextlib.contextmanager
-def node(binary: str, port: int) -> Iterator[int]:
-    """Runs a new node, and gives its process id."""
-    with tempfile.TemporaryDirectory(prefix="distdb-session-memory.", dir="/var/tmp") as folder:
-        http = ["--http-port", str(port + 1)]
-        place = ["--data-dir", folder, "--pg-port", str(port), "--port", str(port + 2), *http]
-        size = ["--cores", "2", "--memory", f"{MEMORY_MIB}MiB"]
-        with subprocess.Popen([binary, "start", *place, *size, "--log", "error"]) as process:
-            try:
-                deadline = time.monotonic() + START_SECONDS_MAX
-                while subprocess.run([binary, "status", *http], capture_output=True, check=False).returncode != 0:
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit("the node has not started")
-                    time.sleep(0.1)
-                yield process.pid
-            finally:
-                process.kill()
-
-
-def peak_mib(pid: int) -> float:
-    return int(re.findall(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", nargs="+", choices=CASES, default=list(CASES))
@@ -146,7 +119,7 @@ def main() -> None:
     for number, name in enumerate(options.only):
         # The kernel may free the ports of a killed node a moment after its exit.
         port = options.port + 10 * number
-        with node(str(Path(options.bin) / "distdb"), port) as pid, contextlib.ExitStack() as stack:
+        with new_node(str(Path(options.bin) / "distdb"), port, MEMORY_MIB) as pid, contextlib.ExitStack() as stack:
             load, start = Load(port, options.scale, stack), time.monotonic()
             outcomes = CASES[name](load)
             peak = peak_mib(pid)

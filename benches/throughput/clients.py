@@ -6,7 +6,8 @@ import re
 import subprocess
 import tempfile
 import time
-from dataclasses import dataclass
+from collections import Counter
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from servers import Failure, Server
@@ -23,7 +24,7 @@ class Sample:
 
     rate: float
     p99_ms: float | None
-    cpu_us: float
+    cpu_us: float | None
 
 
 def start(command: list[str]) -> "subprocess.Popen[str]":
@@ -66,24 +67,45 @@ class Pgbench:
     # The share of the runs whose latency is logged, which costs the client time.
     logged: float = 0.1
 
+    def command(self, server: Server, scale: int, seconds: int, folder: Path) -> list[str]:
+        # Given as a file, the built-in script needs no query for the scale, which the floor could not answer.
+        shown = ["pgbench", "--show-script=tpcb-like"]
+        script = self.script or subprocess.check_output(shown, stderr=subprocess.STDOUT, text=True)
+        (folder / "script.sql").write_text(script)
+        command = ["pgbench", "-n", "-M", "prepared", "-c", str(self.clients), "-j", "2", "-T", str(seconds)]
+        command += [] if self.script else ["--max-tries=1000"]
+        return [*command, "-s", str(scale), "-f", str(folder / "script.sql"), server.conninfo()]
+
+    def run_beside(self, others: "Pgbench", server: Server, scale: int, seconds: int) -> Sample:
+        """The server's CPU time cannot be divided between the two, and is left out."""
+        with tempfile.TemporaryDirectory() as name:
+            process = start(others.command(server, scale, seconds + 1, Path(name)))
+            try:
+                time.sleep(WARM_UP_SECONDS)
+                return replace(self.run(server, scale, seconds), cpu_us=None)
+            finally:
+                finish(process)
+
     def run(self, server: Server, scale: int, seconds: int) -> Sample:
+        return self.run_with_slowest_second(server, scale, seconds)[0]
+
+    def run_with_slowest_second(self, server: Server, scale: int, seconds: int) -> tuple[Sample, Sample]:
         with tempfile.TemporaryDirectory() as name:
             folder = Path(name)
-            command = ["pgbench", "-n", "-M", "prepared", "-c", str(self.clients), "-j", "2", "-T", str(seconds)]
-            command += ["-l", f"--log-prefix={folder / 'latencies'}", f"--sampling-rate={self.logged}"]
-            if self.script is None:
-                command += ["--max-tries=1000"]
-            else:
-                (folder / "script.sql").write_text(self.script)
-                command += ["-s", str(scale), "-f", str(folder / "script.sql")]
-            process = start([*command, server.conninfo()])
+            logging = ["-l", f"--log-prefix={folder / 'latencies'}", f"--sampling-rate={self.logged}"]
+            process = start([*self.command(server, scale, seconds, folder), *logging])
             cores = busy_cores(server, seconds)
             rate = float(re.findall(r"tps = ([\d.]+)", finish(process))[0]) * self.operations
-            fields = [line.split()[2] for log in folder.glob("latencies*") for line in log.read_text().splitlines()]
-        if not all(micros.isdigit() for micros in fields):
+            runs = [line.split() for log in folder.glob("latencies*") for line in log.read_text().splitlines()]
+        if not all(fields[2].isdigit() for fields in runs):
             raise Failure("transactions have failed")
-        latencies = sorted(map(int, fields))
-        return sample(rate, latencies[len(latencies) * 99 // 100] / 1000 if latencies else None, cores)
+        latencies = sorted(int(fields[2]) for fields in runs)
+        whole = sample(rate, latencies[len(latencies) * 99 // 100] / 1000 if latencies else None, cores)
+        ended = Counter(int(fields[4]) for fields in runs)
+        # The first and the last second are incomplete.
+        inner = range(min(ended, default=0) + 1, max(ended, default=0))
+        fewest = min((ended[second] for second in inner), default=0)
+        return whole, Sample(fewest * self.operations / self.logged, None, None)
 
 
 def initialize(server: Server, scale: int) -> Sample:

@@ -22,7 +22,7 @@ def figure(values: Iterable[float | None]) -> str:
 
 def ratio(turns: list[Sample], others: list[Sample]) -> str:
     """The median of the ratios of single turns, and their range."""
-    ratios = [own.rate / other.rate for own, other in zip(turns, others, strict=False)]
+    ratios = [own.rate / other.rate for own, other in zip(turns, others, strict=False) if other.rate]
     return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})" if ratios else ""
 
 

@@ -2,22 +2,26 @@
 """Measures distdb beside PostgreSQL, RocksDB, etcd and Valkey, and prints rates, p99, CPU time and ratios.
 
 The servers of a row take turns, so that a machine whose speed drifts is fair to all. Servers and clients share the same
-cores. The rows, beside PostgreSQL unless noted:
+cores. The floor is a server with canned replies, which shows the limit that pgbench and the kernel set. The rows, beside
+PostgreSQL unless noted:
 
   load       pgbench -i, in rows
   read       a point read by 16 clients; all pgbench rows use prepared statements over TCP
   pipeline   point reads, 32 to a pipeline
   ordered    WHERE aid >= $1 ORDER BY aid LIMIT 20, on a hash table
   join       one row joined to one row by key
+  index      5 rows by a secondary index
   insert     a durable INSERT by 64 clients
   tpcb       pgbench's TPC-B-like transaction
+  beside     one client scans 5 rows by key while four insert distant keys into the same table
   tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
-  large      the ordered read at ten times the scale, on a single node
+  large      point reads, ordered reads and TPC-B on four times as much data as memory, on a single node
+  sustained  INSERTs of 100 rows by four clients for ten minutes, with the slowest second, on a single node
   library    Node::get, Node::get_many and Node::scan from application threads, beside RocksDB
   etcd       durable writes by the driver on three nodes, beside three members of etcd
   valkey     reads and durable writes by the driver on a single node, 128 in flight, beside Valkey
 
-It needs `cargo build --release --workspace`, and micromamba or conda to install the pinned peers from conda-forge.
+It needs `cargo build --release --workspace`, a C compiler, and micromamba or conda to install the pinned peers from conda-forge.
 """
 
 import argparse
@@ -40,21 +44,26 @@ import servers
 from clients import Pgbench, Sample
 from peers import ROOT
 from servers import Failure, Machine, Server
+from statements import BY_INDEX, JOIN, ORDERED, READ, SCHEMA
 
-ACCOUNT = "\\set aid random(1, 100000 * :scale)\n"
-READ = ACCOUNT + "SELECT abalance FROM pgbench_accounts WHERE aid = :aid;\n"
-ORDERED = ACCOUNT + "SELECT aid, abalance FROM pgbench_accounts WHERE aid >= :aid ORDER BY aid LIMIT 20;\n"
-JOIN = ACCOUNT + "SELECT abalance, bbalance FROM pgbench_accounts JOIN pgbench_branches USING (bid) WHERE aid = :aid;\n"
+SHORT_SCAN = Pgbench("\\set a random(1, 19995)\nSELECT * FROM scanned WHERE id >= :a AND id < :a + 5;\n", 1, logged=1)
+DISTANT_INSERT = Pgbench("\\set id random(100000, 9000000000000000000)\nINSERT INTO scanned VALUES (:id, 'new');\n", 4)
+HUNDRED_ROWS = ", ".join(f"(:id::bigint + {n}, '{n:x>100}')" for n in range(100))
+SUSTAINED = Pgbench(f"\\set id random(1, 9000000000000000000)\nINSERT INTO sustained VALUES {HUNDRED_ROWS};\n", 4, 100, 1)
+# The rows of one unit of pgbench's scale, without indexes and compression.
+SCALE_MIB = 10
 # Those that only read come first.
 SCRIPTS = {
     "read": ("Point read", Pgbench(READ)),
     "pipeline": ("Point reads, 32 to a pipeline", Pgbench(f"\\startpipeline\n{READ * 32}\\endpipeline\n", 16, 32, 1)),
     "ordered": ("Ordered read of 20 rows", Pgbench(ORDERED, logged=0.25)),
     "join": ("Join by key", Pgbench(JOIN, logged=0.25)),
+    "index": ("5 rows by index", Pgbench(BY_INDEX, logged=0.25)),
     "insert": ("Durable INSERT", Pgbench((ROOT / "benches" / "insert.sql").read_text(), 64, logged=0.25)),
     "tpcb": ("TPC-B-like", Pgbench(None, logged=1)),
 }
-SQL_ROWS = ["load", *SCRIPTS, "tpcc", "large"]
+SINGLE_ROWS = ["large", "sustained"]
+SQL_ROWS = ["load", *SCRIPTS, "beside", "tpcc", *SINGLE_ROWS]
 ROWS = [*SQL_ROWS, "library", "etcd", "valkey"]
 KEYS = 20_000
 # A turn begins when the servers together use less than this part of a core, or after --settle.
@@ -138,18 +147,53 @@ class Run:
             self.each("pgbench -i", lambda server: clients.initialize(server, scale))
         if scripts:
             table = "CREATE TABLE bench_insert (id bigint PRIMARY KEY, value text NOT NULL)"
-            self.each("CREATE TABLE", lambda server: clients.sql(server, table))
+            self.each("CREATE TABLE", lambda server: clients.sql(server, table, *SCHEMA))
             self.each("warming up", lambda server: SCRIPTS["pipeline"][1].run(server, scale, 1))
-        for title, script in scripts.values():
-            self.pgbench(title, script, scale)
+            with servers.floor(self.machine) as floor:
+                self.servers.insert(1, floor)
+                for title, script in scripts.values():
+                    self.pgbench(title, script, scale)
+                self.servers.remove(floor)
+        if "beside" in rows:
+            self.scans_beside_writers()
         if "tpcc" in rows:
             self.measure("TPC-C, transactions", self.tpcc)
+        self.servers = [it for it in self.servers if it.name.startswith(("PostgreSQL", "single"))]
         if "large" in rows:
-            self.servers = [it for it in self.servers if it.name.startswith(("PostgreSQL", "single"))]
-            title, script = SCRIPTS["ordered"]
-            self.each("pgbench -i", lambda server: clients.initialize(server, 10 * scale))
-            self.each("warming up", lambda server: script.run(server, 10 * scale, self.options.seconds))
-            self.pgbench(f"{title}, scale {10 * scale}", script, 10 * scale)
+            self.larger_than_memory()
+        if "sustained" in rows:
+            self.sustained_writes()
+
+    def scans_beside_writers(self) -> None:
+        table = "CREATE TABLE scanned (id bigint PRIMARY KEY, value text)"
+        rows = "INSERT INTO scanned SELECT n, 'old' FROM generate_series(1, 20000) n"
+        self.each("CREATE TABLE", lambda server: clients.sql(server, table, rows, "ANALYZE scanned"))
+        seconds = self.options.seconds
+        self.measure("Short scans beside writers", lambda it, _: SHORT_SCAN.run_beside(DISTANT_INSERT, it, 1, seconds))
+
+    def larger_than_memory(self) -> None:
+        """PostgreSQL also has the page cache, which distdb bypasses."""
+        scale = 4 * self.options.memory_mib // SCALE_MIB
+        self.each("pgbench -i", lambda server: clients.initialize(server, scale))
+        self.each("warming up", lambda server: SCRIPTS["pipeline"][1].run(server, scale, self.options.seconds))
+        for title, script in (SCRIPTS[row] for row in ("read", "ordered", "tpcb")):
+            self.pgbench(f"{title}, scale {scale}", script, scale)
+
+    def sustained_writes(self) -> None:
+        """Each server has one long turn."""
+        whole: dict[str, list[Sample]] = {server.name: [] for server in self.servers}
+        slowest, seconds = dict(whole), self.options.sustained_seconds
+
+        def turn(server: Server) -> None:
+            clients.sql(server, "CREATE TABLE sustained (id bigint PRIMARY KEY, value text NOT NULL)")
+            self.settle()
+            samples = SUSTAINED.run_with_slowest_second(server, 1, seconds)
+            whole[server.name], slowest[server.name] = ([sample] for sample in samples)
+            clients.sql(server, "DROP TABLE sustained")
+
+        self.each("sustained writes", turn)
+        self.record(f"INSERTs of 100 rows for {seconds} s, rows", whole)
+        self.record("Their slowest second", slowest)
 
     def tpcc(self, server: Server, turn: int) -> Sample:
         flags = ["--warehouses", str(self.options.warehouses), "--shrink", str(self.options.shrink), "--keep"]
@@ -224,6 +268,7 @@ def parse() -> argparse.Namespace:
     add("--shapes", nargs="+", choices=shapes, default=shapes, help="a single node, a cluster of one, three nodes")
     add("--turns", type=positive, default=5)
     add("--seconds", type=positive, default=5, help="of each turn")
+    add("--sustained-seconds", type=positive, default=600, help="of each server in the row sustained")
     add("--settle", type=float, default=10, help="the most seconds that a turn waits for the servers to be idle")
     add("--scale", type=positive, default=10, help="of pgbench")
     add("--warehouses", type=positive, default=4, help="of TPC-C")
@@ -247,8 +292,8 @@ def parse() -> argparse.Namespace:
             parser.error(f"{binary} is no program; build it with: cargo build --release --workspace")
     if options.cores > len(os.sched_getaffinity(0)):
         parser.error(f"--cores: this machine has {len(os.sched_getaffinity(0))}")
-    if "large" in options.only and "single" not in options.shapes:
-        parser.error("the row large needs the shape single; leave it out with --only")
+    if set(SINGLE_ROWS) & set(options.only) and "single" not in options.shapes:
+        parser.error("the rows large and sustained need the shape single; leave them out with --only")
     return options
 
 

@@ -115,6 +115,16 @@ def postgres(machine: Machine) -> Iterator[Server]:
 
 
 @contextlib.contextmanager
+def floor(machine: Machine) -> Iterator[Server]:
+    """Sends canned replies, and syncs one block before it answers commits. No server can be much faster beside pgbench."""
+    folder, port = machine.new_folder("floor"), next(machine.ports)
+    subprocess.run(["cc", "-O2", "-pthread", "-o", "pgfloor", ROOT / "benches" / "pgfloor.c"], cwd=folder, check=True)
+    with running(["./pgfloor", str(port), str(machine.cores), "commits"], folder, signal.SIGKILL) as pid:
+        wait_until(["pg_isready", "-h", HOST, "-p", str(port)], "pgfloor")
+        yield Server("floor", [pid], [(HOST, port)])
+
+
+@contextlib.contextmanager
 def valkey(machine: Machine) -> Iterator[Server]:
     """It syncs before it acknowledges, as distdb does."""
     folder, port = machine.new_folder("valkey"), next(machine.ports)

@@ -1,0 +1,141 @@
+#!/usr/bin/env python3
+"""Counts what an operation costs a single node in user space, under callgrind. It needs valgrind, psql and pgbench.
+
+For each operation it prints instructions, allocations, calls of memcpy, and the code that at least every fourth operation runs.
+On one core it fails if a count exceeds that in instructions.json by 5 %. The recorded counts are those of
+`cargo build --release --workspace` on x86-64.
+
+The counts do not depend on a quiet machine. They leave out the kernel, cache misses and waiting, and the node runs on the portable
+back end, since valgrind cannot follow io_uring.
+"""
+
+import argparse
+import json
+import re
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import callgrind
+import local_node
+from callgrind import Profile
+from workload import NAMES, Workload, operations_in_run, run
+
+RECORDED = Path(__file__).with_suffix(".json")
+RISE_MAX = 1.05
+# Timers allocate too, and more often for each operation on a slow machine.
+MARGINS = {"instructions": 0.0, "allocations": 0.75}
+BACKGROUND = re.compile("TableBuilder::add|statistics::(sample|sketch)")
+ATTEMPTS_MAX = 10
+SETTLE_SECONDS = 15
+SHORT_RUNS = 5
+
+# By operation and by what is counted.
+Counts = dict[str, dict[str, float]]
+
+
+def undisturbed(workload: Workload, pid: int, name: str, runs: int) -> Profile:
+    """Repeats a run that a flush, a compaction or an automatic ANALYZE has disturbed."""
+    for attempt in range(ATTEMPTS_MAX):
+        run("vgdb", f"--pid={pid}", "zero")
+        workload.run(name, runs, runs + attempt)
+        run("vgdb", f"--pid={pid}", "dump")
+        newest = max(workload.folder.glob("out.*"), key=lambda path: int(path.suffix[1:]))
+        profile = Profile.parse(newest.read_text(errors="replace").splitlines())
+        if not any(map(BACKGROUND.search, profile.own)):
+            return profile
+    sys.exit("the node's background work does not end")
+
+
+def profiles(options: argparse.Namespace) -> Iterator[tuple[str, Profile, int]]:
+    """Gives the name, the profile and the number of its operations."""
+    binary, port = options.binary, options.port
+    with local_node.data_folder() as folder:
+        workload = Workload(binary, folder, port)
+        flags = [f"--cores={options.cores}", "--memory=512MiB", "--io-backend=portable", *workload.make_certificates()]
+        with local_node.running(binary, folder, port, flags) as node:
+            workload.load()
+            # Compactions and the scrub would count as much as thousands of reads.
+            workload.sql("VACUUM FULL", "ANALYZE")
+            run(binary, "setting", "set", "scrub-rate", 0, f"--http-port={port + 1}")
+            time.sleep(SETTLE_SECONDS)
+            node.terminate()
+            node.wait()
+        wrapper = [*callgrind.COMMAND, f"--callgrind-out-file={folder / 'out'}"]
+        with local_node.running(binary, folder, port, flags, wrapper) as node:
+            workload.fill_cache()
+            for name in options.only:
+                runs = max(options.operations // operations_in_run(name), 20)
+                workload.run(name, runs // 2, 0)
+                # The difference of a short and a long run leaves out connecting and planning.
+                short, long = (undisturbed(workload, node.pid, name, SHORT_RUNS + more) for more in (0, runs))
+                long.subtract(short)
+                yield name, long, runs * operations_in_run(name)
+            # Valgrind removes its pipes only at an orderly exit.
+            node.terminate()
+            node.wait()
+
+
+def report(name: str, profile: Profile, operations: int, top: int) -> dict[str, float]:
+    if not any(map(callgrind.ALLOCATES.match, profile.own)):
+        sys.exit("the profile does not name the allocator's functions; use a program with symbols")
+    instructions = round(profile.own.total() / operations)
+    allocations = round(profile.calls_of(callgrind.ALLOCATES) / operations, 1)
+    copies, code = profile.calls_of(callgrind.COPIES) / operations, profile.hot_kib(operations)
+    print(f"{name:16}{instructions:8} instructions {allocations:6} allocations {copies:4.0f} copies {code:4} KiB of code")
+    layers = (f"{layer} {count / operations:.0f}" for layer, count in profile.by_layer().most_common(12))
+    print(" " * 16, ", ".join(layers), flush=True)
+    for function, count in profile.own.most_common(top):
+        print(f"{count / operations:24.0f} {callgrind.short(function)}")
+    return {"instructions": instructions, "allocations": allocations}
+
+
+def regressions(counted: Counts, recorded: Counts, kinds: list[str]) -> Iterator[str]:
+    for name, counts in counted.items():
+        for kind in kinds:
+            if name not in recorded:
+                yield f"{name}: no {kind} are recorded"
+            elif counts[kind] >= recorded[name][kind] * RISE_MAX + MARGINS[kind]:
+                yield f"{name}: {counts[kind]} {kind}, but {recorded[name][kind]} are recorded"
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add = parser.add_argument
+    add("binary", help="the program distdb; the driver's operations need loadtest beside it")
+    add("--only", nargs="+", choices=NAMES, default=NAMES, metavar="NAME", help=", ".join(NAMES))
+    add("--cores", type=int, default=1, help="counts on several cores vary, and are not compared")
+    add("--port", type=int, default=18900, help="the first of 100 ports")
+    add("--operations", type=int, default=1000)
+    add("--top", type=int, default=0, help="list this many functions")
+    add("--call-graphs", type=Path, metavar="FOLDER", help="write each operation's callers and callees there")
+    add("--compare", nargs="*", choices=MARGINS, default=list(MARGINS), help="other profiles match only in allocations")
+    add("--record", action="store_true", help=f"write the counts to {RECORDED.name} instead of comparing them")
+    options = parser.parse_args()
+    if options.record and options.cores != 1:
+        parser.error("only counts on one core are recorded")
+    if missing := [it for it in (options.binary, "valgrind", "psql", "pgbench") if not shutil.which(it)]:
+        parser.error(f"not found: {', '.join(missing)}")
+    return options
+
+
+def main() -> None:
+    options = parse()
+    recorded: Counts = json.loads(RECORDED.read_text())
+    counted: Counts = {}
+    for name, profile, operations in profiles(options):
+        counted[name] = report(name, profile, operations, options.top)
+        if options.call_graphs:
+            options.call_graphs.mkdir(parents=True, exist_ok=True)
+            (options.call_graphs / f"{name}.txt").write_text("\n".join(profile.call_graph(operations)) + "\n")
+    if options.record:
+        lines = (f'  "{name}": {json.dumps(counts)}' for name, counts in (recorded | counted).items())
+        RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    elif options.cores == 1 and (risen := list(regressions(counted, recorded, options.compare))):
+        sys.exit("\n".join([*risen, "Find the cause with --call-graphs, or accept the counts with --record."]))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,63 @@
+"""Runs an exact number of statements or driver operations on a local node."""
+
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from local_node import conninfo
+from statements import SCHEMA, SCRIPTS, WARM_UP
+
+# The load tester's workloads, with values of 100 bytes.
+DRIVER = {"driver-get": "kv-get", "driver-put": "kv-put"}
+IN_FLIGHT = 128
+NAMES = [*SCRIPTS, *DRIVER]
+
+
+def run(*command: object, text: str = "") -> None:
+    try:
+        done = subprocess.run(list(map(str, command)), input=text, text=True, capture_output=True, check=False)
+    except FileNotFoundError:
+        sys.exit(f"{command[0]} is needed, but was not found")
+    if done.returncode:
+        sys.exit(f"{command[0]}: {done.stderr}")
+
+
+def operations_in_run(name: str) -> int:
+    return IN_FLIGHT if name in DRIVER else SCRIPTS[name].operations
+
+
+@dataclass
+class Workload:
+    """The load tester lies beside the program."""
+
+    binary: str
+    folder: Path
+    port: int
+
+    def make_certificates(self) -> list[str]:
+        """Returns the flags with which a node serves the driver."""
+        place, node = f"--certs-dir={self.folder / 'certs'}", "--node-id=bench"
+        for request in (["init"], ["node", node, "--host=127.0.0.1"], ["client", "--name=bench"]):
+            run(self.binary, "cert", *request, place)
+        return [place, node]
+
+    def sql(self, *statements: str) -> None:
+        run("psql", "-X", "-v", "ON_ERROR_STOP=1", conninfo(self.port), *(f"--command={it}" for it in statements))
+
+    def load(self) -> None:
+        run("pgbench", "-i", "-q", conninfo(self.port))
+        self.sql(*SCHEMA)
+
+    def fill_cache(self) -> None:
+        run("pgbench", "-n", "-M", "prepared", "-c", 8, "-t", 10, "-Dn=0", "-f-", conninfo(self.port), text=WARM_UP)
+
+    def run(self, name: str, runs: int, seed: int) -> None:
+        if name in DRIVER:
+            url = f"distdb://127.0.0.1:{self.port + 2}?certs={self.folder / 'certs'}&name=bench"
+            flags = [f"--clients={IN_FLIGHT}", f"--operations={runs * IN_FLIGHT}", f"--seed={seed}"]
+            run(Path(self.binary).with_name("loadtest"), DRIVER[name], url, *flags, "--rows=1000", "--no-verify")
+        else:
+            script = SCRIPTS[name]
+            flags = [f"--protocol={script.protocol}", f"--random-seed={seed}"]
+            run("pgbench", "-n", "-s", 1, "-t", runs, *flags, "-f-", conninfo(self.port), text=script.text)

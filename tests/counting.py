@@ -1,0 +1,50 @@
+#!/usr/bin/env python3
+"""Tests how benches/instructions.py reads a profile, and that its comparison can fail."""
+
+import sys
+import unittest
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
+from callgrind import ALLOCATES, Profile
+from instructions import regressions
+
+DUMP = """ob=distdb
+fn=distdb::kv::get
+0x1000 300
+cfn=mi_malloc_aligned
+calls=4 0x2000
+0x1004 200
+fn=distdb::kv::get'2
+0x1000 50
+fn=mi_malloc_aligned
+0x2000 200
+"""
+
+
+def compared(instructions, allocations, name="read", kinds=("instructions", "allocations")):
+    counted = {name: {"instructions": instructions, "allocations": allocations}}
+    return list(regressions(counted, {"read": {"instructions": 10_000, "allocations": 2}}, kinds))
+
+
+class Counting(unittest.TestCase):
+    def test_a_callee_is_counted_once(self):
+        profile = Profile.parse(DUMP.splitlines())
+        self.assertEqual(profile.by_layer(), {"kv": 350, "allocator": 200})
+        self.assertEqual(profile.calls_of(ALLOCATES), 4)
+        self.assertEqual(next(profile.call_graph(2)), "275 (own 175) kv::get")
+
+    def test_five_percent_more_instructions_fail(self):
+        self.assertEqual(compared(10_499, 2), [])
+        self.assertEqual(compared(10_500, 2), ["read: 10500 instructions, but 10000 are recorded"])
+
+    def test_one_more_allocation_fails(self):
+        self.assertEqual(compared(50_000, 2.3, kinds=["allocations"]), [])
+        self.assertEqual(compared(50_000, 3, kinds=["allocations"]), ["read: 3 allocations, but 2 are recorded"])
+
+    def test_an_operation_without_a_record_fails(self):
+        self.assertEqual(compared(1, 0, "new", ["allocations"]), ["new: no allocations are recorded"])
+
+
+if __name__ == "__main__":
+    unittest.main()
