@@ -79,7 +79,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["parse"],
             &["expr", "plan"],
             &["execute", "optimize", "point", "spans", "routing"],
-            &["statement", "define", "utility", "copy"],
+            &["statement", "program", "define", "utility", "copy"],
             &["builtin"],
             &["resolve"],
             &["bind", "keys"],

@@ -223,6 +223,12 @@ impl Keyspace {
         self.owned.iter().map(|(tablet, positions)| (*tablet, positions))
     }
 
+    /// The tablet that has all partitions, if one does.
+    #[inline]
+    pub fn only_tablet(&self) -> Option<TabletId> {
+        (self.owned.len() == 1).then(|| self.partitions[0].tablet)
+    }
+
     /// The positions that a tablet has.
     pub fn owned_by(&self, tablet: TabletId) -> Intervals {
         self.owned.get(&tablet).cloned().unwrap_or_default()

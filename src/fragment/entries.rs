@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Makes the user keys of rows, one at a time in the same memory.
-pub(super) struct RowKeys {
+pub(crate) struct RowKeys {
     index: IndexId,
     columns: Vec<KeyColumn>,
     key: Vec<u8>,

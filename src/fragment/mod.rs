@@ -4,7 +4,6 @@
 //! and in a task of the owning core otherwise, at most a window of batches ahead. Dropping the stream stops the driver.
 
 mod brought;
-mod covered;
 mod driver;
 pub(crate) mod entries;
 pub(crate) mod exchange;
@@ -18,9 +17,11 @@ mod output;
 mod owner;
 mod position;
 mod producer;
+pub(crate) mod range;
 mod ranges;
 mod reread;
 mod row;
+mod row_change;
 mod runner;
 mod scans;
 pub mod scratch;

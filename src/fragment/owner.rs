@@ -1,6 +1,6 @@
 //! The state that all fragments of a core share.
 
-use super::{exchange::Exchanges, producer::Producers, scratch::Scratch, stream::Stream};
+use super::{exchange::Exchanges, producer::Producers, row_change::KnownChanges, scratch::Scratch, stream::Stream};
 use crate::{
     base::{
         batch::Batch,
@@ -40,6 +40,7 @@ pub(super) struct Inner {
     pub next_serial: Cell<u64>,
     pub started: Cell<u64>,
     exchanges: Exchanges,
+    changes: KnownChanges,
 }
 
 /// A tablet, with the core's resources that a fragment on it needs.
@@ -68,14 +69,20 @@ impl Fragments {
     /// No fragments yet.
     pub fn new(router: Router, scratch: Scratch) -> Fragments {
         let streams = router.cores().map(|_| Slots::new(limits::FRAGMENTS_PER_PEER_MAX)).collect();
-        let (producers, next_serial, started, exchanges) = Default::default();
-        Fragments(Rc::new(Inner { router, scratch, streams, producers, next_serial, started, exchanges }))
+        let (producers, next_serial, started, exchanges, changes) = Default::default();
+        Fragments(Rc::new(Inner { router, scratch, streams, producers, next_serial, started, exchanges, changes }))
     }
 
     /// Starts a fragment call at a tablet that is led here.
     pub fn handle(&self, tablet: Tablet, call: FragmentCall) -> Handling<Response> {
         let tablet = TabletContext { fragments: self.clone(), tablet };
         match call {
+            FragmentCall::ChangeByProgram(call) => {
+                self.0.changes.change(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
+            }
+            FragmentCall::CommitByProgram(call) => {
+                self.0.changes.commit(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
+            }
             FragmentCall::ValidateReads(call) => {
                 let validating = async move {
                     tablet.read_barrier().await?;
@@ -94,6 +101,9 @@ impl Fragments {
             }
             FragmentCall::ReadShort(call) => Handling::pending(super::short::read(tablet, call), |rows| {
                 Response::Fragment(FragmentReply::ReadShort(rows))
+            }),
+            FragmentCall::ReadRange(call) => Handling::pending(super::range::serve(tablet, call), |entries| {
+                Response::Fragment(FragmentReply::ReadRange(entries))
             }),
             FragmentCall::ScanFirst(call) => Handling::pending(super::first::scan(tablet, call), |rows| {
                 Response::Fragment(FragmentReply::ScanFirst(rows))

@@ -63,6 +63,8 @@ pub(super) struct Position {
     begun: Option<usize>,
     /// The rest of a range is skipped once so many of its entries are counted.
     pub range_entries_max: Option<usize>,
+    /// It fails rather than read a block from the disk.
+    pub is_cached_only: bool,
 }
 
 #[derive(Default)]
@@ -123,6 +125,9 @@ impl Position {
         loop {
             let scan = match (step, lane.scan.as_mut()) {
                 (Some(Step::Entry), _) => return Ok(()),
+                (Some(Step::Load), _) if self.is_cached_only => {
+                    return Err(Error::internal("a block is not in memory"));
+                }
                 (Some(Step::Load), Some(scan)) => {
                     let tablet = &parts[lane.part].tablet;
                     if self.permit.is_none() {

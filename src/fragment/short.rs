@@ -29,8 +29,8 @@ use crate::{
 use std::time::Duration;
 
 /// It gives up after reading so many stored rows, or after so long, not counting the read barriers.
-const ROWS_READ_MAX: usize = 2 * BATCH_ROWS;
-const TIME_MAX: Duration = Duration::from_millis(250);
+pub(super) const ROWS_READ_MAX: usize = 2 * BATCH_ROWS;
+pub(super) const TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Handles [`ReadShort`].
 pub(super) async fn read(tablet: TabletContext, call: ReadShort) -> Result<Option<Vec<Batch>>> {

@@ -5,7 +5,6 @@
 //! from another one that a global index points to.
 
 use super::{
-    covered::Covered,
     entries::RowKeys,
     gauge::{Gauge, LATE_ROWS_MIN},
     late::Late,
@@ -34,6 +33,7 @@ use crate::{
     sql::{
         expr::{Context, Expr, constant},
         plan,
+        program::read::covered::Covered,
         record::RecordReader,
     },
     txn::{Look, ReadView, Scan, Snapshot},

@@ -11,12 +11,12 @@
 pub use crate::tablet::{
     calls::{CommitResult, KeyValue, Lookup, Version},
     multi::calls::{
-        CatchUp, Digest, FetchUpdates, MergeRecords, MultiReply, MultiRequest, Mutate, PushOperations, ReadRecords,
-        Repair, ScanRecords, SetFence,
+        CatchUp, Digest, FetchUpdates, MergeRecords, MultiReply, MultiRequest, Mutate, PushBatch, PushOperations,
+        ReadRecords, Repair, ScanRecords, SetFence,
     },
 };
 
-use super::codec::calls::encode_calls;
+use super::codec::encode_calls;
 use crate::{
     base::{
         batch::Batch,
@@ -39,7 +39,9 @@ use crate::{
     rpc::{
         FragmentRequest, Reread, Status, Summary,
         activity::{ActivityReport, ActivityRequest},
+        row_change::{RowStep, RowWriter, StepOutcome},
     },
+    sql::program::change::Applied,
     tablet::{
         backup::HoldReport,
         call::define_calls,
@@ -54,6 +56,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 /// Declares a family with its encoding.
@@ -106,6 +109,17 @@ family! {
         follower: Option<FollowerTerm>,
         is_latest: bool,
     } -> (Box<Summary>, Option<Batch>), once;
+    /// Locks a row and runs a write program on it, and registers the transaction with the tablet. This call and the next need the
+    /// feature `row_programs`.
+    84 ChangeByProgram { step: RowStep, writer: Box<RowWriter> } -> StepOutcome, once;
+    /// Runs a write program on the latest version of a row, and commits later than the caller's `clock`. Replies with the tablet's
+    /// clock too. `None` if nothing was done, because the change needs a transaction or a newer `catalog` version.
+    85 CommitByProgram {
+        step: RowStep,
+        clock: Timestamp,
+        catalog: u64,
+        lock_timeout: Option<Duration>,
+    } -> Option<(Applied, Timestamp)>, once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
@@ -121,6 +135,20 @@ family! {
         end: Option<Vec<u8>>,
         limit: u32,
     } -> Option<(Vec<Version>, bool)>, idempotent;
+    /// [`ScanFirst`] for a row program, in either direction. With `wants_rows` each entry of a local index has its row as its value.
+    /// The reply has all entries up to the limit (`fragment/range.rs`), or is `None`. Needs the feature `row_programs`.
+    80 ReadRange {
+        view: ReadView,
+        storage: StorageId,
+        index: IndexId,
+        parts: Vec<(TabletId, Intervals)>,
+        followers: Vec<(TabletId, FollowerTerm)>,
+        start: Vec<u8>,
+        end: Option<Vec<u8>>,
+        limit: u32,
+        reverse: bool,
+        wants_rows: bool,
+    } -> Option<Vec<u8>>, idempotent;
 }
 
 // The calls that the control plane executes at a tablet's leader. Unless stated otherwise, that is the system tablet.

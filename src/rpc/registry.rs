@@ -96,10 +96,15 @@ impl Registry {
                     let tablets = call.others.iter().map(|part| part.0).chain([tablet]);
                     self.mark_view(&mut call.request.view, tablets, may_expect);
                 }
+                FragmentCall::ReadRange(call) => {
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                }
                 FragmentCall::ScanFirst(call) => {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
                 }
-                FragmentCall::ValidateReads(_)
+                FragmentCall::ChangeByProgram(call) => mark_read(&mut call.writer.view),
+                FragmentCall::CommitByProgram(_)
+                | FragmentCall::ValidateReads(_)
                 | FragmentCall::ValidateCommit(_)
                 | FragmentCall::ValidateFirstRows(_) => {}
             },

@@ -93,8 +93,13 @@ impl Request {
             Request::Fragment(FragmentCall::ValidateFirstRows(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
             Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.time(),
+            Request::Fragment(FragmentCall::ChangeByProgram(call)) => {
+                call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
+            }
+            Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
             Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
+            Request::Fragment(FragmentCall::ReadRange(call)) => call.view.snapshot,
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
         }
     }
@@ -117,6 +122,7 @@ impl Request {
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Control(ControlRequest::FenceTablets(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
+            Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
             _ => self.row_change().map(|modify| modify.transaction),
         }
     }
@@ -127,6 +133,7 @@ impl Request {
             Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
+            Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
             _ => self.row_change().map(|modify| modify.transaction),
         }
     }
@@ -147,6 +154,7 @@ impl Request {
             Request::Control(
                 ControlRequest::DrainWriters(_) | ControlRequest::FenceTablets(_) | ControlRequest::AwaitWriters(_),
             ) => None,
+            Request::Fragment(FragmentCall::ChangeByProgram(call)) => call.writer.lock_timeout,
             _ => self.row_change().map_or(Some(Duration::ZERO), |modify| modify.patience),
         };
         timeout.unwrap_or(Duration::MAX)

@@ -35,6 +35,8 @@ pub struct Options<'a> {
     pub node_names: BTreeMap<NodeId, String>,
     /// And how long it took.
     pub timing: bool,
+    /// The name of the row program that runs in place of the operators.
+    pub program: Option<&'static str>,
     /// Figures of the whole run, as label and value.
     pub summary: Vec<(&'static str, f64)>,
 }
@@ -64,6 +66,7 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
         let plans = shown::subplan(number, subplan, options);
         lines.extend(plans.iter().flat_map(|shown| render::lines(shown, options.timing, 1)));
     }
+    lines.extend(options.program.map(|name| format!("Row Program: {name}")));
     lines.extend(options.summary.iter().map(|(label, value)| match label.ends_with("Time") {
         true => format!("{label}: {value:.3} ms"),
         false => format!("{label}: {value}"),

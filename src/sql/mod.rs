@@ -27,6 +27,7 @@ pub mod plan;
 pub mod point;
 mod prelude;
 mod prepare;
+pub mod program;
 pub mod record;
 pub(crate) mod resolve;
 pub(crate) mod routines;

@@ -17,10 +17,12 @@ use super::{
         write::WritePlan,
     },
     prelude,
+    program::Program,
     utility::{Copy, CopySource, Utility},
 };
 use crate::{
     base::types::DataType,
+    catalog::Catalog,
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -51,7 +53,9 @@ pub fn prepare_with_own_rows(
             all if all == dependencies.len() && !reads_sizes && !matches!(bound, Bound::Write(_)) => MultiUse::Only,
             _ => MultiUse::Mixed,
         };
-        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads };
+        let (catalog, has_programs) = (bind.catalog, (bind.settings)("distdb.row_programs").as_deref() != Some("off"));
+        let whole =
+            Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
         whole.statement(bound, known)
     })
 }
@@ -67,7 +71,7 @@ fn touches_rows(bound: &Bound) -> bool {
 
 /// What belongs to the statement and all statements inside it.
 #[derive(Clone)]
-struct Whole {
+struct Whole<'a> {
     parameters: Vec<DataType>,
     subplans: Arc<[Subplan]>,
     dependencies: Vec<(crate::base::ids::TableId, u32)>,
@@ -76,14 +80,43 @@ struct Whole {
     needs: Vec<Need>,
     /// By subplan, the subplans that it names.
     reads: Vec<Vec<usize>>,
+    catalog: &'a Catalog,
+    /// The setting `distdb.row_programs`.
+    has_programs: bool,
 }
 
-impl Whole {
+impl Whole<'_> {
     fn statement(mut self, mut bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let fields = bound.take_fields();
         let (body, estimate) = self.body(bound, known)?;
-        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads: _ } = self;
-        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate, needs })
+        let Whole {
+            parameters,
+            subplans,
+            dependencies,
+            reads_sizes,
+            multi_use,
+            needs,
+            reads: _,
+            catalog,
+            has_programs,
+        } = self;
+        let program = None;
+        let mut statement = Statement {
+            body,
+            parameters,
+            fields,
+            dependencies,
+            reads_sizes,
+            multi_use,
+            subplans,
+            estimate,
+            needs,
+            program,
+        };
+        if has_programs || matches!(statement.body, Body::PointRead(_)) {
+            statement.program = Program::of(&statement, catalog);
+        }
+        Ok(statement)
     }
 
     fn write(&mut self, mut write: BoundWrite, known: &dyn Statistics) -> (Body, Estimate) {
@@ -106,7 +139,8 @@ impl Whole {
         let body = match bound {
             Bound::Query(query) => {
                 let plan = optimize::logical(query.plan, known);
-                match point_read(&plan, known)? {
+                // A quorum read of a multi-leader row differs from a scan in more than speed.
+                match point_read(&plan, known)?.filter(|read| self.has_programs || read.table.is_multi()) {
                     Some(read) => {
                         expected = Estimate::leaf(1.0, optimize::POINT_COST);
                         Body::PointRead(read)

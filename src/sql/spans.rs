@@ -24,15 +24,43 @@ use std::ops::Bound;
 pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// The first byte of an encoded value that is not NULL; `key::encode_value` writes it.
-const PRESENT: u8 = 0x01;
+pub const PRESENT: u8 = 0x01;
 /// About what a range of short keys takes.
 const RANGE_BYTES: usize = 128;
 
 /// A column of the index that is scanned.
+#[derive(Clone, Debug)]
 pub struct KeyColumn {
     pub data_type: DataType,
     pub descending: bool,
     nulls_first: bool,
+}
+
+impl KeyColumn {
+    /// Appends a value to a key; false if no key equals it.
+    #[inline]
+    pub fn push(&self, value: &Value, encoded: &mut Vec<u8>) -> bool {
+        let is_possible = self.outside(value).is_none();
+        if is_possible {
+            key::encode_value(value, self.data_type, self.descending, self.nulls_first, encoded);
+        }
+        is_possible
+    }
+
+    /// Where a value lies that no value of the column equals.
+    #[inline]
+    fn outside(&self, value: &Value) -> Option<Encoded> {
+        if value.is_null() {
+            return Some(Encoded::Null);
+        }
+        let number = value.as_integer()?;
+        let fits = match self.data_type.kind {
+            TypeKind::Int2 => i16::try_from(number).is_ok(),
+            TypeKind::Int4 => i32::try_from(number).is_ok(),
+            _ => true,
+        };
+        (!fits).then_some(if number > 0 { Encoded::AboveAll } else { Encoded::BelowAll })
+    }
 }
 
 /// The encoded values that a key begins with, and what is known of the column behind them.
@@ -205,31 +233,12 @@ fn encode(expression: &Expr, column: &KeyColumn, context: &Context) -> Result<En
 
 fn encode_value(value: &Value, column: &KeyColumn) -> Encoded {
     fiber::charge(50);
-    if value.is_null() {
-        return Encoded::Null;
-    }
-    if let Some(number) = value.as_integer() {
-        let (low, high) = match column.data_type.kind {
-            TypeKind::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
-            TypeKind::Int4 => (i64::from(i32::MIN), i64::from(i32::MAX)),
-            _ => (i64::MIN, i64::MAX),
-        };
-        if i128::from(number) > i128::from(high) {
-            return Encoded::AboveAll;
-        }
-        if i128::from(number) < i128::from(low) {
-            return Encoded::BelowAll;
-        }
+    if let Some(outside) = column.outside(value) {
+        return outside;
     }
     let mut bytes = Vec::new();
     key::encode_value(value, column.data_type, column.descending, column.nulls_first, &mut bytes);
     Encoded::Value(bytes)
-}
-
-/// Appends a value of a column of a primary key; false if no key has it.
-pub fn push_key_value(value: &Value, data_type: DataType, encoded: &mut Vec<u8>) -> bool {
-    let column = KeyColumn { data_type, descending: false, nulls_first: false };
-    encode_value(value, &column).value().map(|bytes| encoded.extend(bytes)).is_some()
 }
 
 /// The columns of an index of a table, as its keys are made.

@@ -26,6 +26,8 @@ pub struct Statement {
     pub estimate: Estimate,
     /// The privileges that it takes to run it.
     pub needs: Vec<crate::sql::actor::Need>,
+    /// What runs in place of the plan in `body` whenever it can.
+    pub program: Option<super::program::Program>,
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.
@@ -71,14 +73,6 @@ impl Body {
             Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
             Body::Write(write) => write.change.as_ref().map_or("SELECT", |change| change.source.command()),
             _ => "DELETE",
-        }
-    }
-
-    /// The command tag of such a statement.
-    pub fn tag(&self, rows: u64) -> String {
-        match self.command() {
-            "INSERT" => format!("INSERT 0 {rows}"),
-            command => format!("{command} {rows}"),
         }
     }
 }

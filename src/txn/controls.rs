@@ -51,7 +51,7 @@ pub enum Broken {
     IgnoresPeers,
     /// A query by keys combines rows that have changed after its snapshot.
     IgnoresNewerRows,
-    /// A pipeline uses all rows that it has read ahead.
+    /// A pipeline uses all rows that it has read ahead, and reads them without its own writes.
     IgnoresPipelineOrder,
     /// A follower serves a read before it has applied the closed timestamp.
     IgnoresFollowerLag,
@@ -61,6 +61,8 @@ pub enum Broken {
     PurgesEarly,
     /// A multi-leader replica now and then applies a mutation twice.
     AppliesTwice,
+    /// A multi-leader replica merges a record that it has rebuilt from a delta without comparing its digest.
+    TrustsDeltas,
     /// A node removes a replica that was replaced while it was away, with the writes that only this replica has.
     DiscardsEvictedReplicas,
     /// A schema change does not record the storages that it retires, so late writes to them are not listed.
@@ -71,6 +73,12 @@ pub enum Broken {
     IgnoresFootprints,
     /// Every schema change draws its ids from the first slot, whichever it has locked.
     SharesIdSlot,
+    /// A scan does not wait for the prepared transactions that have keys in its range.
+    ScansPastPrepared,
+    /// An autocommit change reads the row in the tree although a commit of it is pending.
+    IgnoresPendingVersion,
+    /// An autocommit change that writes nothing replies before the version that it has read is durable.
+    RepliesBeforeDurable,
 }
 
 impl Broken {

@@ -93,6 +93,14 @@ fn check_pipelines(node: &Node) {
     let end = [statement("UPDATE t SET v = 7 WHERE k = 200"), statement("COMMIT"), sync()];
     assert_eq!(ask(&end, 1), "(UPDATE 1) 40001");
 
+    // Under READ COMMITTED each pipeline sees what was committed before it, and the transaction's own writes.
+    let begin = statement("BEGIN ISOLATION LEVEL READ COMMITTED");
+    assert_eq!(ask(&[begin, reads("1 4 5"), sync()], 1), "(BEGIN) 100 25 20");
+    other.batch_execute("UPDATE t SET v = 2 WHERE k = 4").unwrap();
+    let delete = statement("DELETE FROM t WHERE k = 5");
+    let mixed = [reads("1 4 5"), delete, reads("4 5 1"), statement("ROLLBACK"), reads("5"), sync()];
+    assert_eq!(ask(&mixed, 1), "100 50 20 (DELETE 1) 50 (SELECT 0) 100 (ROLLBACK) 20");
+
     other.batch_execute("TRUNCATE t; INSERT INTO t VALUES (1, 2)").unwrap();
     assert_eq!(ask(&[reads("1 2 1"), sync()], 1), "50 (SELECT 0) 50");
 }

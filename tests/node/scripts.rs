@@ -75,13 +75,14 @@ fn files() -> Vec<PathBuf> {
 }
 
 /// The first failure of each file. A file's connections go to the nodes in turn.
-fn failures(nodes: &[Node], files: &[PathBuf]) -> Vec<String> {
+fn failures(nodes: &[Node], files: &[PathBuf], programs: &str) -> Vec<String> {
     let run = |(number, file): (usize, &PathBuf)| {
         nodes[0].connect().batch_execute(&format!("CREATE DATABASE script_{number}")).unwrap();
         let mut ports = nodes.iter().map(|node| node.pg_port).cycle().skip(number);
         let connect = || {
             let settings =
                 format!("host=127.0.0.1 port={} user=postgres dbname=script_{number}", ports.next().unwrap());
+            let settings = format!("{settings} options='-c distdb.row_programs={programs}'");
             std::future::ready(Client::connect(&settings, NoTls).map(Connection).map_err(Failure))
         };
         Runner::new(connect).run_file(file).err().map(|error| error.display(false).to_string())
@@ -92,7 +93,14 @@ fn failures(nodes: &[Node], files: &[PathBuf]) -> Vec<String> {
 #[test]
 fn on_one_node() {
     let folder = Folder::new();
-    let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files());
+    let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files(), "on");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn on_one_node_without_row_programs() {
+    let folder = Folder::new();
+    let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files(), "off");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
@@ -101,7 +109,7 @@ fn on_a_cluster() {
     let plan = Plan { flags: &["--memory", "512MiB"], ..Plan::new() };
     let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
     let nodes: Vec<Node> = starting.into_iter().map(|node| node.join().unwrap()).collect();
-    let failures = failures(&nodes, &files());
+    let failures = failures(&nodes, &files(), "on");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
@@ -116,5 +124,5 @@ fn a_wrong_value_count_or_sqlstate_fails_its_file() {
         file
     };
     let files: Vec<PathBuf> = wrong.iter().enumerate().map(write).collect();
-    assert_eq!(failures(&[folder.start()], &files).len(), wrong.len());
+    assert_eq!(failures(&[folder.start()], &files, "on").len(), wrong.len());
 }

@@ -45,12 +45,15 @@ def main() -> int:
     parser.add_argument('--skip', metavar='REGEX', help='generate no writes or reads of a script that match, to look past a known fault')
     parser.add_argument('--shrink', type=float, default=60, metavar='SECONDS',
                         help='how long to shrink each script that fails (default 60)')
+    parser.add_argument('--row-programs', choices=['on', 'off'], default='on', help='the value of distdb.row_programs (default on)')
     arguments = parser.parse_args()
     try:
         files = [(str(path), parse(path.read_text().splitlines())) for path in arguments.replay or []]
     except (OSError, ValueError) as error:
         parser.error(str(error))
     distdb, postgres = create_database(arguments.distdb), create_database(arguments.postgres)
+    with psycopg.connect(distdb[0], autocommit=True) as server:
+        server.execute(f'ALTER DATABASE differential SET distdb.row_programs = {arguments.row_programs}'.encode())
     if arguments.privileges:
         passed, failed = check_privileges(distdb[0], postgres[0])
     elif arguments.writes is None and not files:

@@ -26,7 +26,7 @@ use crate::{
             Execution,
             gather::Query,
             kept::Kept,
-            point::point_read,
+            read::point_read,
             subplans::statement_context,
             write::{end_load, fail_load, layout, loader_for, send_packs},
         },
@@ -170,7 +170,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
                     Ok(stream)
                 }
                 sql::plan::Body::PointRead(read) => {
-                    let batch = point_read(execution, read, &context).await?;
+                    let batch = point_read(execution, statement, &context).await?;
                     let types = read.types.clone();
                     let rows = (0..batch.rows).map(|row| literals(&batch, row, &types)).collect();
                     let node = Node::Values { rows, types };

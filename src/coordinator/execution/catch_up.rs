@@ -11,9 +11,9 @@
 
 use super::{
     Execution,
-    keyed::reads_raft_only,
     plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
     point::{locate, only_row},
+    read::reads_raft_only,
 };
 use crate::{
     base::{fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
@@ -25,6 +25,7 @@ use crate::{
     sql::{
         access::Need,
         plan::{Body, Gather, Insert, MultiUse, Node, Statement, Targets, table_of},
+        program::Program,
         utility::Utility,
     },
     txn::{Broken, ReadView, stale_snapshot},
@@ -85,11 +86,10 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     let needs_none = match &statement.body {
         _ if statement.multi_use == MultiUse::Only => true,
         _ if !statement.subplans.is_empty() => false,
-        _ if !has_snapshot && is_left_to_leader(execution, statement) => {
-            // Rows that a pipeline has read ahead belong to a snapshot.
-            execution.state.ahead.clear();
-            true
-        }
+        // The reads of a pipeline share the snapshot of the first.
+        _ if !has_snapshot && !execution.state.ahead.has_expected() && is_left_to_leader(execution, statement) => true,
+        // It changes what its tablet has now, or else calls `catch_up_late`.
+        _ if matches!(statement.program, Some(Program::Change(_))) => execution.is_autocommit(),
         // It reads what its tablet has now.
         Body::PointRead(_) => execution.connection.transaction.is_none(),
         // It reads nothing; but statements after it would, at its snapshot.
@@ -112,7 +112,39 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     if has_snapshot {
         return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
     }
+    Box::pin(advance_clock(execution, statement, values)).await
+}
+
+/// Whether a change was expected to commit in one call, and so has not brought the clock up to date.
+pub fn has_skipped_clock(execution: &Execution<'_>, statement: &Statement) -> bool {
+    execution.state.has_old_clock && execution.is_autocommit() && !matches!(statement.body, Body::Insert(_))
+}
+
+/// Precedes the snapshot of such a change, if it needs one after all. Fails if its plan turns out to be outdated.
+pub async fn catch_up_late(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     let core = execution.connection.core.clone();
+    let control = core.shard.control();
+    execution.connection.lags = false;
+    if control.clock_may_lag() && !control.is_clock_current() {
+        // The search for the statement's key makes a context of its own.
+        let context = execution.state.context.clone();
+        advance_clock(execution, statement, values).await?;
+        execution.state.context = context;
+    }
+    execution.state.has_old_clock = false;
+    let connection = &*execution.connection;
+    if control.has_missed_catalog() {
+        connection.refresh_catalog().await?;
+    }
+    let is_current = execution.state.planned_with == connection.committed_catalog_version()
+        || connection.has_same_tables(statement) && connection.authorize(statement).await.is_ok();
+    if is_current { Ok(()) } else { Err(stale_snapshot().with_stale_catalog()) }
+}
+
+/// Asks the system tablet for an epoch, or the statement's own tablets while that does not answer.
+async fn advance_clock(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
+    let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
+    let is_definition = matches!(statement.body, Body::Define(_));
     let by_system = async {
         let control = core.shard.control();
         // A schema change cannot do without the system tablet, and would look for its leader twice more.
@@ -133,7 +165,7 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
             Err(_) => future::pending().await,
         }
     };
-    execution.connection.lags = cancel.race(Box::pin(future::or(by_system, by_tablets))).await?;
+    execution.connection.lags = cancel.race(future::or(by_system, by_tablets)).await?;
     Ok(())
 }
 
@@ -288,8 +320,11 @@ fn reads_nothing(insert: &Insert) -> bool {
 pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Arc<Statement>> {
     loop {
         // Before the plan: what comes between this and a snapshot that the statement draws is too new for it.
-        execution.state.made = execution.connection.made_by_now();
         execution.state.planned_with = execution.connection.committed_catalog_version();
+        // All cores count their shares of a catalog in one place.
+        if !execution.state.made.is_of(execution.state.planned_with) {
+            execution.state.made = execution.connection.made_by_now();
+        }
         let statement = plan.statement(execution.connection).await?;
         if !matches!(statement.body, Body::Utility(_)) || !statement.needs.is_empty() {
             // After a conflict the transaction's catalog stays behind, and may lack a REVOKE.
@@ -324,10 +359,9 @@ fn may_show_settings(body: &Body) -> bool {
 /// The name of a relation of the statement that cannot be read at the transaction's snapshot.
 fn too_new(connection: &Connection, statement: &Statement) -> Option<String> {
     let open = connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some())?;
-    let now = connection.made_by_now();
     // Who changes a table looks at what there is now.
-    if open.made == now || matches!(statement.body, Body::Define(_)) {
+    if open.made.is_of(connection.committed_catalog_version()) || matches!(statement.body, Body::Define(_)) {
         return None;
     }
-    open.made.outdated_relation(&now, &connection.catalog(), statement)
+    open.made.outdated_relation(&connection.made_by_now(), &connection.catalog(), statement)
 }

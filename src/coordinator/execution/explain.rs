@@ -1,6 +1,6 @@
 //! EXPLAIN: shows a plan; with ANALYZE the statement is run first, and what its operators did is shown beside.
 
-use super::{Execution, gather::Query, kept::Kept, point::point_read, subplans::statement_context};
+use super::{Execution, gather::Query, kept::Kept, read::point_read, subplans::statement_context};
 use crate::{
     base::value::Value,
     error::{Error, Result},
@@ -8,7 +8,8 @@ use crate::{
         self,
         execute::{Clock, Measured, Measurements, SubplanMeasurements},
         expr::Context,
-        plan::{Body, Explain, ExplainFormat},
+        plan::{Body, Explain, ExplainFormat, Statement},
+        program::Program,
     },
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
@@ -39,6 +40,8 @@ pub async fn run_explain(
     let shape = explain.shape;
     let (costs, verbose, timing) = (shape.costs, shape.verbose, shape.timing);
     let mut options = sql::explain::Options { costs, verbose, timing, ..sql::explain::Options::default() };
+    // ANALYZE runs the operators, to measure them. COSTS OFF hides the line, as it hides JIT in PostgreSQL.
+    options.program = explain.statement.program.as_ref().filter(|_| costs && !shape.analyze).map(Program::name);
     let measured = if shape.analyze {
         let (rows, took, watch) = run_to_the_end(execution, explain, values, change).await?;
         let topology = execution.connection.core.shard.control().topology();
@@ -75,7 +78,7 @@ async fn run_to_the_end(
     let watch = Watch { clock, measured: Measurements::default(), subplans: SubplanMeasurements::new(), query: None };
     execution.state.watch = Some(Box::new(watch));
     let rows = match statement_context(execution, &explain.statement, values).await {
-        Ok(context) => count_rows(execution, &explain.statement.body, &context, change).await,
+        Ok(context) => count_rows(execution, &explain.statement, &context, change).await,
         Err(error) => Err(error),
     };
     let (watch, took) =
@@ -95,10 +98,11 @@ async fn run_to_the_end(
 
 async fn count_rows(
     execution: &mut Execution<'_>,
-    body: &Body,
+    statement: &Statement,
     context: &Arc<Context>,
     change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
 ) -> Result<u64> {
+    let body = &statement.body;
     Ok(match body {
         Body::Query(node) => {
             let (mut query, mut rows) = (execution.main_query(node, context)?, 0);
@@ -108,7 +112,7 @@ async fn count_rows(
             execution.end_main_query(query);
             rows
         }
-        Body::PointRead(read) => point_read(execution, read, context).await?.rows as u64,
+        Body::PointRead(_) => point_read(execution, statement, context).await?.rows as u64,
         _ if body.is_change() => {
             execution.connection.check_writable(body.command())?;
             change(execution, body, context).await?.0

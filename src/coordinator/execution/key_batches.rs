@@ -2,7 +2,6 @@
 
 use crate::{
     base::ids::TabletId,
-    catalog::{Catalog, Table},
     env::signal::Signal,
     error::{Error, Result},
     kv::{
@@ -29,8 +28,7 @@ impl KeyBatches {
     }
 
     /// The value of a row. Fails if it has to be read by itself.
-    pub async fn read(&self, catalog: &Catalog, table: &Table, key: (TabletId, Vec<u8>)) -> Result<Option<Vec<u8>>> {
-        self.kv.ops().record(catalog, table, &key.1);
+    pub async fn read(&self, key: (TabletId, Vec<u8>)) -> Result<Option<Vec<u8>>> {
         let place = self.keys.borrow().len();
         self.keys.borrow_mut().push(key);
         self.changed.set();
@@ -56,10 +54,5 @@ impl KeyBatches {
             self.values.borrow_mut().extend(fetched);
             self.changed.set();
         }
-    }
-
-    /// All keys that were asked for.
-    pub fn into_keys(self) -> Vec<(TabletId, Vec<u8>)> {
-        self.keys.into_inner()
     }
 }

@@ -15,21 +15,18 @@ pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;
 pub(crate) mod key_batches;
-pub mod keyed;
-
 pub(crate) mod locking;
 pub mod multi;
 mod multi_views;
 pub mod nested;
 mod nested_retry;
 pub(crate) mod outcomes;
-pub(crate) mod page;
-pub(crate) mod page_plan;
 pub(crate) mod pinned;
 pub(crate) mod pipelined;
 pub mod plan;
 pub(crate) mod plan_size;
 pub mod point;
+pub(crate) mod program;
 pub mod read;
 pub mod read_ahead;
 pub mod sample;
@@ -81,6 +78,8 @@ pub struct StatementState {
     pub planned_with: u64,
     /// Holds the side effects of its expressions until they are applied.
     pub context: Option<Arc<Context>>,
+    /// That of an earlier statement, for the next one to fill again.
+    pub spare_context: Option<Arc<Context>>,
     /// While EXPLAIN ANALYZE runs it.
     pub watch: Option<Box<Watch>>,
     /// Its fragments run in the background class.
@@ -118,6 +117,23 @@ impl StatementState {
     /// The state of a session before its first statement.
     pub fn of_session(runtime: Rc<dyn host::Runtime>) -> StatementState {
         StatementState { runtime: Some(runtime), ..StatementState::default() }
+    }
+
+    /// Gives up the context of a statement that has ended. False if it has effects that must be applied first.
+    #[inline]
+    pub fn release_context(&mut self) -> bool {
+        if let Some(mut context) = self.context.take_if(|context| !context.has_effects())
+            && Arc::get_mut(&mut context).is_some_and(Context::clear)
+        {
+            self.spare_context = Some(context);
+        }
+        self.context.is_none()
+    }
+
+    /// See [`host::Runtime::has_cursors`].
+    #[inline]
+    pub fn has_cursors(&self) -> bool {
+        self.runtime.as_ref().is_some_and(|runtime| runtime.has_cursors())
     }
 
     /// See [`host::Runtime::take_cursors`].
@@ -168,22 +184,20 @@ impl Execution<'_> {
         let now = env.wall_micros();
         // Every statement has its own seed; what makes it unpredictable was drawn when the session began.
         self.connection.seed = self.connection.seed.wrapping_add(SEED_STEP);
-        let memory = self.connection.settings.memory();
+        let (memory, facts) = (self.connection.settings.memory(), self.connection.facts());
+        let spare = self.state.spare_context.take().filter(|spare| Arc::ptr_eq(&spare.session, &facts));
+        let mut context = spare.unwrap_or_else(|| Arc::new(Context::of(facts)));
         let transaction = self.connection.transaction.as_ref();
         self.state.visibility.start(transaction.map_or(0, |transaction| transaction.kv.statement()));
-        let definition = self.connection.catalog_change();
-        let context = Arc::new(Context {
-            seed: self.connection.seed,
-            parameters,
-            transaction_micros: transaction.map_or(now, |transaction| transaction.started_micros),
-            statement_micros: self.state.outer_micros.unwrap_or(now),
-            clock_micros: now,
-            transaction_id: transaction.map_or(0, |transaction| transaction.kv.id().0),
-            work_memory_bytes: memory.work,
-            temporary_bytes_max: memory.temporary,
-            new_keyspaces: definition.map(|new| new.current.keyspaces_since(&new.base)).unwrap_or_default(),
-            ..Context::of(self.connection.facts())
-        });
+        let new = Arc::make_mut(&mut context);
+        (new.seed, new.parameters) = (self.connection.seed, parameters);
+        new.transaction_micros = transaction.map_or(now, |transaction| transaction.started_micros);
+        (new.statement_micros, new.clock_micros) = (self.state.outer_micros.unwrap_or(now), now);
+        new.transaction_id = transaction.map_or(0, |transaction| transaction.kv.id().0);
+        (new.work_memory_bytes, new.temporary_bytes_max) = (memory.work, memory.temporary);
+        if let Some(change) = self.connection.catalog_change() {
+            new.new_keyspaces = change.current.keyspaces_since(&change.base);
+        }
         self.state.context = Some(context.clone());
         context
     }

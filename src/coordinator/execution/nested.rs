@@ -13,7 +13,7 @@ use super::{
     locking::locks_on_fetch,
     nested_retry::NestedRetry,
     plan::CachedPlan,
-    read::{ReadRows, is_read, start_read},
+    read::{ReadRows, is_read, start_read, try_read},
     subplans::statement_context,
     visibility,
 };
@@ -344,15 +344,18 @@ async fn start(
     statement: &Statement,
     values: Vec<Value>,
 ) -> Result<(u64, Kept, Option<Box<Query>>)> {
+    if let Some(batch) = try_read(execution, statement, &values) {
+        return Ok((batch.rows as u64, if batch.rows > 0 { Kept::of(batch) } else { Kept::default() }, None));
+    }
     let context = statement_context(execution, statement, values).await?;
     let (rows, ready) = if is_read(statement) {
-        match start_read(execution, statement, context, None).await? {
+        match start_read(execution, statement, context).await? {
             ReadRows::Streamed(query) => return Ok((0, Kept::default(), Some(query))),
             ReadRows::Complete(batch) => batch.map(|batch| (batch.rows as u64, Kept::of(batch))).unwrap_or_default(),
         }
     } else {
         execution.connection.check_writable(statement.body.command())?;
-        runtime(execution)?.change(execution, &statement.body, &context).await?
+        runtime(execution)?.change(execution, statement, &context).await?
     };
     execution.apply_effects().await?;
     Ok((rows, ready, None))

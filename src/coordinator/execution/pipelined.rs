@@ -15,23 +15,28 @@ use super::{
     catch_up::{current_plan, visible_plan},
     gather::{Place, Query},
     key_batches::KeyBatches,
-    keyed::{self, NODES_MAX, is_plain},
     plan::CachedPlan,
-    point::locate,
-    read_ahead::{is_possible, plain_read},
+    program::{self, Mode, Reads, Run},
+    read::{self, reads_raft_only},
+    read_ahead::is_possible,
     short::is_short,
 };
 use crate::{
-    base::{batch::Batch, join::join_all, row, time::Timestamp, value::Value},
+    base::{batch::Batch, ids::TabletId, join::join_all, time::Timestamp, value::Value},
     coordinator::state::{
         connection::{Connection, Preemptible},
         shared::Core,
     },
     error::{Error, Result},
+    rpc::Reread,
     sql::{
         execute::memory::Held,
-        expr::{Context, Expr, project_at_once},
-        plan::{Body, Bound, Node, PointRead, Statement, coordinated::Nesting, expressions::of_aggregate},
+        expr::{Context, Expr},
+        plan::{Body, Bound, Node, Statement, coordinated::Nesting, expressions::of_aggregate},
+        program::{
+            is_plain,
+            read::{NODES_MAX, plain_query},
+        },
     },
     tablet::reads::BatchView,
     txn::{Broken, ReadView},
@@ -65,7 +70,6 @@ pub struct QueriesAhead {
 /// A query with its parameters.
 pub struct ExpectedQuery {
     statement: Arc<Statement>,
-    is_keyed: bool,
     values: Vec<Value>,
 }
 
@@ -73,19 +77,21 @@ pub struct ExpectedQuery {
 struct Job {
     statement: Arc<Statement>,
     context: Arc<Context>,
-    /// Until it runs, unless it reads by keys.
+    /// Until it runs, unless it runs as a program.
     query: Option<Box<Query>>,
+    /// What the program has read.
+    reads: Vec<(TabletId, Reread)>,
     /// Once it has succeeded.
     rows: Option<Vec<Batch>>,
     held: Held,
 }
 
-/// Whether a statement is a plain point read, or a query without side effects of which every fragment is short.
+/// Whether a statement is a query without side effects that has a program, or of which every fragment is short.
 pub fn is_short_query(statement: &Statement) -> bool {
     let mut left = NODES_MAX;
-    plain_read(statement).is_some()
+    program::of(statement).is_some_and(|program| program.is_plain)
         || !statement.dependencies.is_empty()
-            && keyed::plain_query(statement).is_some_and(|node| is_short_plan(node, &mut left))
+            && plain_query(statement).is_some_and(|node| is_short_plan(node, &mut left))
 }
 
 fn is_short_plan(node: &Node, left: &mut usize) -> bool {
@@ -127,9 +133,8 @@ fn is_plain_join(keys: &[(Expr, Expr)], residual: Option<&Expr>) -> bool {
 impl ExpectedQuery {
     /// `None` unless the query can run ahead. So the session has the privileges for it.
     pub fn of(connection: &Connection, plan: &CachedPlan, values: Vec<Value>) -> Option<ExpectedQuery> {
-        let statement =
-            plan.cached(connection).filter(|it| plan.is_short() && keyed::reads_raft_only(connection, it))?;
-        Some(ExpectedQuery { statement, is_keyed: plan.is_keyed(), values })
+        let statement = plan.cached(connection).filter(|it| plan.is_short() && reads_raft_only(connection, it))?;
+        Some(ExpectedQuery { statement, values })
     }
 }
 
@@ -229,7 +234,7 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
     execution.state.context = None;
     let batch_view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.planned_with };
     let batches = KeyBatches::new(core.shard.kv().clone(), batch_view);
-    let running = or(run_all(&mut jobs, (&core, &batches, &fibers)), batches.serve());
+    let running = or(run_all(&mut jobs, (&core, &batches, view)), batches.serve());
     let limited = async {
         match execution.connection.time_left() {
             // The tablets of later statements must not use up the time of this one.
@@ -240,7 +245,8 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
     };
     execution.connection.cancel.race(limited).await?;
     if own_snapshot.is_none() {
-        batches.into_keys().into_iter().for_each(|(tablet, key)| execution.transaction().note_read(tablet, key));
+        let reads = execution.transaction().reads_mut();
+        jobs.iter_mut().flat_map(|job| job.reads.drain(..)).for_each(|(tablet, read)| reads.add(tablet, read));
     }
     let ignores_order = core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
     execution.state.ahead.queries.keep(jobs, own_snapshot.is_none().then_some(view.snapshot), ignores_order);
@@ -248,7 +254,7 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
 }
 
 /// What the jobs of a batch share.
-type Shared<'a> = (&'a Rc<Core>, &'a KeyBatches, &'a Preemptible);
+type Shared<'a> = (&'a Rc<Core>, &'a KeyBatches, ReadView);
 
 async fn run_all(jobs: &mut [Job], shared: Shared<'_>) {
     let Some((first, others)) = jobs.split_first_mut() else { return };
@@ -268,11 +274,12 @@ impl Job {
         view: ReadView,
         fibers: &Preemptible,
     ) -> Result<Job> {
-        let ExpectedQuery { statement, is_keyed, values } = query;
+        let ExpectedQuery { statement, values } = query;
+        let is_program = program::of(&statement).is_some_and(|program| read::may_run(execution, program));
         execution.connection.note_plan(&statement);
         let (context, connection) = (execution.context(values), &mut *execution.connection);
         let mut query = None;
-        if let (Body::Query(node), false) = (&statement.body, is_keyed) {
+        if let (Body::Query(node), false) = (&statement.body, is_program) {
             let catalog = &context.session.catalog;
             let new =
                 || Query::new(node, context.clone(), view, None, Place::of(connection, catalog), None).map(Box::new);
@@ -283,10 +290,10 @@ impl Job {
             }
         }
         let held = connection.core.shard.scratch().budget().hold_result(0);
-        Ok(Job { statement, context, query, rows: None, held })
+        Ok(Job { statement, context, query, reads: Vec::new(), rows: None, held })
     }
 
-    async fn run(&mut self, (core, batches, fibers): Shared<'_>) -> Result<()> {
+    async fn run(&mut self, (core, batches, view): Shared<'_>) -> Result<()> {
         let mut rows = Vec::new();
         let mut add = |batch: Batch| {
             self.held.change(self.held.bytes() + batch.bytes());
@@ -294,38 +301,27 @@ impl Job {
             let is_short = self.held.bytes() <= RESULT_BYTES_MAX;
             is_short.then_some(()).ok_or_else(|| Error::internal("a query has too many rows to run ahead"))
         };
-        match (self.query.take(), &self.statement.body) {
+        match (self.query.take(), program::of(&self.statement)) {
             (Some(mut query), _) => {
                 while let Some(batch) = Box::pin(query.next(core)).await? {
                     add(batch)?;
                 }
             }
-            (None, Body::PointRead(read)) => {
-                read_row(batches, fibers, read, &self.context).await?.map_or(Ok(()), add)?
+            (None, Some(program)) => {
+                let (shard, context, mode) = (&core.shard, &*self.context, Mode::Batches(batches));
+                let (catalog, parameters, reads) =
+                    (&*context.session.catalog, &context.parameters[..], Reads::default());
+                let mut run = Run { shard, catalog, parameters, context: Some(context), view, mode, reads };
+                let batch = run.rows(program).await.map_err(|_| Error::internal("a program has to run by itself"))?;
+                run.reads.rows().for_each(|(table, key)| shard.kv().ops().record(catalog, table, key));
+                run.reads.remember(Some(&self.context), |tablet, read| self.reads.push((tablet, read)));
+                if batch.rows > 0 {
+                    add(batch)?;
+                }
             }
-            (None, Body::Query(node)) => {
-                keyed::run_batched(batches, fibers, node, &self.context).await?.map_or(Ok(()), add)?
-            }
-            (None, _) => return Err(Error::internal("not a read")),
+            (None, None) => return Err(Error::internal("not a read")),
         }
         self.rows = Some(rows);
         Ok(())
-    }
-}
-
-async fn read_row(
-    batches: &KeyBatches,
-    fibers: &Preemptible,
-    read: &PointRead,
-    context: &Context,
-) -> Result<Option<Batch>> {
-    let catalog = &context.session.catalog;
-    let Some(key) = locate(&read.table, &read.key, catalog, context)? else { return Ok(None) };
-    let Some(stored) = batches.read(catalog, &read.table, key).await? else { return Ok(None) };
-    let mut batch = Batch { rows: 1, columns: read.empty_columns() };
-    row::decode_columns(&stored, &read.positions, &read.stored, &mut batch.columns)?;
-    match &read.project {
-        None => Ok(Some(batch)),
-        Some(list) => fibers.run_for(list, || project_at_once(list, &batch, context)).await.map(Some),
     }
 }

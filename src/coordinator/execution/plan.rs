@@ -3,7 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{keyed, multi, page_plan::PagePlan, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
+use super::{multi, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
 use crate::{
     base::{
         features::Feature,
@@ -13,7 +13,10 @@ use crate::{
         types::{DataType, TypeCatalog, TypeKind},
     },
     catalog::{Catalog, Index, Privileges, Table, TableStatistics},
-    coordinator::state::{connection::Connection, lifecycle::tables_needing, live::Live, visibility::Newer},
+    coordinator::state::{
+        connection::Connection, lifecycle::tables_needing, live::Live, plan_cache::SharedPlan,
+        settings::PlannerSettings, visibility::Newer,
+    },
     error::{Error, Result},
     sql::{
         self,
@@ -25,7 +28,7 @@ use crate::{
     },
 };
 use std::{
-    cell::{Cell, OnceCell, Ref, RefCell},
+    cell::{OnceCell, Ref, RefCell},
     rc::Rc,
     sync::Arc,
 };
@@ -35,7 +38,7 @@ pub const PLAN_TRIES_MAX: usize = 10;
 
 /// A parsed statement with its newest plan.
 pub struct CachedPlan {
-    parsed: Parsed,
+    parsed: Rc<Parsed>,
     /// As told to the client; a new plan must not change them.
     parameters: Vec<DataType>,
     /// The result columns that the client was told, which a new plan must not change. `None` if they may change.
@@ -49,7 +52,7 @@ pub struct CachedPlan {
 struct Plan {
     statement: Arc<Statement>,
     /// What it was planned for.
-    search_path: Rc<[String]>,
+    settings: Rc<PlannerSettings>,
     catalog: CatalogStamp,
     /// The version of the session's identity, if that may run it, and the owner of the SECURITY DEFINER function that runs.
     allowed_for: Option<(u64, Option<RoleId>)>,
@@ -57,12 +60,9 @@ struct Plan {
     newer: Newer,
     /// The tables that it updates or deletes from, and whether a cursor followed their rows.
     followed: Vec<(TableId, bool)>,
-    exchange_mode: ExchangeMode,
-    /// The version of the session's settings at which that mode was last seen.
-    settings_version: Cell<u64>,
-    is_keyed: OnceCell<bool>,
+    /// See [`sql::bind::BindState::is_private`].
+    is_private: bool,
     is_short: OnceCell<bool>,
-    page: OnceCell<Option<Rc<PagePlan>>>,
 }
 
 impl CachedPlan {
@@ -77,8 +77,7 @@ impl CachedPlan {
         let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(connection, oid)).collect();
         let style = if fixes_clock { connection.style() } else { connection.settings.style().clone() };
         let plan = Plan::new(connection, &parsed, &types, &style, fixes_clock).await?;
-        let parameters = plan.statement.parameters.clone();
-        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) })
+        Ok(CachedPlan::of(Rc::new(parsed), plan, style, fixes_clock))
     }
 
     /// Binds and plans a statement whose parameters have these types.
@@ -95,8 +94,26 @@ impl CachedPlan {
     ) -> Result<CachedPlan> {
         let types = Vec::from_iter(types.iter().copied().map(Some));
         let plan = Plan::new(connection, &parsed, &types, &style, fixes_clock).await?;
+        Ok(CachedPlan::of(Rc::new(parsed), plan, style, fixes_clock))
+    }
+
+    /// Takes over what the plan cache has for the session's key. `None` if a cursor of the session needs another plan.
+    pub fn from_shared(connection: &Connection, shared: &SharedPlan, fixes_clock: bool) -> Option<CachedPlan> {
+        let catalog = CatalogStamp::Committed(connection.shared_catalog_version()?);
+        let plan = Plan::of(connection, shared.statement.clone(), catalog, Newer::default());
+        let style = if fixes_clock { connection.style() } else { connection.settings.style().clone() };
+        plan.is_shareable().then(|| CachedPlan::of(shared.parsed.clone(), plan, style, fixes_clock))
+    }
+
+    /// The syntax tree and the newest plan, if other sessions with the same key may take them over.
+    pub fn to_share(&self) -> Option<(Rc<Parsed>, Arc<Statement>)> {
+        let plan = self.plan.borrow();
+        plan.is_shareable().then(|| (self.parsed.clone(), plan.statement.clone()))
+    }
+
+    fn of(parsed: Rc<Parsed>, plan: Plan, style: Style, fixes_clock: bool) -> CachedPlan {
         let parameters = plan.statement.parameters.clone();
-        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) })
+        CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) }
     }
 
     /// How its literals are read, and whether that fixes the meaning of `'now'`.
@@ -129,23 +146,10 @@ impl CachedPlan {
         Ref::map(self.plan.borrow(), |plan| &*plan.statement)
     }
 
-    /// Whether the newest plan is a query by keys.
-    pub fn is_keyed(&self) -> bool {
-        let plan = self.plan.borrow();
-        *plan.is_keyed.get_or_init(|| keyed::is_keyed(&plan.statement))
-    }
-
     /// Whether the newest plan may run ahead of its turn in a pipeline.
     pub fn is_short(&self) -> bool {
         let plan = self.plan.borrow();
-        *plan.is_short.get_or_init(|| self.is_keyed() || pipelined::is_short_query(&plan.statement))
-    }
-
-    /// How to run `statement` as a page of rows, if it is the newest plan and asks for one.
-    pub(crate) fn page(&self, statement: &Statement) -> Option<Rc<PagePlan>> {
-        let plan = self.plan.borrow();
-        let page = plan.page.get_or_init(|| PagePlan::of(&plan.statement).map(Rc::new));
-        page.clone().filter(|_| std::ptr::eq(&*plan.statement, statement))
+        *plan.is_short.get_or_init(|| pipelined::is_short_query(&plan.statement))
     }
 
     /// The plan, made anew if what it depends on has changed.
@@ -155,7 +159,9 @@ impl CachedPlan {
             Some(statement) => statement,
             None => Box::pin(self.replan(connection)).await?,
         };
-        super::pinned::check_statement(connection, &statement)?;
+        if connection.catalog_change().is_some() {
+            super::pinned::check_statement(connection, &statement)?;
+        }
         if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
             return Box::pin(self.with_own_rows(connection)).await;
         }
@@ -180,12 +186,11 @@ impl CachedPlan {
     /// The newest plan, if it is current and the session may run it.
     pub fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
-        let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
+        let is_valid = plan.catalog.is_seen_by(connection)
             && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
             && plan.newer == connection.newer()
             && plan.followed.iter().all(|(table, was)| is_followed(connection, *table) == *was)
-            && plan.has_exchange_mode_of(connection)
-            && plan.search_path == *connection.settings.search_path();
+            && plan.settings.plans_like(connection.settings.planner());
         is_valid.then(|| plan.statement.clone())
     }
 
@@ -214,12 +219,25 @@ impl CachedPlan {
 }
 
 impl Plan {
-    fn has_exchange_mode_of(&self, connection: &Connection) -> bool {
-        let version = connection.settings.version();
-        if self.settings_version.get() != version && self.exchange_mode == exchange_mode(connection) {
-            self.settings_version.set(version);
+    /// A statement that was planned for the session as it is now, and that it may run.
+    fn of(connection: &Connection, statement: Arc<Statement>, catalog: CatalogStamp, newer: Newer) -> Plan {
+        let followed = tables_needing(&statement, &[Privileges::UPDATE, Privileges::DELETE])
+            .map(|table| (table, is_followed(connection, table)))
+            .collect();
+        Plan {
+            followed,
+            statement,
+            allowed_for: Some((connection.settings.identity_version(), connection.definer)),
+            settings: connection.settings.planner().clone(),
+            catalog,
+            newer,
+            is_private: false,
+            is_short: OnceCell::new(),
         }
-        self.settings_version.get() == version
+    }
+
+    fn is_shareable(&self) -> bool {
+        !self.is_private && self.allowed_for.is_some() && self.followed.iter().all(|(_, is_followed)| !is_followed)
     }
 
     /// Binds and plans. A name or a type that does not fit may be right in a catalog that this node has not received yet.
@@ -254,26 +272,13 @@ impl Plan {
         let prepare = |bind: &sql::BindContext| {
             let statement = sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types)?;
             sql::routines::sequence::check_constants(&statement.body)?;
-            Ok((sql::access::check(&statement, &catalog, bind.scope()).is_ok(), Arc::new(statement)))
+            let is_allowed = sql::access::check(&statement, &catalog, bind.scope()).is_ok();
+            Ok((is_allowed, bind.state.is_private.get(), Arc::new(statement)))
         };
         let work = || with_bind_context(connection, &catalog, style, prepare);
-        let (is_allowed, statement) = connection.preemptible().run(work).await?;
-        let followed = tables_needing(&statement, &[Privileges::UPDATE, Privileges::DELETE])
-            .map(|table| (table, is_followed(connection, table)))
-            .collect();
-        Ok(Plan {
-            followed,
-            statement,
-            allowed_for: is_allowed.then(|| (connection.settings.identity_version(), connection.definer)),
-            search_path: connection.settings.search_path().clone(),
-            catalog: CatalogStamp::of(&catalog, connection.catalog_change()),
-            newer,
-            exchange_mode: exchange_mode(connection),
-            settings_version: Cell::new(connection.settings.version()),
-            is_keyed: OnceCell::new(),
-            is_short: OnceCell::new(),
-            page: OnceCell::new(),
-        })
+        let (is_allowed, is_private, statement) = connection.preemptible().run(work).await?;
+        let plan = Plan::of(connection, statement, CatalogStamp::of(&catalog, connection.catalog_change()), newer);
+        Ok(Plan { allowed_for: plan.allowed_for.filter(|_| is_allowed), is_private, ..plan })
     }
 }
 
@@ -298,15 +303,6 @@ fn declared_type(connection: &Connection, oid: u32) -> Option<DataType> {
         (catalog.database_of_type(oid) == Some(connection.database)).then_some(catalog.type_of_oid(oid)?.data_type)
     });
     found.filter(|data_type| data_type.kind != TypeKind::Unknown)
-}
-
-fn exchange_mode(connection: &Connection) -> ExchangeMode {
-    match connection.settings.get("distdb.exchange").as_deref() {
-        Some("off") => ExchangeMode::Off,
-        Some("repartition") => ExchangeMode::Repartition,
-        Some("broadcast") => ExchangeMode::Broadcast,
-        _ => ExchangeMode::Auto,
-    }
 }
 
 /// What the optimizer may know of the tables of a catalog.
@@ -335,7 +331,7 @@ impl Statistics for Known<'_> {
         let shard = &self.connection.core.shard;
         let is_enabled = shard.router().is_enabled(Feature::BatchedCalls);
         let workers = shard.fragments().workers().len();
-        let mode = if is_enabled { exchange_mode(self.connection) } else { ExchangeMode::Off };
+        let mode = if is_enabled { self.connection.settings.planner().exchange_mode() } else { ExchangeMode::Off };
         let tablets_per_core =
             if workers > self.cores { shard.router().topology().settings.tablets_per_core } else { 1 };
         Parallelism { mode, workers, tablets_per_core, has_network: workers > self.cores }
@@ -366,11 +362,14 @@ pub fn with_bind_context<T>(
     style: &Style,
     body: impl FnOnce(&sql::BindContext) -> Result<T>,
 ) -> Result<T> {
-    let settings = |name: &str| connection.settings.get(name);
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
     let statistics = Known { connection, catalog, live, cores, newer: connection.newer() };
     connection.with_scope(catalog, |scope| {
         let state = sql::bind::BindState::default();
+        let settings = |name: &str| {
+            state.is_private.update(|is_private| is_private || !PlannerSettings::covers(name));
+            connection.settings.get(name)
+        };
         let bound = body(&sql::BindContext {
             catalog,
             database: connection.database,

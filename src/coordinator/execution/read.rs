@@ -1,15 +1,30 @@
-//! Starts a read, of a client or of a nested statement, on the shortest path that can serve it.
+//! Starts a read, of a client or of a nested statement: as a row program if it has one that can run now, or else with operators.
 
-use super::{Execution, gather::Query, keyed, page, plan::CachedPlan, point::point_read};
+use super::{
+    Execution,
+    catch_up::point_view,
+    followers::Followers,
+    gather::Query,
+    program::{self, Mode, Reads, Run, Stop},
+    read_ahead,
+};
 use crate::{
-    base::batch::Batch,
+    base::{batch::Batch, features::Feature, time::Timestamp, value::Value},
+    coordinator::state::connection::Connection,
     error::{Error, Result},
+    kv::{followers::has_followers, reads},
     sql::{
         expr::Context,
         plan::{Body, Statement},
+        program::ReadProgram,
     },
+    txn::{ReadView, Snapshot},
 };
-use std::sync::Arc;
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{self, Poll, Waker},
+};
 
 /// The rows of a read that has started.
 pub enum ReadRows {
@@ -24,29 +39,183 @@ pub fn is_read(statement: &Statement) -> bool {
     matches!(statement.body, Body::PointRead(_) | Body::Query(_))
 }
 
-/// Starts a read. With `cached`, which the statement came from, a query by keys or for one page runs without operators.
+/// The rows of a program that needs no context, if they are in the memory of this core. A batch without rows may have any columns.
+/// After `None` the statement has to go through [`start_read`], which also reports any error.
+pub fn try_read(execution: &mut Execution<'_>, statement: &Statement, parameters: &[Value]) -> Option<Batch> {
+    let program = program::of(statement).filter(|program| program.is_plain && !program.evaluates)?;
+    let (core, state) = (execution.connection.core.clone(), &*execution.state);
+    let is_alone = is_alone(execution, program);
+    let is_possible = !state.reads_followers
+        && !state.ahead.has_expected()
+        && (is_alone || !program.has_scans && core.shard.control().is_clock_current())
+        && program.range().is_none_or(|range| !range.is_paused() && may_read_ranges(execution));
+    if !is_possible {
+        return None;
+    }
+    execution.state.visibility.start(execution.connection.kv().map_or(0, |open| open.statement()));
+    let catalog = execution.connection.catalog();
+    let mode = read_ahead::take(execution, program, parameters).map_or(Mode::Cached, Mode::Ahead);
+    let (view, _snapshot) = view_of(execution, program, is_alone);
+    let reads = Reads::default();
+    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads };
+    let polled = pin!(run.rows(program)).poll(&mut task::Context::from_waker(Waker::noop()));
+    let Poll::Ready(Ok(rows)) = polled else {
+        execution.state.ahead.has_waited = true;
+        return None;
+    };
+    finish(execution, run, !is_alone, None);
+    Some(rows)
+}
+
+/// Starts a read.
 pub async fn start_read(
     execution: &mut Execution<'_>,
     statement: &Statement,
     context: Arc<Context>,
-    cached: Option<&CachedPlan>,
 ) -> Result<ReadRows> {
-    let node = match &statement.body {
-        Body::PointRead(read) => return Ok(ReadRows::Complete(Some(point_read(execution, read, &context).await?))),
-        Body::Query(node) => node,
-        _ => return Err(Error::internal("not a read")),
-    };
-    // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
-    if cached.is_some_and(CachedPlan::is_keyed)
-        && (!execution.state.reads_followers || execution.state.closed.is_some())
+    if let Some(program) = program::of(statement).filter(|program| may_run(execution, program))
+        // Boxed: every statement would have to have room for it.
+        && let Some(rows) = Box::pin(run_program(execution, program, &context)).await?
     {
-        return keyed::run(execution, node, &context).await.map(ReadRows::Complete);
+        return Ok(ReadRows::Complete(Some(rows).filter(|rows| rows.rows > 0)));
     }
-    if let Some(plan) = cached.and_then(|cached| cached.page(statement))
-        && let Some(rows) = Box::pin(page::read(execution, &plan, &context)).await?
-    {
-        return Ok(ReadRows::Complete(Some(rows)));
-    }
+    let Body::Query(node) = &statement.body else { return Err(Error::internal("a read has no plan")) };
     let fibers = execution.connection.preemptible();
     fibers.run(|| execution.query(node, context).map(Box::new)).await.map(ReadRows::Streamed)
+}
+
+/// The result of a [`Body::PointRead`], which has one row or none.
+pub async fn point_read(execution: &mut Execution<'_>, statement: &Statement, context: &Arc<Context>) -> Result<Batch> {
+    match (start_read(execution, statement, context.clone()).await?, &statement.body) {
+        (ReadRows::Complete(row), Body::PointRead(read)) => Ok(row.unwrap_or_else(|| read.no_rows())),
+        _ => Err(Error::internal("not a point read")),
+    }
+}
+
+/// Whether this run of a statement is to use its program.
+pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool {
+    // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
+    let has_one_snapshot = program.is_point || !execution.state.reads_followers || execution.state.closed.is_some();
+    has_one_snapshot && program.range().is_none_or(|range| may_read_ranges(execution) && range.is_due())
+}
+
+fn may_read_ranges(execution: &Execution<'_>) -> bool {
+    let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
+    !execution.state.reads_followers
+        && !execution.state.in_background
+        && !connection.lags
+        // The tablets look the index up in the committed catalog.
+        && connection.catalog_change().is_none()
+        && !shard.scratch().budget().has_many_results()
+        && shard.router().is_enabled(Feature::RowPrograms)
+        && reads::is_available(shard.kv())
+}
+
+/// Whether a program needs no transaction: no later statement has to agree with what it reads.
+fn is_alone(execution: &Execution<'_>, program: &ReadProgram) -> bool {
+    match program.is_point {
+        true => execution.connection.transaction.is_none(),
+        false => execution.is_autocommit() && execution.state.closed.is_none(),
+    }
+}
+
+/// What a program reads at the leaders, and the snapshot that keeps those versions if no transaction does.
+#[inline]
+fn view_of(execution: &mut Execution<'_>, program: &ReadProgram, is_alone: bool) -> (ReadView, Option<Snapshot>) {
+    if !is_alone {
+        return (if program.is_point { point_view(execution) } else { execution.statement_view() }, None);
+    }
+    let shard = &execution.connection.core.shard;
+    let snapshot = shard.begin_snapshot();
+    // The clock is not brought up to date for a point read.
+    let at = snapshot.timestamp();
+    let at = if program.is_point { shard.control().read_timestamp_for_latest(at) } else { at };
+    (ReadView { schema: execution.schema_version(), ..ReadView::at(at) }, Some(snapshot))
+}
+
+/// The rows of a program; `None` if the general plan has to run.
+async fn run_program(
+    execution: &mut Execution<'_>,
+    program: &ReadProgram,
+    context: &Arc<Context>,
+) -> Result<Option<Batch>> {
+    let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
+    let parameters = &context.parameters[..];
+    if execution.state.ahead.has_expected() {
+        let cancel = execution.connection.cancel.clone();
+        cancel.race(Box::pin(read_ahead::fetch(execution, program, parameters))).await?;
+    }
+    let mode = match (read_ahead::take(execution, program, parameters), Followers::of(execution)) {
+        _ if program.chain.source.table.is_multi() => Mode::Replicas(Box::new(execution.connection.replicas())),
+        (Some(row), _) => Mode::Ahead(row),
+        (None, Some(followers)) => Mode::Followers(followers),
+        (None, None) => Mode::Leaders,
+    };
+    let (is_at_leaders, is_alone) = (matches!(mode, Mode::Leaders | Mode::Ahead(_)), is_alone(execution, program));
+    let (view, _snapshot) = match is_at_leaders {
+        true => view_of(execution, program, is_alone),
+        false => (ReadView { schema: execution.schema_version(), ..ReadView::at(Timestamp::MAX) }, None),
+    };
+    let reads = Reads::default();
+    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: Some(context), view, mode, reads };
+    let outcome = super::host::drive(execution, pin!(async { Ok(run.rows(program).await) })).await;
+    let rows = match outcome {
+        Ok(Ok(rows)) => Ok(Some(rows)),
+        // An error tells of the rows too.
+        Ok(Err(Stop::Failed(error))) | Err(error) => Err(error),
+        Ok(Err(_)) => return execution.connection.cancel.check().map(|()| None),
+    };
+    finish(execution, run, is_at_leaders && !is_alone, Some(context));
+    rows
+}
+
+/// Counts what a program has read, and records it in the transaction.
+#[inline]
+fn finish(execution: &mut Execution<'_>, run: Run<'_>, is_recorded: bool, context: Option<&Arc<Context>>) {
+    run.reads.rows().for_each(|(table, key)| execution.count_op(run.catalog, table, key));
+    if is_recorded {
+        let reads = execution.transaction().reads_mut();
+        if !run.reads.remember(context, |tablet, read| reads.add(tablet, read)) {
+            reads.give_up();
+        }
+    }
+}
+
+/// Whether a statement that is about to run would need the timestamp oracle, and [`read_without_oracle`] may do instead.
+pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool {
+    let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
+    // Any later statement of a transaction would read at this one's snapshot.
+    execution.is_autocommit()
+        && program::of(statement).is_some_and(|program| !program.is_point && program.range().is_none())
+        && !kv.control().is_clock_current()
+        && connection.settings.consistency().max_staleness.is_none()
+        && reads_raft_only(connection, statement)
+        && reads::is_available(kv)
+}
+
+/// Reads the latest rows, and keeps the result if none has changed after the node's own clock. Those rows are then a current
+/// snapshot (`kv/reads.rs`). After `None` nothing has happened.
+pub async fn read_without_oracle(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    values: &[Value],
+) -> Option<Batch> {
+    let program = program::of(statement).filter(|_| may_skip_oracle(execution, statement))?;
+    let (core, context) = (execution.connection.core.clone(), execution.context(values.to_vec()));
+    let (view, _snapshot) = view_of(execution, program, true);
+    let (mode, reads) = (Mode::Latest { has_read: false, has_newer: false }, Reads::default());
+    let catalog = &context.session.catalog;
+    let mut run = Run { shard: &core.shard, catalog, parameters: values, context: Some(&context), view, mode, reads };
+    let rows = execution.connection.cancel.race(async { Ok(run.rows(program).await) }).await.ok()?.ok()?;
+    finish(execution, run, false, None);
+    Some(rows)
+}
+
+/// Whether no table of a statement has followers, whose leaders answer no batched reads.
+pub fn reads_raft_only(connection: &Connection, statement: &Statement) -> bool {
+    let (catalog, kv) = (connection.catalog(), connection.core.shard.kv());
+    statement.dependencies.iter().all(|(table, _)| {
+        let keyspace = catalog.table(*table).and_then(|table| catalog.keyspace(table.keyspace));
+        keyspace.is_some_and(|keyspace| !has_followers(kv, keyspace))
+    })
 }

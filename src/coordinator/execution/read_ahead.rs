@@ -6,30 +6,36 @@
 //! Invariants:
 //! - A row is read after the client has sent its statement, and nothing runs in between but point reads without side effects. Any
 //!   other statement, any failure, and any read that is not the expected one discard all rows.
-//! - In a transaction the rows are read at its snapshot, and only while it has no writes.
+//! - In a transaction the rows are read at its snapshot, with its own writes. Under READ COMMITTED that is the snapshot of the first
+//!   read, which is taken after all have arrived and after every earlier statement has its locks.
 //! - Outside of one, a read must not see an older state than the read before it. So the rows end with the first one that does not
 //!   predate the batch (`kv/reads.rs`), and the others are read again.
 
-use super::{Execution, keyed::is_plain, pipelined::QueriesAhead, point::locate};
+use super::{Execution, catch_up::reads_latest, pipelined::QueriesAhead, program};
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
-    catalog::Table,
+    base::{ids::TabletId, join::join_all, time::Timestamp, value::Value},
+    catalog::Catalog,
     coordinator::state::connection::Connection,
     error::Result,
     kv::{
         Level,
         followers::has_followers,
-        reads::{self, BATCH_KEYS_MAX},
+        reads::{self, BATCH_KEYS_MAX, Fetched},
     },
+    rpc::Router,
     sql::{
         execute::memory::Held,
-        expr::{Context, Expr},
-        plan::{Body, MultiUse, PointRead, Statement},
+        plan::Statement,
+        program::{ReadProgram, read::Arguments},
     },
     tablet::reads::{BatchView, REPLY_BYTES},
-    txn::{Broken, TableUse},
+    txn::{Broken, ReadView, SchemaVersion, TableUse},
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
+
+/// For a transaction that has written: the most tables in a batch, and how long the first statement waits for it.
+const TABLES_MAX: usize = 4;
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The reads that follow the running statement, and their rows.
 #[derive(Default)]
@@ -37,11 +43,13 @@ pub struct ReadAhead {
     /// Not read yet.
     expected: Vec<ExpectedRead>,
     rows: VecDeque<(TableUse, Vec<u8>, Option<Vec<u8>>)>,
-    /// That of the transaction whose rows they are.
+    /// That of the transaction whose rows they are. Under READ COMMITTED, where any will do, it is the greatest timestamp.
     snapshot: Option<Timestamp>,
     held: Option<Held>,
     /// How many reads to expect at most, since a batch has ended early. It bounds the rows that are read in vain.
     window: Option<usize>,
+    /// A read has not found its row in this core's memory since the last batch.
+    pub has_waited: bool,
     /// The same for a run of statements that begins with another query than a point read.
     pub queries: QueriesAhead,
 }
@@ -53,44 +61,37 @@ pub struct ExpectedRead {
     key: Vec<u8>,
 }
 
-/// The read of a statement that does nothing but read one row by key.
-pub fn plain_read(statement: &Statement) -> Option<&PointRead> {
-    let Body::PointRead(read) = &statement.body else { return None };
-    let is_leaf = |expr: &Expr| matches!(expr, Expr::Literal { .. } | Expr::Parameter { .. });
-    // The key is evaluated outside a fiber.
-    let is_short = |expr: &Expr| match expr {
-        Expr::Cast { operand, .. } => is_leaf(operand) && is_plain(expr),
-        expr => is_leaf(expr),
-    };
-    let has_no_effects = statement.subplans.is_empty()
-        && statement.multi_use == MultiUse::None
-        && read.key.iter().all(is_short)
-        && read.project.iter().flatten().all(is_plain);
-    has_no_effects.then_some(read)
+/// The program of a statement that does nothing but read one row by key.
+pub fn plain_read(statement: &Statement) -> Option<&ReadProgram> {
+    program::of(statement).filter(|program| program.plain_key().is_some())
 }
 
 impl ExpectedRead {
     /// `None` if the row cannot be read ahead.
-    pub fn of(connection: &Connection, read: &PointRead, context: &Context) -> Option<ExpectedRead> {
-        let catalog = &context.session.catalog;
-        if has_followers(connection.core.shard.kv(), catalog.keyspace(read.table.keyspace)?) {
-            return None;
-        }
-        let (tablet, key) = locate(&read.table, &read.key, catalog, context).ok()??;
-        Some(ExpectedRead { table: TableUse::of(&read.table), tablet, key })
+    pub fn of(
+        connection: &Connection,
+        catalog: &Catalog,
+        program: &ReadProgram,
+        values: &[Value],
+    ) -> Option<ExpectedRead> {
+        let table = &program.chain.source.table;
+        let keyspace = catalog.keyspace(table.keyspace).filter(|it| !has_followers(connection.core.shard.kv(), it))?;
+        let (tablet, key) = program.plain_key()?.locate(Arguments::of(values), keyspace)?;
+        Some(ExpectedRead { table: TableUse::of(table), tablet, key })
     }
 }
 
 /// Whether the next statements of a session may be read for, if they are plain reads.
-pub fn is_possible(connection: &Connection) -> bool {
+pub fn may_read_keys(connection: &Connection) -> bool {
     connection.settings.consistency().max_staleness.is_none()
-        && connection.transaction.as_ref().is_none_or(|open| {
-            // READ COMMITTED takes a snapshot for each statement.
-            open.kv.level() != Level::ReadCommitted
-                && open.kv.participants().is_empty()
-                && open.kv.catalog_change().is_none()
-        })
+        && connection.catalog_change().is_none()
         && reads::is_available(connection.core.shard.kv())
+}
+
+/// The same for short queries.
+pub fn is_possible(connection: &Connection) -> bool {
+    may_read_keys(connection)
+        && connection.kv().is_none_or(|open| open.level() != Level::ReadCommitted && open.participants().is_empty())
 }
 
 impl ReadAhead {
@@ -118,37 +119,65 @@ impl ReadAhead {
         self.queries.clear();
     }
 
-    /// The next row, if it is this one. `snapshot` is that of the open transaction.
-    pub fn take(&mut self, table: &Table, key: &[u8], snapshot: Option<Timestamp>) -> Option<Option<Vec<u8>>> {
-        let next = self.rows.pop_front();
-        let row = next.filter(|row| (row.0, &row.1[..], self.snapshot) == (TableUse::of(table), key, snapshot));
-        if row.is_none() || self.rows.is_empty() {
-            self.clear();
-        }
-        row.map(|(_, _, value)| value)
-    }
-
     /// Whether [`fetch`] has something to read.
     pub fn has_expected(&self) -> bool {
         !self.expected.is_empty()
     }
 }
 
-/// Reads the row of the running statement and the expected ones, at the snapshot of the open transaction if there is one.
-pub async fn fetch(
+/// The read of the running statement, and the snapshot of its transaction. `None` if the row has to be read by itself.
+fn own_read(
     execution: &mut Execution<'_>,
-    table: &Table,
-    (tablet, key): (TabletId, Vec<u8>),
-    snapshot: Option<Timestamp>,
-) -> Result<()> {
+    program: &ReadProgram,
+    values: &[Value],
+) -> Option<(ExpectedRead, Option<Timestamp>)> {
+    let read = ExpectedRead::of(execution.connection, &execution.connection.catalog(), program, values)?;
+    let snapshot = match execution.connection.kv().map(|open| open.level()) {
+        None => None,
+        Some(Level::ReadCommitted) => Some(Timestamp::MAX),
+        Some(_) => Some(execution.read_view().snapshot),
+    };
+    // A snapshot that lags is checked again for each row.
+    let is_alone = execution.state.reads_followers || snapshot.is_some() && execution.connection.lags;
+    (!is_alone).then_some((read, snapshot))
+}
+
+/// The row of the running statement, if it is the next of those that were read ahead.
+#[inline]
+pub fn take(execution: &mut Execution<'_>, program: &ReadProgram, values: &[Value]) -> Option<Option<Vec<u8>>> {
+    let (table, key, row) = execution.state.ahead.rows.pop_front()?;
+    let (own, ahead) = (own_read(execution, program, values), &mut execution.state.ahead);
+    let is_next = own.is_some_and(|(read, snapshot)| (read.table, read.key, snapshot) == (table, key, ahead.snapshot));
+    if !is_next || ahead.rows.is_empty() {
+        ahead.clear();
+    }
+    is_next.then_some(row)
+}
+
+/// Reads the row of the running statement and the expected ones, at the snapshot of the open transaction if there is one.
+pub async fn fetch(execution: &mut Execution<'_>, program: &ReadProgram, values: &[Value]) -> Result<()> {
+    let Some((own, snapshot)) = own_read(execution, program, values).filter(|_| !reads_latest(execution)) else {
+        execution.state.ahead.clear();
+        return Ok(());
+    };
+    let open = snapshot.map(|_| execution.read_view());
     let (shard, ahead) = (&execution.connection.core.shard, &mut execution.state.ahead);
-    let wanted = std::iter::once(ExpectedRead { table: TableUse::of(table), tablet, key });
-    let wanted = wanted.chain(std::mem::take(&mut ahead.expected));
+    let wanted = std::iter::once(own).chain(std::mem::take(&mut ahead.expected));
     let (tables, keys): (Vec<_>, Vec<_>) = wanted.map(|read| (read.table, (read.tablet, read.key))).unzip();
     let now = shard.transactions().begin_snapshot();
     let catalog = execution.state.planned_with;
-    let view = BatchView { snapshot: snapshot.unwrap_or(now.timestamp()), is_latest: snapshot.is_none(), catalog };
-    let fetching = reads::fetch(shard.kv(), view, &keys);
+    let view = BatchView {
+        snapshot: open.map_or(now.timestamp(), |open| open.snapshot),
+        is_latest: snapshot.is_none(),
+        catalog,
+    };
+    let fetching = async {
+        let sees_writes = !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
+        let Some(open) = open.filter(|open| open.transaction.is_some() && sees_writes) else {
+            return reads::fetch(shard.kv(), view, &keys).await;
+        };
+        shard.env().timeout(WAIT_MAX, fetch_for_writer(shard.router(), open, &tables, &keys)).await.unwrap_or_default()
+    };
     let fetched = match execution.connection.time_left() {
         // The tablets of later statements must not use up the time of this one.
         Some(left) => shard.env().timeout(left / 4, fetching).await.unwrap_or_default(),
@@ -173,4 +202,34 @@ pub async fn fetch(
     ahead.window = Some(window).filter(|window| *window < BATCH_KEYS_MAX);
     (ahead.snapshot, ahead.held) = (snapshot, Some(shard.scratch().budget().hold_result(bytes)));
     execution.connection.cancel.check()
+}
+
+/// Reads keys as a transaction that has written sees them, with a call for each table and tablet, all at once. A key gets `None` if
+/// it has to be read by itself.
+async fn fetch_for_writer(
+    router: &Router,
+    view: ReadView,
+    tables: &[TableUse],
+    keys: &[(TabletId, Vec<u8>)],
+) -> Vec<Option<Fetched>> {
+    let mut groups: Vec<(TableUse, Vec<usize>)> = Vec::new();
+    for (place, table) in tables.iter().enumerate() {
+        match groups.iter().position(|(known, _)| known == table) {
+            Some(group) => groups[group].1.push(place),
+            None if groups.len() < TABLES_MAX => groups.push((*table, vec![place])),
+            None => break,
+        }
+    }
+    let calls = groups.iter().map(|(table, places)| {
+        let schema = view.schema.map(|schema| SchemaVersion { table: Some(*table), ..schema });
+        let keys = Vec::from_iter(places.iter().map(|place| keys[*place].clone()));
+        Box::pin(async move { router.get_prefix(ReadView { schema, ..view }, &keys).await.unwrap_or_default() })
+    });
+    let mut fetched = vec![None; keys.len()];
+    for ((_, places), values) in groups.iter().zip(join_all(calls.collect()).await) {
+        for (place, value) in places.iter().zip(values) {
+            fetched[*place] = Some(Fetched { value, changed: Timestamp::MAX, predates: false });
+        }
+    }
+    fetched
 }

@@ -13,6 +13,7 @@ use super::{
     protocol::Started,
     run::{self, Run},
     scroll::Scroll,
+    tag::Tag,
     utility::is_in_block,
 };
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
         dml::copy_lock::hold_tables,
         execution::{
             catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, plan_size::kept_bytes,
-            point::point_read, subplans::statement_context, tables_in_use::note_cursor,
+            read::point_read, subplans::statement_context, tables_in_use::note_cursor,
         },
     },
     error::{Error, Result},
@@ -52,8 +53,8 @@ impl Fetching {
     }
 
     /// The command tag.
-    pub fn tag(&self) -> String {
-        format!("FETCH {}", self.given)
+    pub fn tag(&self) -> Tag {
+        Tag::counted("FETCH", self.given)
     }
 }
 
@@ -149,9 +150,9 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
             query.deadline = None;
             Ok(Run::Query(Box::new(query)))
         }
-        Body::PointRead(read) => {
-            let batch = point_read(&mut session.execution(), read, &context).await?;
-            let tag = format!("SELECT {}", batch.rows);
+        Body::PointRead(_) => {
+            let batch = point_read(&mut session.execution(), &statement, &context).await?;
+            let tag = Tag::counted("SELECT", batch.rows as u64);
             Ok(Run::Rows { batches: Kept::of(batch), tag })
         }
         _ => Err(Error::internal("a query was planned as something else")),
@@ -180,7 +181,7 @@ pub(super) async fn start_fetch(
     let fields = cursor_fields(session, name)?;
     fetch.check_fields(&fields)?;
     session.run = match scrolled(session, name, travel, true).await? {
-        Some((count, batches)) => Run::Rows { batches, tag: format!("FETCH {count}") },
+        Some((count, batches)) => Run::Rows { batches, tag: format!("FETCH {count}").into() },
         None => Run::Fetch(Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 }),
     };
     Ok(Started::Rows(fields))

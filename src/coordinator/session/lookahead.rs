@@ -1,18 +1,17 @@
 //! The session's part in running the reads of a pipeline together: which of the waiting statements may join the next one, and the
 //! answers that were computed ahead. `execution/read_ahead.rs` and `execution/pipelined.rs` have the two mechanisms.
 
-use super::{Session, activity, prepared::Prepared, protocol::Started, run::Run};
+use super::{Session, activity, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
 use crate::{
     base::value::Value,
     coordinator::execution::{
         kept::Kept,
-        keyed::reads_raft_only,
         pipelined::{self, ExpectedQuery},
+        read::reads_raft_only,
         read_ahead::{self, ExpectedRead, plain_read},
     },
     error::Result,
     kv::Level,
-    sql::expr::Context,
 };
 use std::rc::Rc;
 
@@ -39,7 +38,10 @@ pub struct Lookahead {
 /// See [`Session::lookahead`].
 pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) -> Option<Lookahead> {
     let (connection, ahead) = (&session.connection, &mut session.state.ahead);
-    if !ahead.is_empty() {
+    let shard = &connection.core.shard;
+    // On the only core, reading ahead pays only for rows on the disk.
+    let is_alone = shard.count() == 1 && !shard.router().leaders_can_change();
+    if !ahead.is_empty() || is_alone && !std::mem::take(&mut ahead.has_waited) {
         return None;
     }
     let portal = session.portals.get(portal).filter(|portal| portal.values.is_some() && portal.suspended.is_none())?;
@@ -51,7 +53,7 @@ pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) ->
         _ => Reach::Batch,
     };
     let is_possible = is_within(reach, &portal.prepared)
-        && read_ahead::is_possible(connection)
+        && (reach == Reach::Keys && read_ahead::may_read_keys(connection) || read_ahead::is_possible(connection))
         && reads_raft_only(connection, &portal.prepared.plan().last());
     if !is_possible {
         return None;
@@ -79,11 +81,10 @@ pub(super) fn expect(session: &mut Session, reach: Reach, reads: Vec<(Rc<Prepare
             reads.into_iter().map_while(|(prepared, values)| ExpectedQuery::of(connection, prepared.plan(), values));
         return session.state.ahead.queries.expect(queries.collect(), connection.committed_catalog_version());
     }
-    let mut context = Context::of(session.connection.facts());
+    let catalog = session.connection.catalog();
     let expected = reads.into_iter().map_while(|(prepared, values)| {
-        context.parameters = values;
         let statement = prepared.plan().last();
-        ExpectedRead::of(&session.connection, plain_read(&statement)?, &context)
+        ExpectedRead::of(&session.connection, &catalog, plain_read(&statement)?, &values)
     });
     let expected = expected.collect();
     session.state.ahead.expect(expected);
@@ -96,7 +97,7 @@ pub(super) async fn answer(session: &mut Session, prepared: &Prepared, values: &
         return Ok(None);
     };
     activity::note_start(session, prepared, &statement);
-    let tag = format!("SELECT {}", batches.iter().map(|batch| batch.rows).sum::<usize>());
+    let tag = Tag::counted("SELECT", batches.iter().map(|batch| batch.rows as u64).sum());
     let (mut others, budget) = (batches.into_iter(), session.connection.core.shard.scratch().budget());
     let first = others.next().map(|first| Kept::for_client(first, budget)).transpose()?.unwrap_or_default();
     let batches = first.followed_by(others);

@@ -1,20 +1,19 @@
 //! Starts a client's query. Its rows may have been read ahead in a pipeline, or need no timestamp from the oracle; any other query
 //! starts as a nested one does (`execution/read.rs`).
 
-use super::{Session, activity, lookahead, prepared::Prepared, protocol::Started, run::Run};
+use super::{Session, activity, lookahead, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
 use crate::{
     base::{batch::Batch, value::Value},
     coordinator::execution::{
         catch_up::{current_plan, visible_plan},
         kept::Kept,
-        keyed,
         nested::{locks_rows, may_write},
-        read::{ReadRows, is_read, start_read},
+        read::{self, ReadRows, is_read, may_skip_oracle, start_read, try_read},
         read_ahead::plain_read,
         subplans::statement_context,
     },
     error::Result,
-    sql::plan::{Body, Statement},
+    sql::plan::Statement,
 };
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -23,7 +22,7 @@ pub(super) fn only_reads(prepared: &Prepared, statement: &Statement) -> bool {
     is_read(statement) && prepared.is_query() && !may_write(statement) && !locks_rows(statement)
 }
 
-/// Answers a query that needs no snapshot of its own. For any other statement it gives the current plan.
+/// Answers a query that needs no snapshot of its own, or whose rows are at hand. For any other statement it gives the current plan.
 pub(super) async fn answer_or_plan(
     session: &mut Session,
     prepared: &Prepared,
@@ -35,7 +34,7 @@ pub(super) async fn answer_or_plan(
         return Ok(ControlFlow::Break(started));
     }
     let mut is_noted = false;
-    if prepared.is_query() && keyed::may_skip_oracle(&session.execution(), prepared.plan()) {
+    if prepared.is_query() && may_skip_oracle(&session.execution(), &prepared.plan().last()) {
         session.state.ahead.clear();
         if let Some(started) = Box::pin(read_without_oracle(session, prepared, values)).await? {
             return Ok(ControlFlow::Break(started));
@@ -52,6 +51,12 @@ pub(super) async fn answer_or_plan(
     {
         session.state.ahead.clear();
     }
+    if prepared.is_query()
+        && let Some(rows) = try_read(&mut session.execution(), &statement, values)
+    {
+        session.run = few_rows(session, Some(rows))?;
+        return Ok(ControlFlow::Break(Started::Rows(prepared.fields_of(&statement))));
+    }
     Ok(ControlFlow::Continue(statement))
 }
 
@@ -59,15 +64,10 @@ pub(super) async fn answer_or_plan(
 async fn read_without_oracle(session: &mut Session, prepared: &Prepared, values: &[Value]) -> Result<Option<Started>> {
     let statement = visible_plan(&mut session.execution(), prepared.plan()).await?;
     activity::note_start(session, prepared, &statement);
-    let mut execution = session.execution();
-    let (Body::Query(plan), true) = (&statement.body, keyed::may_skip_oracle(&execution, prepared.plan())) else {
-        return Ok(None);
-    };
-    let context = execution.context(values.to_vec());
-    let Ok(row) = keyed::run_without_oracle(&execution, plan, &context).await else {
-        session.state.ops.restart();
+    let row = read::read_without_oracle(&mut session.execution(), &statement, values).await;
+    if row.is_none() {
         return session.connection.cancel.check().map(|()| None);
-    };
+    }
     session.run = few_rows(session, row)?;
     Ok(Some(Started::Rows(prepared.fields_of(&statement))))
 }
@@ -75,9 +75,9 @@ async fn read_without_oracle(session: &mut Session, prepared: &Prepared, values:
 /// The result of a query that has one batch at most.
 fn few_rows(session: &Session, row: Option<Batch>) -> Result<Run> {
     let Some(row) = row.filter(|row| row.rows > 0) else {
-        return Ok(Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() });
+        return Ok(Run::Rows { batches: Kept::default(), tag: Tag::counted("SELECT", 0) });
     };
-    let tag = if row.rows == 1 { "SELECT 1".into() } else { format!("SELECT {}", row.rows) };
+    let tag = Tag::counted("SELECT", row.rows as u64);
     let batches = Kept::for_client(row, session.connection.core.shard.scratch().budget())?;
     Ok(Run::Rows { batches, tag })
 }
@@ -91,7 +91,7 @@ pub(super) async fn attempt_read(
     reads_ahead: bool,
 ) -> Result<Started> {
     let context = statement_context(&mut session.execution(), statement, values).await?;
-    let rows = start_read(&mut session.execution(), statement, context, Some(prepared.plan())).await?;
+    let rows = start_read(&mut session.execution(), statement, context).await?;
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
         ReadRows::Streamed(query) => Run::Query(query),
@@ -106,7 +106,7 @@ pub(super) async fn attempt_read(
 async fn fetch_ahead(session: &mut Session) -> Result<()> {
     session.run = match std::mem::replace(&mut session.run, Run::None) {
         Run::Query(mut query) => match session.execution().next_batch(&mut query).await? {
-            None => Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() },
+            None => Run::Rows { batches: Kept::default(), tag: Tag::counted("SELECT", 0) },
             first => {
                 query.put_back(first);
                 Run::Query(query)

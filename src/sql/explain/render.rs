@@ -74,6 +74,7 @@ pub fn json(shown: &Shown, subplans: Vec<(usize, SubplanKind, Shown)>, options: 
         plan.push(("Subplans".to_owned(), Item::Array(below)));
     }
     let mut document = vec![("Plan".to_owned(), Item::Object(plan))];
+    document.extend(options.program.map(|name| ("Row Program".to_owned(), Item::Text(name.to_owned()))));
     document.extend(options.summary.iter().map(|(label, value)| ((*label).to_owned(), number(*value, 3))));
     let mut text = String::new();
     Item::Array(vec![Item::Object(document)]).write(0, &mut text);

@@ -113,6 +113,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("distdb.read_from", "leader", Kind::Word(&["leader", "any", "closed"])),
     setting("distdb.read_quorum", "default", Kind::Quorum),
     setting(REQUIRE_TLS, "off", Kind::Bool),
+    setting("distdb.row_programs", "on", Kind::Bool),
     setting("distdb.session", "s1", Kind::Text),
     setting("distdb.sloppy", "default", Kind::Word(&["default", "on", "off"])),
     setting("distdb.write_quorum", "default", Kind::Quorum),

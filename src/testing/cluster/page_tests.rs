@@ -1,4 +1,4 @@
-//! Queries for a page of rows: what they cost, and that they read one snapshot and are checked like other reads.
+//! Read programs for pages and indexes: what they cost, and that they read one snapshot and are checked like other reads.
 
 use super::{
     Adjust, Plan,
@@ -13,16 +13,19 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 const TWO_CORES: Shape = Shape::Single { cores: 2 };
 const THREE_NODES: Shape = Shape::Cluster { nodes: 3, cores: 1 };
-const TABLES: [&str; 6] = [
-    "CREATE TABLE users (id INT PRIMARY KEY, v BIGINT)",
+const TABLES: [&str; 7] = [
+    "CREATE TABLE users (id INT PRIMARY KEY, v BIGINT, code INT UNIQUE, team INT)",
+    "CREATE INDEX ON users (team)",
     "CREATE TABLE posts (id INT PRIMARY KEY, author INT, v BIGINT)",
-    "INSERT INTO users SELECT g, 0 FROM generate_series(0, 599) g",
+    "INSERT INTO users SELECT g, 0, g, g / 5 FROM generate_series(0, 599) g",
     "INSERT INTO posts SELECT g, g, 0 FROM generate_series(0, 599) g",
     "ANALYZE users",
     "ANALYZE posts",
 ];
 const PAGE: &str = "SELECT id FROM posts WHERE id >= 7 ORDER BY id LIMIT 20";
 const JOIN: &str = "SELECT p.v, u.v FROM posts p JOIN users u ON u.id = p.author ORDER BY p.id LIMIT 5";
+const BY_INDEX: &str = "SELECT v, v FROM users WHERE team = 0";
+const BY_UNIQUE: &str = "SELECT p.v, u.v FROM users u JOIN posts p ON p.id = u.team + 1 WHERE u.code = 3";
 
 #[test]
 fn a_page_takes_one_call_to_each_core_and_a_join_one_more() {
@@ -35,6 +38,8 @@ fn a_page_takes_one_call_to_each_core_and_a_join_one_more() {
         };
         assert_eq!(cost(PAGE).await, (2.0, 2.0));
         assert_eq!(cost(JOIN).await, (4.0, 2.0));
+        assert_eq!(cost(BY_INDEX).await, (2.0, 2.0));
+        assert_eq!(cost(BY_UNIQUE).await.1, 0.0);
         // The controls: with a computed limit they take the general path.
         let computed = "LIMIT pg_backend_pid() * 0 +";
         assert!(cost(&PAGE.replace("LIMIT", computed)).await.0 > 2.0);
@@ -42,13 +47,16 @@ fn a_page_takes_one_call_to_each_core_and_a_join_one_more() {
     });
 }
 
-/// How many pages of the join are stale or torn while both tables change together. Not every schedule has a commit between the
+/// Queries that take turns, each with the number of its rows.
+type Queries = &'static [(&'static str, usize)];
+
+/// How many results of a query are stale or torn while both tables change together. Not every schedule has a commit between the
 /// two reads of a page.
-fn wrong_pages(shape: Shape, adjust: Adjust) -> u32 {
-    (1..=6).map(|seed| wrong_pages_of(Plan { adjust, ..plan(seed) }, shape)).sum()
+fn wrong_pages(shape: Shape, adjust: Adjust, queries: Queries) -> u32 {
+    (1..=6).map(|seed| wrong_pages_of(Plan { adjust, ..plan(seed) }, shape, queries)).sum()
 }
 
-fn wrong_pages_of(plan: Plan, shape: Shape) -> u32 {
+fn wrong_pages_of(plan: Plan, shape: Shape, queries: Queries) -> u32 {
     let wrong = Rc::new(Cell::new(0));
     let count = wrong.clone();
     with_meter_of(plan, shape, move |meter| async move {
@@ -66,11 +74,11 @@ fn wrong_pages_of(plan: Plan, shape: Shape) -> u32 {
         };
         let read = async {
             let mut session = meter.session(meter.scenario.machines.all.len() - 1, 0);
-            while !is_done.get() {
+            for (query, expected) in queries.iter().cycle().take_while(|_| !is_done.get()) {
                 let least = acknowledged.get();
-                let (rows, _) = run_script(&mut session, JOIN).await.unwrap();
+                let (rows, _) = run_script(&mut session, query).await.unwrap();
                 let seen: Vec<i64> = rows.iter().flat_map(|row| [number(row, 0), number(row, 1)]).collect();
-                let is_right = seen.len() == 10 && seen.iter().all(|value| *value == seen[0] && *value >= least);
+                let is_right = rows.len() == *expected && seen.iter().all(|value| *value == seen[0] && *value >= least);
                 count.update(|count| count + u32::from(!is_right));
                 env.sleep(Duration::from_micros(50)).await;
             }
@@ -82,12 +90,15 @@ fn wrong_pages_of(plan: Plan, shape: Shape) -> u32 {
 
 #[test]
 fn a_joined_page_is_one_current_snapshot() {
-    assert_eq!([TWO_CORES, THREE_NODES].map(|shape| wrong_pages(shape, plan(1).adjust)), [0, 0]);
+    let queries: Queries = &[(JOIN, 5), (BY_INDEX, 5), (BY_UNIQUE, 1)];
+    assert_eq!([TWO_CORES, THREE_NODES].map(|shape| wrong_pages(shape, plan(1).adjust, queries)), [0, 0]);
 }
 
 #[test]
 fn control_a_page_that_is_joined_to_the_latest_rows_is_torn() {
-    assert!(wrong_pages(THREE_NODES, |options| options.transactions.broken = Some(Broken::IgnoresNewerRows)) > 0);
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresNewerRows);
+    assert!(wrong_pages(THREE_NODES, adjust, &[(JOIN, 5)]) > 0);
+    assert!(wrong_pages(THREE_NODES, adjust, &[(BY_UNIQUE, 1)]) > 0);
 }
 
 /// Whether a transaction that reads a page and then writes may commit after another one has made a change meanwhile.
@@ -113,7 +124,13 @@ fn a_serializable_transaction_is_checked_for_the_rows_of_a_page_and_their_partne
             meter.setup(&TABLES).await;
             assert!(!commits_after(&meter, PAGE, "DELETE FROM posts WHERE id = 9").await);
             assert!(!commits_after(&meter, JOIN, "UPDATE users SET v = 1 WHERE id = 3").await);
+            assert!(!commits_after(&meter, BY_INDEX, "INSERT INTO users VALUES (700, 0, 700, 0)").await);
+            assert!(!commits_after(&meter, BY_UNIQUE, "UPDATE users SET v = 2 WHERE id = 3").await);
+            let absent = "SELECT v FROM users WHERE code = 701";
+            assert!(!commits_after(&meter, absent, "INSERT INTO users VALUES (701, 0, 701, 9)").await);
             // The controls: these rows were not read.
+            assert!(commits_after(&meter, BY_INDEX, "UPDATE users SET v = 2 WHERE id = 5").await);
+            assert!(commits_after(&meter, BY_UNIQUE, "UPDATE users SET v = 2 WHERE id = 4").await);
             assert!(commits_after(&meter, PAGE, "UPDATE posts SET v = 1 WHERE id = 6").await);
             assert!(commits_after(&meter, JOIN, "UPDATE users SET v = 1 WHERE id = 30").await);
         });
@@ -133,7 +150,7 @@ fn the_tag_of_a_page_that_was_suspended_counts_the_last_rows() {
             for _ in 0..2 {
                 seen.push(match session.fetch(15).await.unwrap() {
                     Fetch::Batch(batch) => format!("{} from {}", batch.rows, number(&batch.row(0), 0)),
-                    Fetch::Complete(tag) => tag,
+                    Fetch::Complete(tag) => tag.to_string(),
                     Fetch::Suspended => "suspended".into(),
                     Fetch::CopyData(_) => panic!("no COPY"),
                 });

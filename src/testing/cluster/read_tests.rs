@@ -132,11 +132,21 @@ enum Reader {
     Pipeline,
     Queries,
     Closed,
+    /// A pipeline under READ COMMITTED, every other time after a write.
+    Committed,
 }
 
 impl Reader {
-    const ALL: &[Reader] =
-        &[Reader::Point, Reader::Join, Reader::Scan, Reader::Short, Reader::Pipeline, Reader::Queries, Reader::Closed];
+    const ALL: &[Reader] = &[
+        Reader::Point,
+        Reader::Join,
+        Reader::Scan,
+        Reader::Short,
+        Reader::Pipeline,
+        Reader::Queries,
+        Reader::Closed,
+        Reader::Committed,
+    ];
 
     /// Reads on one core for a while, or until the first error.
     async fn run(self, door: Door, first_key: i32, told: Rc<Acknowledged>) -> Result<()> {
@@ -160,12 +170,29 @@ impl Reader {
         Ok(())
     }
 
+    async fn read_committed(session: &mut Session, key: i32, told: &Acknowledged) -> Result<()> {
+        let (own, writes) = (ROWS + key, key % 2 == 0);
+        run_script(session, "BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+        if writes {
+            run_script(session, &format!("INSERT INTO chain VALUES ({own}, -1)")).await?;
+        }
+        for _ in 0..2 {
+            let chain: Vec<i64> = told.chain.iter().map(Cell::get).collect();
+            let seen = pipeline(session, &Vec::from_iter(std::iter::once(own).chain((0..ROWS).rev()))).await?;
+            told.require(seen.len() == chain.len() + usize::from(writes), "a read lacks a write", &seen);
+            told.require(seen.is_sorted(), "a pipeline read out of order", &seen);
+            told.require(seen.iter().rev().zip(&chain).all(|(seen, at)| seen >= at), "a read is stale", &seen);
+        }
+        run_script(session, "ROLLBACK").await.map(drop)
+    }
+
     async fn step(self, session: &mut Session, key: i32, told: &Acknowledged) -> Result<()> {
         let chain: Vec<i64> = told.chain.iter().map(Cell::get).collect();
         let join = format!("SELECT a.v, b.v FROM twins a, twins b WHERE a.k = {key} AND b.k = {}", (key + 1) % ROWS);
         let (text, age) = match self {
             Reader::Point => (format!("SELECT v FROM twins WHERE k = {key}"), Duration::ZERO),
             Reader::Join => (join, Duration::ZERO),
+            Reader::Committed => return Reader::read_committed(session, key, told).await,
             Reader::Scan => ("SELECT v FROM twins".into(), Duration::ZERO),
             Reader::Short => ("SELECT v FROM twins ORDER BY k LIMIT 20".into(), Duration::ZERO),
             Reader::Queries => {
@@ -360,6 +387,12 @@ fn queries_that_ran_ahead_of_one_which_ran_alone_are_found_out() {
 }
 
 #[test]
+fn a_pipeline_that_misses_its_own_writes_is_found_out() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPipelineOrder);
+    check_control(adjust, &[Reader::Committed], Trouble::Faults, "lacks a write");
+}
+
+#[test]
 fn a_follower_that_lags_is_found_out() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresFollowerLag);
     check_control(adjust, &[Reader::Closed], Trouble::Faults, "a read is");
@@ -451,6 +484,14 @@ fn a_pipeline_sends_one_message_to_each_core() {
                 let cost = meter.measure(20, pipelines).await;
                 // The groups that the own core leads share one round.
                 assert!(cost.hops() < other_cores + 0.5 && cost.control_messages < 6.0, "{begin}: {cost:?}");
+            }
+            // One hop may be for the timestamp. A writer asks each tablet, of which a core may have four.
+            let write = "UPDATE chain SET v = 0 WHERE k = 63";
+            for (text, calls) in [("COMMIT; BEGIN ISOLATION LEVEL READ COMMITTED", 1.0), (write, 4.0)] {
+                ask(&mut session, text).await.unwrap();
+                let reads = async { assert_eq!(pipeline(&mut session, &keys).await.unwrap(), expected) };
+                let cost = meter.measure(1, reads).await;
+                assert!(cost.hops() <= calls * other_cores + 3.0, "{text}: {cost:?}");
             }
         });
     }

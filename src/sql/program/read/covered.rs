@@ -15,6 +15,7 @@ use std::sync::Arc;
 type Parts = Vec<(KeyColumn, Vec<usize>)>;
 
 /// Decodes the columns of a scan from index entries.
+#[derive(Debug)]
 pub struct Covered {
     key: Parts,
     /// `None` if no value is read.
@@ -22,6 +23,7 @@ pub struct Covered {
 }
 
 /// What is read of the value of an entry.
+#[derive(Debug)]
 struct EntryValue {
     table: Arc<Table>,
     index: IndexId,

@@ -1,0 +1,171 @@
+//! A program's reads by key.
+
+use super::{Flow, Mode, Read, Run, Stop, steps::Rows};
+use crate::{
+    base::{batch::Batch, ids::TabletId, limits::BATCH_BYTES, time::Timestamp, value::Value},
+    catalog::Table,
+    coordinator::execution::{followers::Followers, multi, point::tablet_of},
+    error::Result,
+    kv::{Kv, reads, vouched},
+    rpc::calls::{self, Lookup},
+    sql::program::read::{Arguments, KeyRead, Source},
+    tablet::{LocalRead, reads::BatchView},
+    txn::{Broken, ReadView},
+};
+
+/// The row with a primary key, if there is one.
+pub(super) async fn row<'a>(run: &mut Run<'a>, source: &'a Source, (tablet, key): (TabletId, Vec<u8>)) -> Flow<Batch> {
+    let mut batch = source.batch(1);
+    let is_own = if let Mode::Replicas(access) = &run.mode {
+        let reading = Box::pin(multi::read_row(run.shard, access, (&source.table, &key[..]), &source.positions));
+        batch = reading.await?.unwrap_or(batch);
+        false
+    } else {
+        get(run, &source.table, (tablet, &key), |row| source.push(row, &mut batch)).await?
+    };
+    run.reads.0.push((source, tablet, Read::Row { key, is_own }));
+    Ok(batch)
+}
+
+/// The row of an entry of a unique index, if there is one.
+pub(super) async fn row_of_entry<'a>(
+    run: &mut Run<'a>,
+    source: &'a Source,
+    (tablet, key): (TabletId, Vec<u8>),
+) -> Flow<Batch> {
+    let (table, catalog, mut batch, mut row) = (&*source.table, run.catalog, source.batch(1), None);
+    let index = table.index(source.index).ok_or(Stop::Declined)?;
+    let read = |value: &[u8]| match &source.covered {
+        Some(covered) => covered.push(&key, value, &mut batch),
+        None => tablet_of(table, table.entry_row_key(index, value), catalog).map(|found| row = Some(found)),
+    };
+    get(run, table, (tablet, &key), read).await?;
+    run.reads.0.push((source, tablet, Read::Scan));
+    let Some((tablet, key)) = row else { return Ok(batch) };
+    get(run, table, (tablet, &key), |row| source.push(row, &mut batch)).await?;
+    // The general plan reports an entry without a row.
+    if batch.rows == 0 { Err(Stop::Declined) } else { Ok(batch) }
+}
+
+/// Gives the value of a key to `read`, if it has one. Returns whether the transaction has written the key.
+async fn get(
+    run: &mut Run<'_>,
+    table: &Table,
+    (tablet, key): (TabletId, &[u8]),
+    mut read: impl FnMut(&[u8]) -> Result<()>,
+) -> Flow<bool> {
+    if matches!(run.mode, Mode::Cached | Mode::Leaders | Mode::Batches(_)) {
+        // The call below finds the new leader, or reports the error.
+        match run.shard.router().try_read(tablet, &run.view.of_table(table), key, &mut read) {
+            Ok(LocalRead::Committed(done)) => return Ok(done.transpose().map(|_| false)?),
+            Ok(LocalRead::Own(done)) => return Ok(done.transpose().map(|_| true)?),
+            Ok(LocalRead::WouldWait) | Err(_) => {}
+        }
+    }
+    let found = match &mut run.mode {
+        Mode::Cached => return Err(Stop::Declined),
+        Mode::Ahead(row) => Lookup::Committed(row.take()),
+        _ => Box::pin(call(run, table, tablet, key.to_vec())).await?,
+    };
+    let is_own = matches!(found, Lookup::Own(_));
+    found.into_value().as_deref().map(read).transpose()?;
+    Ok(is_own)
+}
+
+async fn call(run: &mut Run<'_>, table: &Table, tablet: TabletId, key: Vec<u8>) -> Flow<Lookup> {
+    let (kv, view) = (run.shard.kv(), run.view.of_table(table));
+    Ok(Lookup::Committed(match &mut run.mode {
+        Mode::Followers(followers) => Box::pin(read_follower(kv, followers, view, (tablet, key))).await?,
+        Mode::Batches(batches) => batches.read((tablet, key)).await?,
+        Mode::Latest { has_newer: true, .. } => return Err(Stop::Declined),
+        Mode::Latest { has_read, has_newer } => {
+            let mut fetched = Box::pin(reads::fetch(kv, batch_view(&view, true), &[(tablet, key)])).await;
+            let fetched = fetched.pop().flatten().ok_or(Stop::Declined)?;
+            *has_newer =
+                fetched.changed > view.snapshot && !run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
+            if std::mem::replace(has_read, true) && *has_newer {
+                return Err(Stop::Declined);
+            }
+            fetched.value
+        }
+        _ => return Ok(vouched::get(kv, tablet, view, key).await?),
+    }))
+}
+
+fn batch_view(view: &ReadView, is_latest: bool) -> BatchView {
+    BatchView { snapshot: view.snapshot, is_latest, catalog: view.schema.map_or(0, |schema| schema.catalog) }
+}
+
+/// Reads a key on this node's follower, or at the leader if that may not serve the session.
+async fn read_follower(
+    kv: &Kv,
+    followers: &Followers,
+    latest: ReadView,
+    (tablet, key): (TabletId, Vec<u8>),
+) -> Result<Option<Vec<u8>>> {
+    match followers.route(kv, tablet, latest).await? {
+        (leader, view) if leader == tablet && view.snapshot == Timestamp::MAX => {
+            kv.get_latest(leader, key, view.schema).await
+        }
+        (replica, view) => Ok(kv.router().call(replica, calls::Get { view, key }).await?.into_value()),
+    }
+}
+
+/// The rows with the primary keys of a join.
+pub(super) async fn partners<'a>(
+    run: &mut Run<'a>,
+    (source, read): (&'a Source, &KeyRead),
+    arguments: Arguments<'_>,
+    joined: &[Value],
+) -> Flow<Rows> {
+    let keyspace = run.keyspace(&source.table)?;
+    let located = joined.iter().map(|joined| read.locate(Arguments { joined, ..arguments }, keyspace));
+    let (origins, keys): (Vec<u32>, Vec<_>) = (0_u32..).zip(located).filter_map(|(row, key)| Some((row, key?))).unzip();
+    let mut rows = Rows::of(source.batch(keys.len()));
+    for (origin, row) in origins.into_iter().zip(get_many(run, &source.table, &keys).await?) {
+        if let Some(row) = row {
+            source.push(&row, &mut rows.batch)?;
+            rows.origins.push(origin);
+        }
+    }
+    run.reads.0.extend(keys.into_iter().map(|(tablet, key)| (source, tablet, Read::Partner(key))));
+    Ok(rows)
+}
+
+/// The values of keys at their leaders, as a rule with one call to each core.
+pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Vec<u8>)]) -> Flow<Vec<Option<Vec<u8>>>> {
+    let (router, view) = (run.shard.router(), run.view.of_table(table));
+    let (mut values, mut missing, mut bytes) = (vec![None; keys.len()], Vec::new(), 0);
+    let mut keep = |place: usize, value: Option<Vec<u8>>| {
+        bytes += value.as_ref().map_or(0, Vec::len);
+        values[place] = value;
+        if bytes > BATCH_BYTES { Err(Stop::TooLong) } else { Ok(()) }
+    };
+    for (place, (tablet, key)) in keys.iter().enumerate() {
+        match router.try_read(*tablet, &view, key, <[u8]>::to_vec)? {
+            LocalRead::Committed(value) | LocalRead::Own(value) => keep(place, value)?,
+            LocalRead::WouldWait if matches!(run.mode, Mode::Cached) => return Err(Stop::Declined),
+            LocalRead::WouldWait => missing.push(place),
+        }
+    }
+    let keys_at = |places: &[usize]| Vec::from_iter(places.iter().map(|place| keys[*place].clone()));
+    // A batch of keys does not see the transaction's own writes.
+    if !missing.is_empty() && view.transaction.is_none() {
+        let is_latest = run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
+        let fetched = Box::pin(reads::fetch(run.shard.kv(), batch_view(&view, is_latest), &keys_at(&missing))).await;
+        for (place, fetched) in std::mem::take(&mut missing).into_iter().zip(fetched) {
+            match fetched {
+                Some(fetched) => keep(place, fetched.value)?,
+                None => missing.push(place),
+            }
+        }
+    }
+    if !missing.is_empty() {
+        let rest = Box::pin(router.get_prefix(view, &keys_at(&missing))).await?;
+        if rest.len() < missing.len() {
+            return Err(Stop::TooLong);
+        }
+        missing.into_iter().zip(rest).try_for_each(|(place, value)| keep(place, value))?;
+    }
+    Ok(values)
+}

@@ -1,0 +1,185 @@
+//! A program's read of a range: one call to each core for its first entries, and a merge by their keys.
+
+use super::{Flow, Mode, Read, Run, Stop, keys::get_many, steps::Rows};
+use crate::{
+    base::{
+        batch::Batch,
+        ids::{IndexId, Seat, TabletId},
+        join::try_join_all,
+        key::PREFIX_BYTES,
+        limits::BATCH_ROWS,
+        position::Intervals,
+        row,
+    },
+    catalog::Keyspace,
+    fragment::{
+        entries::RowKeys,
+        range::{entries, read_here},
+    },
+    kv::reads::BATCH_KEYS_MAX,
+    rpc::{calls::ReadRange, reads::follower_terms},
+    sql::program::read::{Arguments, KeyBounds, RangeRead, Route, Source},
+};
+
+/// The most entries of a range without a limit, and of one that is read without yielding.
+const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
+/// The most cores that are asked, and the most entries that they may send together. The merge does not yield.
+const CORES_MAX: usize = 64;
+const MERGED_ENTRIES_MAX: usize = 8 * BATCH_ROWS;
+/// The most calls for a range table, which follow each other, and the most partitions in each.
+const CALLS_MAX: usize = 4;
+const PARTITIONS_MAX: usize = 32;
+
+/// Tablets, each with the positions to read.
+type Parts = Vec<(TabletId, Intervals)>;
+
+/// The first rows of a range, in the order of the index.
+pub(super) async fn read<'a>(
+    run: &mut Run<'a>,
+    (source, range): (&'a Source, &RangeRead),
+    arguments: Arguments<'_>,
+) -> Flow<Rows> {
+    let entries_max = if range.has_lookups { BATCH_KEYS_MAX } else { BATCH_ROWS };
+    let page = range.limit.as_ref().map(|limit| limit.rows(run.parameters).ok_or(Stop::Declined)).transpose()?;
+    let page = page.filter(|page| page.end <= entries_max).map(|page| range.entries_for(page.end).min(entries_max));
+    let wanted = page.or(range.is_closed.then_some(SHORT_ENTRIES_MAX)).ok_or(Stop::Declined)?;
+    let (table, keyspace) = (&*source.table, run.keyspace(&source.table)?);
+    let is_spread = matches!(range.route, Route::All) && keyspace.only_tablet().is_none();
+    if matches!(run.mode, Mode::Cached) && (is_spread || wanted > SHORT_ENTRIES_MAX) {
+        return Err(Stop::Declined);
+    }
+    let KeyBounds { start, end } = range.bounds(arguments).ok_or(Stop::Declined)?;
+    let mut call = ReadRange {
+        view: run.view.of_table(table),
+        storage: table.storage,
+        index: source.index,
+        parts: Vec::new(),
+        followers: Vec::new(),
+        start,
+        end,
+        limit: wanted as u32,
+        reverse: range.reverse,
+        wants_rows: source.covered.is_none() && !table.is_placed_by_own_columns(source.index),
+    };
+    let replies = match &range.route {
+        Route::InOrder => Box::pin(ask_in_order(run, (source, keyspace), &mut call)).await?,
+        Route::All => {
+            call.parts.extend(keyspace.tablets().map(|(tablet, positions)| (tablet, positions.clone())));
+            ask(run, (source, keyspace), &call).await?
+        }
+        Route::One(key) => {
+            let key = key.encode(arguments).ok_or(Stop::Declined)?;
+            let tablet = keyspace.tablet_at(&keyspace.partitioner().position(&key));
+            call.parts.push((tablet, keyspace.owned_by(tablet)));
+            ask(run, (source, keyspace), &call).await?
+        }
+    };
+    let found = merge(&replies, range.reverse, wanted);
+    let is_partial = found.len() == wanted;
+    if is_partial && page.is_none() {
+        return Err(Stop::TooLong);
+    }
+    let mut batch = source.batch(found.len());
+    match &source.covered {
+        Some(covered) => found.iter().try_for_each(|(key, value)| covered.push(key, value, &mut batch))?,
+        None if call.wants_rows || source.index == IndexId::PRIMARY => {
+            let rows = Vec::from_iter(found.iter().map(|(_, row)| *row));
+            batch.rows = rows.len();
+            row::decode_rows(&rows, &source.positions, &source.stored, &mut batch.columns)?;
+        }
+        None => Box::pin(look_up(run, (source, keyspace), &found, &mut batch)).await?,
+    }
+    Ok(Rows { is_partial, ..Rows::of(batch) })
+}
+
+/// The first `wanted` entries of all replies.
+fn merge(replies: &[Vec<u8>], reverse: bool, wanted: usize) -> Vec<(&[u8], &[u8])> {
+    let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(wanted.min(24));
+    replies.iter().for_each(|reply| found.extend(entries(reply)));
+    if replies.len() > 1 {
+        // A stable sort merges the runs that it finds.
+        found.sort_by(|(one, _), (other, _)| {
+            let order = one.get(PREFIX_BYTES..).cmp(&other.get(PREFIX_BYTES..));
+            if reverse { order.reverse() } else { order }
+        });
+    }
+    found.truncate(wanted);
+    found
+}
+
+/// Reads the partitions of a range table one after the other, until they have given enough. Neighbours in one tablet share a call.
+async fn ask_in_order<'a>(
+    run: &mut Run<'a>,
+    (source, keyspace): (&'a Source, &Keyspace),
+    call: &mut ReadRange,
+) -> Flow<Vec<Vec<u8>>> {
+    let (partitions, reverse, mut replies) = (keyspace.partitions(), call.reverse, Vec::new());
+    let end = call.end.as_ref().map_or(partitions.len(), |end| partitions.partition_point(|it| it.start < *end));
+    let mut left = keyspace.pid_at(&call.start)..end;
+    while !left.is_empty() && call.limit > 0 {
+        if replies.len() == CALLS_MAX {
+            return Err(Stop::TooLong);
+        }
+        let nth = |count: usize| if reverse { left.end - 1 - count } else { left.start + count };
+        let tablet = partitions[nth(0)].tablet;
+        let count = (0..left.len().min(PARTITIONS_MAX)).take_while(|it| partitions[nth(*it)].tablet == tablet).count();
+        let first = nth(0).min(nth(count - 1));
+        left = if reverse { left.start..first } else { first + count..left.end };
+        call.parts = vec![(tablet, Intervals::between(&partitions[first].start, keyspace.end_of(first + count - 1)))];
+        for reply in ask(run, (source, keyspace), call).await? {
+            call.limit = call.limit.saturating_sub(entries(&reply).count() as u32);
+            replies.push(reply);
+        }
+    }
+    Ok(replies)
+}
+
+/// The reply of each core that leads some of the call's parts.
+async fn ask<'a>(
+    run: &mut Run<'a>,
+    (source, keyspace): (&'a Source, &Keyspace),
+    call: &ReadRange,
+) -> Flow<Vec<Vec<u8>>> {
+    let (router, may_wait) = (run.shard.router(), !matches!(run.mode, Mode::Cached));
+    run.reads.0.extend(call.parts.iter().map(|(tablet, _)| (source, *tablet, Read::Scan)));
+    let is_here = matches!(&call.parts[..], [(tablet, _)] if router.local_core(*tablet) == Some(router.core()));
+    if is_here && !router.leaders_can_change() {
+        let reply = read_here(run.shard.fragments(), (&source.table, keyspace), call, may_wait).await?;
+        return Ok(vec![reply.ok_or(Stop::TooLong)?]);
+    } else if !may_wait {
+        return Err(Stop::Declined);
+    }
+    let groups = router.by_leader(call.parts.iter().cloned());
+    let cores_max = CORES_MAX.min(MERGED_ENTRIES_MAX / call.limit as usize);
+    if groups.len() > cores_max || groups.iter().any(|(seat, _)| seat.is_none()) {
+        return Err(Stop::Declined);
+    }
+    let run = &*run;
+    try_join_all(groups.into_iter().map(|group| Box::pin(ask_core(run, group, call))).collect()).await
+}
+
+async fn ask_core(run: &Run<'_>, (seat, parts): (Option<Seat>, Parts), call: &ReadRange) -> Flow<Vec<u8>> {
+    let (seat, tablet) = seat.zip(parts.first().map(|(tablet, _)| *tablet)).ok_or(Stop::Declined)?;
+    let followers = follower_terms(run.shard.router(), &parts);
+    let call = ReadRange { parts, followers, start: call.start.clone(), end: call.end.clone(), ..*call };
+    run.shard.router().call_at(seat, tablet, call).await?.ok_or(Stop::TooLong)
+}
+
+/// Adds the rows that entries of a global index point to.
+async fn look_up(
+    run: &Run<'_>,
+    (source, keyspace): (&Source, &Keyspace),
+    entries: &[(&[u8], &[u8])],
+    batch: &mut Batch,
+) -> Flow<()> {
+    let (mut row_keys, mut keys) = (RowKeys::new(&source.table, source.index)?, Vec::with_capacity(entries.len()));
+    for (entry, value) in entries {
+        let (tablet, key) = row_keys.of_entry(&source.table, keyspace, TabletId::default(), entry, value)?;
+        keys.push((tablet, key.to_vec()));
+    }
+    for row in get_many(run, &source.table, &keys).await? {
+        // The general plan reports an entry without a row.
+        source.push(&row.ok_or(Stop::Declined)?, batch)?;
+    }
+    Ok(())
+}

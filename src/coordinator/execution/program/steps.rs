@@ -1,0 +1,168 @@
+//! The steps of a program, each over all rows so far.
+
+use super::{Flow, Run, Stop, keys, range};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        ids::IndexId,
+        value::Value,
+    },
+    error::Result,
+    sql::{
+        execute::compare_keys,
+        expr::{Expr, constant, evaluate, project_at_once, select_at_once},
+        plan::{JoinKind, SortKey},
+        program::read::{Access, Arguments, Chain, Join, Step},
+    },
+};
+use std::{borrow::Cow, cmp::Ordering};
+
+/// The rows between two steps.
+#[derive(Default)]
+pub(super) struct Rows {
+    pub batch: Batch,
+    /// On the right side of a join with several left rows: the left row that each was read for.
+    pub origins: Vec<u32>,
+    /// The range may have more entries than were read.
+    pub is_partial: bool,
+}
+
+impl Rows {
+    #[inline]
+    pub fn of(batch: Batch) -> Rows {
+        Rows { batch, origins: Vec::new(), is_partial: false }
+    }
+
+    fn origin(&self, row: u32) -> u32 {
+        self.origins.get(row as usize).copied().unwrap_or(0)
+    }
+
+    /// Keeps some rows, which are in ascending order.
+    fn keep(&mut self, rows: &[u32]) {
+        if rows.len() < self.batch.rows {
+            self.batch = self.batch.take(rows);
+            self.origins = rows.iter().filter_map(|row| self.origins.get(*row as usize).copied()).collect();
+        }
+    }
+}
+
+/// The rows of a chain. `joined` has the key for each left row of the enclosing join.
+pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Value]) -> Flow<Rows> {
+    let (source, mut computed) = (&chain.source, Vec::new());
+    if !source.computed.is_empty() {
+        let all = source.computed.iter();
+        computed = run.evaluate(|context| all.map(|expr| constant(expr, context)).collect::<Result<_>>()).await?;
+    }
+    let arguments =
+        Arguments { parameters: run.parameters, computed: &computed, joined: joined.first().unwrap_or(&Value::Null) };
+    // Boxed, here and below: every read by key would have to have room for them.
+    let mut rows = match &chain.access {
+        Access::Range(range) => Box::pin(range::read(run, (source, range), arguments)).await?,
+        Access::Key(key) if joined.len() > 1 => Box::pin(keys::partners(run, (source, key), arguments, joined)).await?,
+        Access::Key(key) => match key.locate(arguments, run.keyspace(&source.table)?) {
+            None => Rows::default(),
+            Some(key) if source.index == IndexId::PRIMARY => Rows::of(keys::row(run, source, key).await?),
+            Some(key) => Rows::of(keys::row_of_entry(run, source, key).await?),
+        },
+    };
+    for step in &chain.steps {
+        let batch = &mut rows.batch;
+        match step {
+            Step::Limit(limit) => {
+                let wanted = limit.rows(run.parameters).ok_or(Stop::Declined)?;
+                if std::mem::take(&mut rows.is_partial) && batch.rows < wanted.end {
+                    return Err(Stop::TooFew);
+                } else if wanted.start >= batch.rows {
+                    *batch = Batch::default();
+                } else if wanted.start > 0 || wanted.end < batch.rows {
+                    *batch = batch.slice(wanted.start, wanted.end.min(batch.rows) - wanted.start);
+                }
+            }
+            _ if batch.rows == 0 => {}
+            Step::Filter(condition) => {
+                let passed = run.evaluate(|context| select_at_once(condition, batch, context)).await?;
+                rows.keep(&passed);
+            }
+            Step::Pick(positions) => pick(batch, positions),
+            Step::Project(list) => *batch = run.evaluate(|context| project_at_once(list, batch, context)).await?,
+            Step::Sort(keys) => sort(batch, keys),
+            Step::Join(with) => Box::pin(join(run, with, &mut rows)).await?,
+        }
+    }
+    Ok(rows)
+}
+
+fn pick(batch: &mut Batch, positions: &[usize]) {
+    if positions.is_sorted() {
+        positions.iter().enumerate().for_each(|(place, position)| batch.columns.swap(place, *position));
+        return batch.columns.truncate(positions.len());
+    }
+    let mut columns = Vec::from_iter(std::mem::take(&mut batch.columns).into_iter().map(Some));
+    batch.columns = positions.iter().filter_map(|position| columns[*position].take()).collect();
+}
+
+fn sort(batch: &mut Batch, keys: &[(usize, SortKey)]) {
+    let mut order = Vec::from_iter(0..batch.rows as u32);
+    order.sort_by(|one, other| {
+        let by_key = |(position, key): &(usize, SortKey)| {
+            let column = &batch.columns[*position];
+            compare_keys(column, *one as usize, column, *other as usize, key)
+        };
+        keys.iter().map(by_key).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+    });
+    if !order.is_sorted() {
+        *batch = batch.take(&order);
+    }
+}
+
+/// The values of an expression.
+async fn column<'b>(run: &Run<'_>, expr: &Expr, batch: &'b Batch) -> Flow<Cow<'b, Column>> {
+    match expr {
+        Expr::Column { position, .. } => Ok(Cow::Borrowed(&batch.columns[*position])),
+        _ => run.evaluate(|context| evaluate(expr, batch, context)).await.map(Cow::Owned),
+    }
+}
+
+/// Joins rows, of which there is one at least. They keep their order.
+async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()> {
+    let _held = (left.batch.rows > 1).then(|| run.shard.scratch().budget().hold_result(left.batch.bytes()));
+    let joined: Vec<Value> = match &join.lookup {
+        Some(key) => column(run, key, &left.batch).await?.values().collect(),
+        None => Vec::new(),
+    };
+    let mut right = chain(run, &join.right, &joined).await?;
+    for (of_left, of_right) in &join.keys {
+        if right.batch.rows > 0 {
+            let (ones, others) = (column(run, of_left, &left.batch).await?, column(run, of_right, &right.batch).await?);
+            let is_equal = |row: &u32| {
+                let (one, other) = (ones.value(right.origin(*row) as usize), others.value(*row as usize));
+                !one.is_null() && !other.is_null() && one.compare_as(&other, of_left.data_type()).is_eq()
+            };
+            let equal = Vec::from_iter((0..right.batch.rows as u32).filter(is_equal));
+            drop(others);
+            right.keep(&equal);
+        }
+    }
+    let origins = |right: &Rows| Vec::from_iter((0..right.batch.rows as u32).map(|row| right.origin(row)));
+    if let Some(condition) = join.residual.as_ref().filter(|_| right.batch.rows > 0) {
+        let mut pairs = left.batch.take(&origins(&right));
+        pairs.columns.extend(right.batch.columns.iter().cloned());
+        right.keep(&run.evaluate(|context| select_at_once(condition, &pairs, context)).await?);
+    }
+    let (matched, all) = (origins(&right), 0..left.batch.rows as u32);
+    match join.kind {
+        JoinKind::Anti => left.keep(&Vec::from_iter(all.filter(|row| matched.binary_search(row).is_err()))),
+        JoinKind::Semi => left.keep(&matched),
+        JoinKind::Left if matched.len() < left.batch.rows => {
+            let mut found = if matched.is_empty() { Batch::new(join.right_types.iter().copied()) } else { right.batch };
+            found.columns.iter_mut().for_each(Column::push_null);
+            let partners = Vec::from_iter(all.map(|row| matched.binary_search(&row).unwrap_or(matched.len()) as u32));
+            left.batch.columns.extend(found.columns.iter().map(|column| column.take(&partners)));
+        }
+        _ => {
+            left.keep(&matched);
+            left.batch.columns.extend(right.batch.columns);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! The first entries of a range of an index, over some tablets of this core, for a row program.
+//!
+//! The call has keys and no plan, and the reply has stored bytes. A call can be neither cancelled nor resumed, so it gives up as soon
+//! as it fails or proves long. The statement then runs as fragments, which also report the error.
+
+use super::{
+    entries::RowKeys,
+    owner::{Fragments, TabletContext},
+    position::{Part, Position},
+    short::{ROWS_READ_MAX, TIME_MAX, confirm, recheck},
+};
+use crate::{
+    base::{
+        ids::{IndexId, PartitionId},
+        key::{self, PREFIX_BYTES},
+        limits::BATCH_BYTES,
+    },
+    catalog::{Keyspace, Table},
+    error::{Error, Result},
+    rpc::calls::ReadRange,
+    sql::spans::Range,
+    txn::{Look, ReadView},
+};
+use std::ops::Bound;
+
+/// Entries between two looks at the clock.
+const ENTRIES_BETWEEN_YIELDS: usize = 64;
+/// Room for the reply of most calls.
+const REPLY_BYTES_USUAL: usize = 1000;
+
+/// The keys and values of a reply. Each has its length before it, as four bytes in little-endian order.
+pub(crate) fn entries(mut reply: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut next = move || {
+        let (length, rest) = reply.split_first_chunk::<4>()?;
+        let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        reply = rest;
+        Some(bytes)
+    };
+    std::iter::from_fn(move || Some((next()?, next()?)))
+}
+
+/// Adds a key or a value; false if the reply has no room for it.
+#[inline]
+fn push(bytes: &[u8], reply: &mut Vec<u8>) -> bool {
+    let has_room = reply.len() + bytes.len() <= BATCH_BYTES;
+    if has_room {
+        reply.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+        reply.extend_from_slice(bytes);
+    }
+    has_room
+}
+
+/// Handles [`ReadRange`].
+pub(super) async fn serve(tablet: TabletContext, mut call: ReadRange) -> Result<Option<Vec<u8>>> {
+    let (fragments, asked) = (&tablet.fragments, std::mem::take(&mut call.parts));
+    let Ok(mut parts) = confirm(fragments, asked.into_iter(), &call.followers).await else { return Ok(None) };
+    let _readers: Vec<_> = parts.iter().map(|part| part.tablet.transactions.add_reader()).collect();
+    let catalog = fragments.catalog();
+    let has_index = |table: &Table| call.index == IndexId::PRIMARY || table.index(call.index).is_some();
+    let table = catalog.table_of_storage(call.storage).filter(|table| !table.is_multi() && has_index(table));
+    let Some((table, keyspace)) = table.and_then(|table| Some((table, catalog.keyspace(table.keyspace)?))) else {
+        return Ok(None);
+    };
+    let reading = async {
+        let reply = read(fragments, &mut parts, (table, keyspace), &call, true).await?;
+        recheck(&parts, &call.view, &[]).await.map(|()| reply)
+    };
+    Ok(fragments.env().timeout(TIME_MAX, reading).await.and_then(Result::ok).flatten())
+}
+
+/// The same without a call, for the one tablet of this core that has no replicas. Unless `may_load`, it fails where it would read
+/// the disk.
+pub(crate) async fn read_here(
+    fragments: &Fragments,
+    layout: (&Table, &Keyspace),
+    call: &ReadRange,
+    may_load: bool,
+) -> Result<Option<Vec<u8>>> {
+    let [(tablet, positions)] = &call.parts[..] else { return Ok(None) };
+    read(fragments, &mut [Part::new(fragments.tablet(*tablet)?, positions.clone())], layout, call, may_load).await
+}
+
+async fn read(
+    fragments: &Fragments,
+    parts: &mut [Part],
+    (table, keyspace): (&Table, &Keyspace),
+    call: &ReadRange,
+    may_load: bool,
+) -> Result<Option<Vec<u8>>> {
+    for part in parts.iter_mut() {
+        part.check_ownership(&call.view, keyspace, call.index).await?;
+    }
+    let mut position = Position::new(ranges(parts, (table, keyspace), call), true, call.reverse);
+    position.is_cached_only = !may_load;
+    let mut row_keys = call.wants_rows.then(|| RowKeys::new(table, call.index)).transpose()?;
+    let (mut reply, mut found, mut seen) = (Vec::with_capacity(REPLY_BYTES_USUAL), 0, 0_usize);
+    while found < call.limit && position.advance(parts, call.view).await? {
+        // The read of a row may wait for a commit.
+        position.release_permit();
+        let Some((scan, part)) = position.current() else { break };
+        let tablet = &parts[part].tablet;
+        if parts[part].has(keyspace, table, scan.key()) {
+            let has_key = push(scan.key(), &mut reply);
+            let has_value = match &mut row_keys {
+                None => push(scan.value(), &mut reply),
+                Some(row_keys) => {
+                    let (_, key) = row_keys.of_entry(table, keyspace, tablet.id, scan.key(), scan.value())?;
+                    match tablet.transactions.look_with(&call.view, key, |row| push(row, &mut reply)) {
+                        Ok(Look::Value(Some(is_added)) | Look::Own(Some(is_added))) => is_added,
+                        _ if may_load => Box::pin(load_row(tablet, &call.view, key, &mut reply)).await,
+                        _ => return Err(Error::internal("a row is not in memory")),
+                    }
+                }
+            };
+            if !has_key || !has_value {
+                return Ok(None);
+            }
+            found += 1;
+        }
+        seen += 1;
+        if seen > ROWS_READ_MAX {
+            return Ok(None);
+        } else if seen.is_multiple_of(ENTRIES_BETWEEN_YIELDS) && may_load {
+            fragments.env().yield_if_needed().await;
+        }
+    }
+    fragments.0.started.update(|count| count + 1);
+    Ok(Some(reply))
+}
+
+/// Adds a row that has to be waited for; false if that fails.
+async fn load_row(tablet: &TabletContext, view: &ReadView, key: &[u8], reply: &mut Vec<u8>) -> bool {
+    matches!(tablet.transactions.get_with(view, key, |row| push(row, reply)).await, Ok(Some(true)))
+}
+
+/// The ranges of stored keys, as [`Position::new`] takes them.
+fn ranges(parts: &[Part], (table, keyspace): (&Table, &Keyspace), call: &ReadRange) -> Vec<(usize, Range)> {
+    let (partitioner, mut ranges) = (keyspace.partitioner(), Vec::with_capacity(parts.len()));
+    let mut add = |part, low: Vec<u8>, high: Vec<u8>| {
+        if low < high {
+            ranges.push((part, (Bound::Included(low), Bound::Excluded(high))));
+        }
+    };
+    for (number, part) in parts.iter().enumerate() {
+        // Hashed rows in one bucket have the same key ranges at any positions.
+        if let Some(end) = call.end.as_ref().filter(|_| !partitioner.is_ordered() && partitioner.buckets() == 1) {
+            let prefix = key::prefix(table.storage, call.index, PartitionId(0));
+            add(number, [&prefix[..], &call.start[..]].concat(), [&prefix[..], &end[..]].concat());
+            continue;
+        }
+        for keys in partitioner.key_ranges(table, call.index, &part.positions) {
+            let key = |columns: &[u8]| [&keys.start[..PREFIX_BYTES], columns].concat();
+            let (low, high) = (key(&call.start), call.end.as_deref().map(key));
+            add(number, low.max(keys.start), high.filter(|high| *high < keys.end).unwrap_or(keys.end));
+        }
+    }
+    if call.reverse {
+        ranges.reverse();
+    }
+    ranges
+}

@@ -1,0 +1,65 @@
+//! Row programs: statements that touch a few rows by key, compiled so that they run without operators and fragments.
+//!
+//! The planner chooses a program once and stores it with the statement, beside the general plan. A program may give up before it
+//! has had any effect, and the general plan then runs. With `distdb.row_programs = off` the planner chooses none.
+
+pub mod change;
+mod compile_write;
+mod key;
+pub mod read;
+mod scalar;
+mod write;
+
+pub use key::{KeyFormat, KeyTemplate, Operand};
+pub use read::ReadProgram;
+pub use write::{ChangeProgram, InsertProgram};
+
+use super::{
+    expr::Expr,
+    plan::expressions::{is_volatile, needs_coordinator},
+    statement::{Body, Statement},
+};
+use crate::catalog::Catalog;
+use std::sync::Arc;
+
+/// Larger expressions take the general path.
+const EXPRESSION_PARTS_MAX: usize = 64;
+
+/// The compiled form of a statement.
+#[derive(Clone, Debug)]
+pub enum Program {
+    Read(Arc<ReadProgram>),
+    Insert(Arc<InsertProgram>),
+    Change(Arc<ChangeProgram>),
+}
+
+impl Program {
+    /// The program of a statement that was planned with this catalog, if it can have one.
+    pub fn of(statement: &Statement, catalog: &Catalog) -> Option<Program> {
+        match statement.body {
+            Body::Query(_) | Body::PointRead(_) => ReadProgram::of(statement, catalog).map(Arc::new).map(Program::Read),
+            _ => compile_write::compile(statement),
+        }
+    }
+
+    /// What EXPLAIN calls it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Program::Read(read) => read.name(),
+            Program::Insert(_) => "insert one row",
+            Program::Change(change) => change.name(),
+        }
+    }
+}
+
+/// Whether an expression is small, has no side effects, and reads nothing but its input.
+pub fn is_plain(expr: &Expr) -> bool {
+    fn is_small(expr: &Expr, left: &mut usize) -> bool {
+        let Some(rest) = left.checked_sub(1) else { return false };
+        *left = rest;
+        !matches!(expr, Expr::Subplan { .. }) && expr.children().into_iter().all(|child| is_small(child, left))
+    }
+    let mut left = EXPRESSION_PARTS_MAX;
+    matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. })
+        || is_small(expr, &mut left) && !is_volatile(expr) && !needs_coordinator(expr)
+}

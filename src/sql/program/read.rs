@@ -1,0 +1,220 @@
+//! Programs that read: one row by a unique key or a short range of an index, and steps that turn those rows into the result.
+//!
+//! Every step works on all rows at once, which are few. `coordinator/execution/program` runs them.
+
+mod compile;
+pub(crate) mod covered;
+mod range;
+
+pub(crate) use compile::{NODES_MAX, plain_query};
+pub(crate) use range::{KeyBounds, RangeRead, Route};
+
+use super::{KeyFormat, Operand};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        ids::{IndexId, TabletId},
+        row,
+        types::DataType,
+        value::Value,
+    },
+    catalog::{Catalog, Keyspace, Table},
+    error::Result,
+    sql::{
+        expr::Expr,
+        plan::{JoinKind, Node, SortKey},
+        statement::Statement,
+    },
+};
+use covered::Covered;
+use std::sync::Arc;
+
+/// A compiled query.
+#[derive(Debug)]
+pub struct ReadProgram {
+    pub(crate) chain: Chain,
+    /// It has expressions to evaluate, so it needs a context and fibers.
+    pub(crate) evaluates: bool,
+    /// A transaction remembers one of its reads as a scan, with the context.
+    pub(crate) has_scans: bool,
+    /// It is that of a [`PointRead`](crate::sql::plan::PointRead), which needs no snapshot and has no general plan.
+    pub(crate) is_point: bool,
+    /// It has no side effects, and reads neither subqueries nor multi-leader tables.
+    pub(crate) is_plain: bool,
+}
+
+/// Rows of one table, and what is done with them.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    pub source: Source,
+    pub access: Access,
+    pub steps: Vec<Step>,
+}
+
+/// The index that is read, and how its entries become rows.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub table: Arc<Table>,
+    pub index: IndexId,
+    /// The stored columns to read, and for each its type and its value in rows that are older than it.
+    pub positions: Vec<usize>,
+    pub stored: Vec<(DataType, Value)>,
+    /// Present if the entries have all of these columns.
+    pub covered: Option<Covered>,
+    /// The expressions of [`Input::Computed`].
+    pub computed: Vec<Expr>,
+    /// The scan that a transaction remembers. `None` for a read by primary key, of which it remembers the key.
+    pub reread: Option<Arc<Node>>,
+}
+
+/// Which entries are read.
+#[derive(Debug)]
+pub(crate) enum Access {
+    Key(KeyRead),
+    Range(Box<RangeRead>),
+}
+
+/// One entry of the primary key or of a unique index.
+#[derive(Debug)]
+pub(crate) struct KeyRead {
+    format: KeyFormat,
+    inputs: Vec<Input>,
+}
+
+/// Where the value of a key column comes from.
+#[derive(Debug)]
+enum Input {
+    Given(Operand),
+    Computed(usize),
+    /// The key of the enclosing join, or this field of it.
+    Joined(Option<usize>),
+}
+
+/// The values of the inputs in one run.
+#[derive(Clone, Copy)]
+pub(crate) struct Arguments<'a> {
+    pub parameters: &'a [Value],
+    pub computed: &'a [Value],
+    pub joined: &'a Value,
+}
+
+/// A change of the rows so far.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Filter(Expr),
+    /// Keeps these columns, in this order. None is named twice.
+    Pick(Vec<usize>),
+    Project(Vec<Expr>),
+    /// Each key with the position of its column.
+    Sort(Vec<(usize, SortKey)>),
+    Limit(Limit),
+    Join(Box<Join>),
+}
+
+/// LIMIT and OFFSET.
+#[derive(Clone, Debug)]
+pub(crate) struct Limit {
+    count: Option<Operand>,
+    offset: Option<Operand>,
+}
+
+/// A join that finds one partner at most for each row.
+#[derive(Debug)]
+pub(crate) struct Join {
+    pub right: Chain,
+    pub right_types: Vec<DataType>,
+    /// The key that `right` reads, over the left row. Without one, there is one left row at most.
+    pub lookup: Option<Expr>,
+    /// Inner, left, semi or anti.
+    pub kind: JoinKind,
+    pub keys: Vec<(Expr, Expr)>,
+    pub residual: Option<Expr>,
+}
+
+impl ReadProgram {
+    pub(super) fn of(statement: &Statement, catalog: &Catalog) -> Option<ReadProgram> {
+        compile::program(statement, catalog)
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        let has_join = self.chain.steps.iter().any(|step| matches!(step, Step::Join(_)));
+        match (self.range().map(|range| range.limit.is_some()), has_join) {
+            (None, true) => "join by key",
+            (None, false) if self.chain.source.index == IndexId::PRIMARY => "read by key",
+            (None, false) => "read by unique index",
+            (Some(true), false) => "page",
+            (Some(true), true) => "page with a join by key",
+            (Some(false), false) => "short range",
+            (Some(false), true) => "short range with a join by key",
+        }
+    }
+
+    /// The range that it begins with. Without one it gives one row at most.
+    #[inline]
+    pub(crate) fn range(&self) -> Option<&RangeRead> {
+        if let Access::Range(range) = &self.chain.access { Some(range) } else { None }
+    }
+
+    /// The key of a plain point read, if that takes no computing.
+    #[inline]
+    pub(crate) fn plain_key(&self) -> Option<&KeyRead> {
+        let Access::Key(key) = &self.chain.access else { return None };
+        (self.is_point && self.is_plain && self.chain.source.computed.is_empty()).then_some(key)
+    }
+}
+
+impl Source {
+    /// An empty batch with room for so many rows.
+    #[inline]
+    pub fn batch(&self, rows: usize) -> Batch {
+        let columns = self.stored.iter().map(|(data_type, _)| Column::with_capacity(*data_type, rows));
+        Batch { rows: 0, columns: columns.collect() }
+    }
+
+    /// Adds a stored row.
+    #[inline]
+    pub fn push(&self, row: &[u8], batch: &mut Batch) -> Result<()> {
+        batch.rows += 1;
+        row::decode_columns(row, &self.positions, &self.stored, &mut batch.columns)
+    }
+}
+
+impl KeyRead {
+    /// See [`KeyFormat::locate`].
+    #[inline]
+    pub fn locate(&self, arguments: Arguments<'_>, keyspace: &Keyspace) -> Option<(TabletId, Vec<u8>)> {
+        self.format.locate(self.inputs.iter().map(|input| input.value(arguments)), keyspace)
+    }
+}
+
+impl Input {
+    #[inline]
+    fn value<'a>(&'a self, arguments: Arguments<'a>) -> &'a Value {
+        match (self, arguments.joined) {
+            (Input::Given(operand), _) => operand.value(arguments.parameters),
+            (Input::Computed(number), _) => arguments.computed.get(*number).unwrap_or(&Value::Null),
+            (Input::Joined(Some(field)), Value::Record(fields)) => fields.get(*field).unwrap_or(&Value::Null),
+            (Input::Joined(_), key) => key,
+        }
+    }
+}
+
+impl<'a> Arguments<'a> {
+    /// Those of a key that is neither computed nor joined.
+    #[inline]
+    pub fn of(parameters: &'a [Value]) -> Arguments<'a> {
+        Arguments { parameters, computed: &[], joined: &Value::Null }
+    }
+}
+
+impl Limit {
+    /// The numbers of the rows that are wanted. `None` if that is none, or if a count is invalid.
+    pub fn rows(&self, parameters: &[Value]) -> Option<std::ops::Range<usize>> {
+        let number = |operand: &Option<Operand>, default| match operand.as_ref().map(|it| it.value(parameters)) {
+            None | Some(Value::Null) => Some(default),
+            Some(value) => usize::try_from(value.as_integer()?).ok(),
+        };
+        let start = number(&self.offset, 0)?;
+        Some(start..start.saturating_add(number(&self.count, usize::MAX)?)).filter(|rows| !rows.is_empty())
+    }
+}

@@ -1,0 +1,302 @@
+//! From a physical plan to a program. Where an operator would run makes no difference for a few rows, so gathers are left out.
+
+use super::{
+    Access, Chain, Input, Join, KeyRead, Limit, RangeRead, ReadProgram, Route, Source, Step,
+    covered::Covered,
+    range::{End, PartitionKey},
+};
+use crate::{
+    base::{batch::value_bytes, ids::IndexId, value::Value},
+    catalog::{Catalog, Index, Privileges},
+    sql::{
+        actor::Need,
+        execute::output_types,
+        expr::Expr,
+        plan::{Bound, JoinKind, Node, PointRead, Scan, SortKey, Targets, coordinated::Nesting},
+        program::{KeyFormat, Operand, is_plain},
+        spans::key_columns,
+        statement::{Body, MultiUse, Statement},
+    },
+};
+use std::sync::Arc;
+
+/// Larger plans take the general path. This bounds the recursion, and the work outside a fiber.
+pub(crate) const NODES_MAX: usize = 32;
+/// What a row may gain from the defaults of added columns, if several are read.
+const MISSING_BYTES_MAX: usize = 512;
+
+/// The plan of a query that only reads Raft or leader-follower tables, with no subquery that is run apart.
+pub(crate) fn plain_query(statement: &Statement) -> Option<&Node> {
+    let Body::Query(node) = &statement.body else { return None };
+    let calls_or_locks = |need: &Need| match need {
+        Need::Table(_, privileges) | Need::ThroughView(_, _, privileges) => privileges.contains(Privileges::UPDATE),
+        need => matches!(need, Need::Routine { .. }),
+    };
+    (reads_only_tables(statement) && !statement.needs.iter().any(calls_or_locks)).then_some(node)
+}
+
+fn reads_only_tables(statement: &Statement) -> bool {
+    statement.subplans.is_empty() && statement.multi_use == MultiUse::None && !statement.reads_sizes
+}
+
+/// The program of a query, if it can have one. A point read always can.
+pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadProgram> {
+    let mut compiler = Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true };
+    let (chain, is_point) = match &statement.body {
+        Body::PointRead(read) => (compiler.point(read)?, true),
+        _ => (compiler.chain(plain_query(statement)?, Above::default())?, false),
+    };
+    let Compiler { evaluates, has_scans, is_plain, .. } = compiler;
+    let is_plain = is_plain && reads_only_tables(statement);
+    let is_bounded = match &chain.access {
+        Access::Range(range) => range.is_closed || range.limit.is_some(),
+        Access::Key(_) => true,
+    };
+    (is_point || is_plain && is_bounded).then_some(ReadProgram { chain, evaluates, has_scans, is_point, is_plain })
+}
+
+struct Compiler<'a> {
+    catalog: &'a Catalog,
+    nodes_left: usize,
+    evaluates: bool,
+    has_scans: bool,
+    is_plain: bool,
+}
+
+/// What the operators above a node say about it.
+#[derive(Clone, Copy, Default)]
+struct Above<'p> {
+    /// Those of the fragment that it is in.
+    targets: Option<&'p Targets>,
+    /// That of the lookup whose inner side it is.
+    slot: Option<usize>,
+    /// Its rows go straight to a limit on the coordinator, which makes that of a fragment needless.
+    is_limited: bool,
+}
+
+impl Compiler<'_> {
+    fn point(&mut self, read: &PointRead) -> Option<Chain> {
+        let (table, index, mut computed) = (read.table.clone(), IndexId::PRIMARY, Vec::new());
+        let inputs = read.key.iter().map(|value| self.input(value, &mut computed)).collect();
+        let access = Access::Key(KeyRead { format: KeyFormat::new(&table, index)?, inputs });
+        let (positions, stored) = (read.positions.clone(), read.stored.clone());
+        let source = Source { table, index, positions, stored, covered: None, computed, reread: None };
+        let mut chain = Chain { source, access, steps: Vec::new() };
+        read.project.iter().for_each(|expressions| self.project(&mut chain, expressions));
+        Some(chain)
+    }
+
+    fn chain<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<Chain> {
+        self.nodes_left = self.nodes_left.checked_sub(1)?;
+        let unlimited = Above { is_limited: false, ..above };
+        match node {
+            Node::Scan(scan) => self.scan(scan, above),
+            Node::Gather(gather) => self.chain(&gather.input, Above { targets: Some(&gather.targets), ..above }),
+            Node::Filter { input, predicate } => {
+                let mut chain = self.chain(input, unlimited)?;
+                chain.steps.push(Step::Filter(self.evaluated(predicate)));
+                Some(chain)
+            }
+            Node::Project { input, expressions } => {
+                let mut chain = self.chain(input, above)?;
+                self.project(&mut chain, expressions);
+                Some(chain)
+            }
+            // The rows of a lookup's inner side belong to different outer rows.
+            Node::Limit { .. } | Node::Sort { .. } | Node::TopN { .. } if above.slot.is_some() => None,
+            Node::Limit { input, limit, offset } => {
+                let is_limited = above.targets.is_none() && limit.is_some();
+                limited(self.chain(input, Above { is_limited, ..above })?, limit.as_ref(), offset.as_ref(), above)
+            }
+            Node::Sort { input, keys } => sorted(self.chain(input, unlimited)?, keys),
+            Node::TopN { input, keys, limit } => {
+                limited(sorted(self.chain(input, unlimited)?, keys)?, Some(limit), None, above)
+            }
+            node => self.join(node, Above { slot: None, ..unlimited }),
+        }
+    }
+
+    fn join<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<Chain> {
+        let (left, right, kind, keys, residual, lookup) = match node {
+            Node::HashJoin { left, right, kind, keys, residual } => (left, &**right, *kind, &keys[..], residual, None),
+            Node::LoopJoin { left, right, kind, condition } => (left, &**right, *kind, &[][..], condition, None),
+            Node::Nested { outer, inner, nesting } => {
+                let Nesting::Lookup(it) = &**nesting else { return None };
+                (outer, &**inner, it.kind, &it.keys[..], &it.residual, Some(it))
+            }
+            _ => return None,
+        };
+        let mut chain = self.chain(left, above).filter(|_| !matches!(kind, JoinKind::Right | JoinKind::Full))?;
+        let partner = self.chain(right, Above { slot: lookup.map(|it| it.slot), ..above })?;
+        let Access::Key(key) = &partner.access else { return None };
+        let lookup = lookup.filter(|_| key.inputs.iter().any(|input| matches!(input, Input::Joined(_))));
+        if let Access::Range(range) = &mut chain.access {
+            lookup.filter(|_| has_short_defaults(&partner.source))?;
+            range.has_lookups = true;
+        }
+        chain.steps.push(Step::Join(Box::new(Join {
+            right: partner,
+            right_types: output_types(right),
+            lookup: lookup.map(|it| self.column(&it.key)),
+            kind,
+            keys: keys.iter().map(|(one, other)| (self.column(one), self.column(other))).collect(),
+            residual: residual.as_ref().map(|condition| self.evaluated(condition)),
+        })));
+        Some(chain)
+    }
+
+    fn scan(&mut self, scan: &Scan, above: Above<'_>) -> Option<Chain> {
+        if scan.with_key {
+            return None;
+        }
+        let (table, index, mut computed) = (scan.table.clone(), scan.index, Vec::new());
+        let is_unique = index == IndexId::PRIMARY || table.index(index).is_some_and(Index::is_immediate);
+        let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. }));
+        let access = match KeyFormat::new(&table, index) {
+            Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
+                Access::Key(KeyRead { format, inputs: self.key(scan, above.slot, &mut computed)? })
+            }
+            _ => Access::Range(Box::new(self.range(scan, above.targets?, &mut computed)?)),
+        };
+        let stored = scan.columns.iter().map(|position| {
+            let column = table.columns.get(*position)?;
+            Some((column.data_type, column.missing_value().ok()?))
+        });
+        let (stored, is_range) = (stored.collect::<Option<_>>()?, matches!(access, Access::Range(_)));
+        let covered = if scan.covered { Some(Covered::new(scan).ok()?) } else { None };
+        let steps = Vec::from_iter(scan.filter.iter().map(|filter| Step::Filter(self.evaluated(filter))));
+        self.is_plain.then_some(())?;
+        let reread = (is_range || index != IndexId::PRIMARY).then(|| Arc::new(Node::Scan(scan.clone())));
+        self.has_scans |= reread.is_some();
+        let source = Source { table, index, positions: scan.columns.clone(), stored, covered, computed, reread };
+        (!is_range || has_short_defaults(&source)).then_some(Chain { source, access, steps })
+    }
+
+    fn key(&mut self, scan: &Scan, slot: Option<usize>, computed: &mut Vec<Expr>) -> Option<Vec<Input>> {
+        // The key of a lookup by several columns is a record with a field for each.
+        let is_several = scan.bounds.iter().filter(|bound| matches!(bound, Bound::In(_))).count() > 1;
+        // A scan that names the slot could not be read again.
+        let (slot, mut fields) = (slot.filter(|_| scan.index == IndexId::PRIMARY), 0..);
+        let input = |bound: &Bound| match bound {
+            Bound::Equal(value) => Some(self.input(value, computed)),
+            Bound::In(list) if matches!(list[..], [Expr::Subplan { number, .. }] if Some(number) == slot) => {
+                Some(Input::Joined(fields.next().filter(|_| is_several)))
+            }
+            _ => None,
+        };
+        scan.bounds.iter().map(input).collect()
+    }
+
+    fn range(&mut self, scan: &Scan, targets: &Targets, computed: &mut Vec<Expr>) -> Option<RangeRead> {
+        // Other cores do not have a temporary table in their catalogs.
+        if scan.bounds.is_empty() && !scan.ordered || scan.table.id.is_temporary() {
+            return None;
+        }
+        let (mut equal, mut ranges) = (Vec::new(), Vec::<(_, [End; 2])>::new());
+        for (bound, column) in scan.bounds.iter().zip(key_columns(&scan.table, scan.index).ok()?) {
+            match bound {
+                Bound::Equal(value) if ranges.is_empty() => equal.push((column, self.input(value, computed))),
+                Bound::Range { low, high } => {
+                    let ends = if column.descending { [high, low] } else { [low, high] };
+                    let ends = ends.map(|end| end.as_ref().map(|(value, is_in)| (self.input(value, computed), *is_in)));
+                    ranges.push((column, ends));
+                }
+                _ => return None,
+            }
+        }
+        Some(RangeRead {
+            is_closed: !equal.is_empty() || matches!(ranges.first(), Some((_, [Some(_), Some(_)]))),
+            equal,
+            ranges,
+            route: self.route(scan, targets, computed)?,
+            reverse: scan.reverse,
+            limit: None,
+            has_filter: scan.filter.is_some(),
+            has_lookups: !scan.covered && scan.table.index(scan.index).is_some_and(Index::is_global),
+            pause: 0.into(),
+            doublings: 0.into(),
+        })
+    }
+
+    fn route(&mut self, scan: &Scan, targets: &Targets, computed: &mut Vec<Expr>) -> Option<Route> {
+        let partitioner = self.catalog.keyspace(scan.table.keyspace)?.partitioner();
+        let pruning = match targets {
+            _ if partitioner.is_ordered() && scan.index == IndexId::PRIMARY => return Some(Route::InOrder),
+            Targets::All => return Some(Route::All),
+            // A fragment seeks only in the bucket of the key.
+            Targets::Matching(pruning) if pruning.table.id == scan.table.id && partitioner.buckets() == 1 => pruning,
+            _ => return None,
+        };
+        if pruning.index == IndexId::PRIMARY && pruning.bounds.len() != scan.table.partition_positions().count() {
+            return None;
+        }
+        let columns = key_columns(&scan.table, pruning.index).ok()?.into_iter().zip(&pruning.bounds);
+        let key = columns.map(|(column, bound)| match bound {
+            Bound::Equal(value) => Some((column, self.input(value, computed))),
+            _ => None,
+        });
+        key.collect::<Option<_>>().map(PartitionKey).map(Route::One)
+    }
+
+    fn project(&mut self, chain: &mut Chain, expressions: &[Expr]) {
+        let step = match distinct_columns(expressions) {
+            Some(positions) => Step::Pick(positions),
+            None => Step::Project(expressions.iter().map(|expr| self.evaluated(expr)).collect()),
+        };
+        chain.steps.push(step);
+    }
+
+    fn input(&mut self, value: &Expr, computed: &mut Vec<Expr>) -> Input {
+        Operand::of_key(value).map(Input::Given).unwrap_or_else(|| {
+            computed.push(self.evaluated(value));
+            Input::Computed(computed.len() - 1)
+        })
+    }
+
+    /// An expression that is evaluated unless it is a column.
+    fn column(&mut self, expr: &Expr) -> Expr {
+        if position_of(expr).is_some() { expr.clone() } else { self.evaluated(expr) }
+    }
+
+    fn evaluated(&mut self, expr: &Expr) -> Expr {
+        self.evaluates = true;
+        self.is_plain &= is_plain(expr);
+        expr.clone()
+    }
+}
+
+fn limited(mut chain: Chain, count: Option<&Expr>, offset: Option<&Expr>, above: Above<'_>) -> Option<Chain> {
+    if above.targets.is_some() {
+        return (above.is_limited && offset.is_none()).then_some(chain);
+    }
+    let operand = |expr: Option<&Expr>| expr.map_or(Some(None), |expr| Operand::of_key(expr).map(Some));
+    let limit = Limit { count: operand(count)?, offset: operand(offset)? };
+    let is_first = !chain.steps.iter().any(|step| matches!(step, Step::Sort(_) | Step::Limit(_)));
+    if let (Access::Range(range), true) = (&mut chain.access, is_first && count.is_some()) {
+        range.limit = Some(limit.clone());
+    }
+    chain.steps.push(Step::Limit(limit));
+    Some(chain)
+}
+
+fn sorted(mut chain: Chain, keys: &[SortKey]) -> Option<Chain> {
+    let keys = keys.iter().map(|key| Some((position_of(&key.expression)?, key.clone())));
+    chain.steps.push(Step::Sort(keys.collect::<Option<_>>()?));
+    Some(chain)
+}
+
+fn has_short_defaults(source: &Source) -> bool {
+    source.stored.iter().map(|(_, value)| value_bytes(value) - size_of::<Value>()).sum::<usize>() <= MISSING_BYTES_MAX
+}
+
+/// The positions of expressions that are all different columns.
+fn distinct_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
+    let positions: Vec<usize> = expressions.iter().map(position_of).collect::<Option<_>>()?;
+    let mut sorted = positions.clone();
+    sorted.sort_unstable();
+    sorted.is_sorted_by(|one, next| one < next).then_some(positions)
+}
+
+fn position_of(expr: &Expr) -> Option<usize> {
+    if let Expr::Column { position, .. } = expr { Some(*position) } else { None }
+}

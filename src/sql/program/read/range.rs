@@ -1,0 +1,127 @@
+//! The range of an index that a program reads, and what earlier runs have shown of its length.
+
+use super::{Arguments, Input, Limit};
+use crate::{
+    base::key::prefix_end,
+    sql::spans::{KeyColumn, PRESENT},
+};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+/// How often a statement runs the general way after its range has proved long. That bounds the work that is done twice.
+const PAUSE_RUNS: u32 = 32;
+/// How often the number of entries that are read for a page may be doubled.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// One end of the range of a column, and whether it is included.
+pub(super) type End = Option<(Input, bool)>;
+
+/// Entries that lie side by side in an index.
+#[derive(Debug)]
+pub(crate) struct RangeRead {
+    pub(super) equal: Vec<(KeyColumn, Input)>,
+    /// The start and the end of the next column, in the order of the keys. Further ones come from a comparison of rows.
+    pub(super) ranges: Vec<(KeyColumn, [End; 2])>,
+    pub route: Route,
+    pub reverse: bool,
+    /// The bounds leave no end open, so the range may be short without a limit.
+    pub is_closed: bool,
+    /// The limit that lets the read stop early.
+    pub limit: Option<Limit>,
+    pub has_filter: bool,
+    /// Each entry leads to a read by key, which may go to another core.
+    pub has_lookups: bool,
+    pub(super) pause: AtomicU32,
+    pub(super) doublings: AtomicU32,
+}
+
+/// The tablets that have the entries.
+#[derive(Debug)]
+pub(crate) enum Route {
+    All,
+    /// That of one partition key.
+    One(PartitionKey),
+    /// The range is one of positions too, so its partitions are read one after the other.
+    InOrder,
+}
+
+/// The columns of a partition key.
+#[derive(Debug)]
+pub(crate) struct PartitionKey(pub(super) Vec<(KeyColumn, Input)>);
+
+/// Encoded key columns from `start` up to `end`, which is excluded.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyBounds {
+    pub start: Vec<u8>,
+    pub end: Option<Vec<u8>>,
+}
+
+fn encode(columns: &[(KeyColumn, Input)], arguments: Arguments<'_>) -> Option<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(32);
+    columns.iter().all(|(column, input)| column.push(input.value(arguments), &mut bytes)).then_some(bytes)
+}
+
+impl PartitionKey {
+    /// `None` if no key has these values.
+    pub fn encode(&self, arguments: Arguments<'_>) -> Option<Vec<u8>> {
+        encode(&self.0, arguments)
+    }
+}
+
+impl RangeRead {
+    /// `None` if a bound is NULL or beyond the values of its column.
+    pub fn bounds(&self, arguments: Arguments<'_>) -> Option<KeyBounds> {
+        let equal = encode(&self.equal, arguments)?;
+        if self.ranges.is_empty() {
+            return Some(KeyBounds { end: prefix_end(&equal), start: equal });
+        }
+        let (start, has_start) = self.end(0, equal.clone(), arguments)?;
+        let (end, has_end) = self.end(1, equal, arguments)?;
+        Some(KeyBounds {
+            start: if has_start { start } else { prefix_end(&start)? },
+            end: if has_end { prefix_end(&end) } else { Some(end) },
+        })
+    }
+
+    /// What the keys at one end begin with, and whether those keys are in the range.
+    fn end(&self, side: usize, mut bytes: Vec<u8>, arguments: Arguments<'_>) -> Option<(Vec<u8>, bool)> {
+        let ((column, ends), further) = self.ranges.split_first()?;
+        let Some((input, is_included)) = &ends[side] else {
+            bytes.push(PRESENT);
+            return Some((bytes, true));
+        };
+        column.push(input.value(arguments), &mut bytes).then_some(())?;
+        for (column, ends) in further.iter().filter(|_| *is_included) {
+            if !ends[side].as_ref().is_some_and(|(input, _)| column.push(input.value(arguments), &mut bytes)) {
+                break;
+            }
+        }
+        Some((bytes, *is_included))
+    }
+
+    /// Whether the range has proved long a short time ago.
+    pub fn is_paused(&self) -> bool {
+        self.pause.load(Relaxed) > 0
+    }
+
+    /// Counts a run of the statement, and tells whether it is to use the program.
+    pub fn is_due(&self) -> bool {
+        self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
+    }
+
+    /// Notes that the range has proved long.
+    pub fn pause(&self) {
+        self.pause.store(PAUSE_RUNS, Relaxed);
+        self.doublings.store(0, Relaxed);
+    }
+
+    /// How many entries to read for a page that ends with this row.
+    pub fn entries_for(&self, rows: usize) -> usize {
+        // One more, because the filter of keyset paging drops the last row of the page before.
+        (rows + usize::from(self.has_filter)) << self.doublings.load(Relaxed)
+    }
+
+    /// Notes that too few entries have passed the conditions. False if no more are to be read.
+    pub fn widen(&self) -> bool {
+        self.doublings.fetch_update(Relaxed, Relaxed, |times| (times < DOUBLINGS_MAX).then_some(times + 1)).is_ok()
+    }
+}
