@@ -25,6 +25,7 @@ pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
 pub use ops::{DistinctKeys, OpCounts};
+pub(crate) use transaction::outcome_unknown;
 pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
@@ -35,7 +36,7 @@ use self::{
     orphans::Orphans,
     quorum::HintStore,
     records::RecordCache,
-    transaction::{Forgettable, all, outcome_unknown},
+    transaction::{Forgettable, Unconfirmed, all},
 };
 use crate::{
     base::{
@@ -66,6 +67,7 @@ struct Inner {
     orphans: Orphans,
     ops: OpCounts,
     forgettable: Forgettable,
+    unconfirmed: Unconfirmed,
     is_stopping: Cell<bool>,
     records: RecordCache,
     hints: HintStore,
@@ -85,6 +87,7 @@ impl Kv {
             ops: OpCounts::default(),
             orphans,
             forgettable: Forgettable::default(),
+            unconfirmed: Unconfirmed::default(),
             is_stopping: Cell::new(false),
             records: RecordCache::default(),
             leader_clocks: reads::LeaderClocks::default(),

@@ -26,6 +26,9 @@ use crate::{
     error::Result,
 };
 
+/// The number of a `Decide` call that gets no reply, and so takes no slot.
+pub(crate) const NO_REPLY: u32 = u32::MAX;
+
 /// What travels in the request queue.
 pub(crate) enum Ask {
     Call {

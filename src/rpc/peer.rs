@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::{ids::TabletId, limits, sqlstate::SqlState},
     catalog::Catalog,
-    env::queue::Sender,
+    env::queue::{Sender, TrySendError},
     error::{Effect, Error, Result},
     rpc::{Request, Response, codec},
     tablet::TabletSet,
@@ -68,7 +68,7 @@ impl Peer {
                 }
             }
         }
-        if let Err(crate::env::queue::TrySendError::Full(_)) = self.answers.try_send(answer) {
+        if let Err(TrySendError::Full(_)) = self.answers.try_send(answer) {
             // The bound in `mailbox.rs` is wrong: a bug that must not pass unseen.
             tracing::error!("the answer queue of a core is full; an answer is lost");
             debug_assert!(false, "the answer queue has room for every answer");
@@ -79,8 +79,14 @@ impl Peer {
     pub(super) async fn call(&self, tablets: &TabletSet, tablet: TabletId, request: Request) -> Result<Response> {
         let number = self.calls.take(PendingCall::default()).await;
         let mut slot = SlotGuard { peer: self, number, sent: false };
-        let ask = self.packed(Ask::Call { from: tablets.core(), number, tablet, request }, || tablets.catalog())?;
-        self.requests.send(ask).await.map_err(|_| stopping())?;
+        let ask = Ask::Call { from: tablets.core(), number, tablet, request };
+        let waiting = match self.requests.try_send(self.packed(ask, || tablets.catalog())?) {
+            Ok(()) => None,
+            Err(TrySendError::Full(ask) | TrySendError::Closed(ask)) => Some(Box::pin(self.requests.send(ask))),
+        };
+        if let Some(waiting) = waiting {
+            waiting.await.map_err(|_| stopping())?;
+        }
         slot.sent = true;
         let answer = poll_fn(|context| {
             let answered = self.calls.with(number, |call| {

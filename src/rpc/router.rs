@@ -1,9 +1,9 @@
 //! Finds the core that serves a tablet, and delivers calls to it.
 
 use super::{
-    NodeOptions, Routed, ToTablet,
+    Handling, NodeOptions, Routed, ToTablet,
     calls::{self, ControlRequest, CoreRequest, MultiReply, MultiRequest},
-    mailbox::{Answer, Ask},
+    mailbox::{Answer, Ask, NO_REPLY},
     multi,
     peer::Peer,
     registry::Registry,
@@ -24,9 +24,10 @@ use crate::{
     error::{Error, Result},
     rpc::{FragmentRequest, Network, Origin, Request, Response},
     sql::execute::memory::Budget,
-    tablet::{Call, TabletSet, multi::Peers},
+    storage::lsm::ValueRef,
+    tablet::{Call, LocalRead, Started, Tablet, TabletSet, multi::Peers},
     transport::{Class, Transport},
-    txn::{Expected, ReadView},
+    txn::{Decision, Expected, ReadView},
 };
 use bytes::Bytes;
 use std::{
@@ -50,35 +51,6 @@ const STOP_MAX: Duration = Duration::from_secs(1);
 pub trait Dispatcher {
     /// Starts a call on this core. `tablet` has no meaning for a core call.
     fn dispatch(self: Rc<Self>, tablet: TabletId, request: Request) -> Handling<Response>;
-}
-
-/// A call that a [`Dispatcher`] has started.
-pub enum Handling<T> {
-    Done(Result<T>),
-    Pending(Pin<Box<dyn Future<Output = Result<T>>>>),
-}
-
-impl<T: 'static> Handling<T> {
-    /// A call that has succeeded without waiting.
-    pub fn done(reply: T) -> Handling<T> {
-        Handling::Done(Ok(reply))
-    }
-
-    /// A call that waits. `wrap` makes the reply from its result.
-    pub fn pending<R>(
-        work: impl Future<Output = Result<R>> + 'static,
-        wrap: impl FnOnce(R) -> T + 'static,
-    ) -> Handling<T> {
-        Handling::Pending(Box::pin(async move { work.await.map(wrap) }))
-    }
-
-    /// Waits for the reply.
-    pub async fn finish(self) -> Result<T> {
-        match self {
-            Handling::Done(reply) => reply,
-            Handling::Pending(work) => work.await,
-        }
-    }
 }
 
 /// One core's access to all tablets and cores. Cheap to clone.
@@ -118,11 +90,103 @@ impl Router {
 
     /// Calls a tablet, wherever it is served. Dropping the future does not withdraw the call: it may still take effect.
     pub async fn call<C: Call<Family: ToTablet>>(&self, tablet: TabletId, call: C) -> Result<C::Reply> {
-        let request = self.request_for(tablet, call);
-        let opens = request.opens();
-        let reply = self.send(tablet, Origin::ThisNode, request).await?.into_reply::<C>()?;
+        let (opens, waiting) = {
+            let request = self.request_for(tablet, call);
+            match (request.opens(), self.start(tablet, request)) {
+                (opens, Handling::Done(response)) => return self.take_reply::<C>(response?, tablet, opens),
+                (opens, Handling::Pending(waiting)) => (opens, waiting),
+            }
+        };
+        self.take_reply::<C>(waiting.await?, tablet, opens)
+    }
+
+    fn take_reply<C: Call<Family: Routed>>(
+        &self,
+        response: Response,
+        tablet: TabletId,
+        opens: Option<TransactionId>,
+    ) -> Result<C::Reply> {
+        let reply = response.into_reply::<C>()?;
         opens.into_iter().for_each(|transaction| self.note_open(transaction, tablet));
         Ok(reply)
+    }
+
+    /// Starts a call, and boxes only the future that its route needs. An unreplicated tablet needs no search and no retry.
+    fn start(&self, tablet: TabletId, request: Request) -> Handling<Response> {
+        let is_plain = matches!(request, Request::Tablet(_) | Request::Fragment(_));
+        let Some(core) = self.local_core(tablet).filter(|_| is_plain) else {
+            let router = self.clone();
+            return Handling::Pending(Box::pin(async move { router.send(tablet, Origin::ThisNode, request).await }));
+        };
+        self.0.traffic.tablet_calls.increment();
+        if core == self.core() {
+            return self.start_here(tablet, request);
+        }
+        let router = self.clone();
+        Handling::Pending(Box::pin(async move { router.peer(core)?.call(router.tablets(), tablet, request).await }))
+    }
+
+    /// Starts a call on this core.
+    pub(crate) fn start_here(&self, tablet: TabletId, request: Request) -> Handling<Response> {
+        let Request::Tablet(request) = request else { return self.dispatch(tablet, request) };
+        let here = match self.0.tablets.require(tablet) {
+            Ok(here) => here,
+            Err(error) => return Handling::Done(Err(error)),
+        };
+        match here.start(request) {
+            Started::Done(reply) => Handling::Done(reply.map(Response::Tablet)),
+            started => Handling::Pending(Box::pin(async move { here.finish(started).await.map(Response::Tablet) })),
+        }
+    }
+
+    /// Tells an unreplicated tablet of a commit, and expects no reply. False if it could not be told at once.
+    pub(crate) fn announce_commit(&self, tablet: TabletId, transaction: TransactionId, at: Timestamp) -> bool {
+        let Some(core) = self.local_core(tablet) else { return false };
+        self.0.traffic.tablet_calls.increment();
+        let call = calls::Decide { transaction, decision: Decision::Commit(at), flush: false };
+        if core == self.core() {
+            return self.take_decision(tablet, &call);
+        }
+        let ask = Ask::Call { from: self.core(), number: NO_REPLY, tablet, request: Request::of(call) };
+        self.peer(core)
+            .is_ok_and(|peer| peer.packed(ask, || self.catalog()).is_ok_and(|ask| peer.requests.try_send(ask).is_ok()))
+    }
+
+    /// Applies and logs a decision on a tablet of this core, without waiting for the log.
+    pub(crate) fn take_decision(&self, tablet: TabletId, call: &calls::Decide) -> bool {
+        self.0.tablets.peek(tablet).is_some_and(|here| here.decide_now(call.transaction, call.decision).is_ok())
+    }
+
+    /// [`Tablet::try_read`] if this core serves the tablet.
+    #[inline]
+    pub fn try_read<R>(
+        &self,
+        tablet: TabletId,
+        view: &ReadView,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> R,
+    ) -> Result<LocalRead<R>> {
+        let Some(here) = self.serving(tablet) else { return Ok(LocalRead::WouldWait) };
+        let mut view = *view;
+        if view.transaction.is_some() {
+            self.set_expected(&mut view, tablet);
+        }
+        let read = here.try_read(&view, key, read)?;
+        self.0.traffic.tablet_calls.add(u64::from(!matches!(read, LocalRead::WouldWait)));
+        Ok(read)
+    }
+
+    /// [`Tablet::try_read_version`] if this core serves the tablet.
+    #[inline]
+    pub fn try_read_version(&self, tablet: TabletId, view: &ReadView, key: &[u8]) -> Result<Option<Option<ValueRef>>> {
+        let Some(here) = self.serving(tablet) else { return Ok(None) };
+        Ok(here.try_read_version(view, key)?.inspect(|_| self.0.traffic.tablet_calls.increment()))
+    }
+
+    /// A tablet that this core can read without the checks and retries of a call.
+    fn serving(&self, tablet: TabletId) -> Option<Tablet> {
+        let is_plain = tablet.as_follower().is_none() && self.floor() != Timestamp::MAX;
+        self.0.tablets.get(tablet).filter(|here| is_plain && !here.transactions.is_paused())
     }
 
     /// Wraps a call, and states in it what its transaction has left on the tablet, once all nodes can read that.
@@ -166,7 +230,7 @@ impl Router {
     /// The same on the connection's control stream, which other traffic does not delay.
     /// The outer result tells whether the other node has replied at all.
     pub async fn call_urgent<C: Call<Family = CoreRequest>>(&self, seat: Seat, call: C) -> Result<Result<C::Reply>> {
-        let body = search::encode(NO_TABLET, &Request::of(call), &self.catalog())?;
+        let body = search::encode(self, NO_TABLET, &Request::of(call))?;
         Ok(self.require_network()?.call(seat, Class::Control, body).await?.and_then(Response::into_reply::<C>))
     }
 
@@ -176,9 +240,7 @@ impl Router {
         let response = match seat.node == self.node() {
             true => Box::pin(self.send_to_core(seat.core, tablet, request)).await?,
             false => {
-                self.require_network()?
-                    .call(seat, Class::Operations, search::encode(tablet, &request, &self.catalog())?)
-                    .await??
+                self.require_network()?.call(seat, Class::Operations, search::encode(self, tablet, &request)?).await??
             }
         };
         response.into_reply::<C>()
@@ -220,13 +282,9 @@ impl Router {
 
     /// Delivers a request to a core of this node.
     pub(crate) async fn send_to_core(&self, core: ShardId, tablet: TabletId, request: Request) -> Result<Response> {
-        match request {
-            request if core != self.core() => self.peer(core)?.call(&self.0.tablets, tablet, request).await,
-            Request::Tablet(request) => {
-                let here = self.0.tablets.require(tablet)?;
-                here.finish(here.start(request)).await.map(Response::Tablet)
-            }
-            other => self.dispatch(tablet, other).finish().await,
+        match core == self.core() {
+            true => self.start_here(tablet, request).finish().await,
+            false => self.peer(core)?.call(&self.0.tablets, tablet, request).await,
         }
     }
 
@@ -273,8 +331,7 @@ impl Router {
         if seat.node == self.node() {
             return Ok(Location::Core(seat.core));
         }
-        let (body, time) =
-            (search::encode(tablet, request, &self.catalog())?, request.time_left.unwrap_or(Duration::MAX));
+        let (body, time) = (search::encode(self, tablet, request)?, request.time_left.unwrap_or(Duration::MAX));
         let answer =
             self.require_network()?.transport.stream(seat.node, seat.core, Class::Fragments, body, time).await?;
         super::Distant::open(self.env(), budget, answer).await.map(Location::Node)

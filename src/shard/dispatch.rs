@@ -12,11 +12,11 @@ use crate::{
     rpc::{
         Dispatcher, Handling, Request, Response,
         activity::{ActivityReport, ActivityRequest},
-        calls::{self, CoreReply, CoreRequest},
+        calls::{self, CoreReply, CoreRequest, TabletRequest},
         codec::{self, Place, Refused},
-        mailbox::{Answer, Ask},
+        mailbox::{Answer, Ask, NO_REPLY},
     },
-    tablet::{Started, TabletSet, inspect},
+    tablet::{TabletSet, inspect},
     txn::Counts,
 };
 use std::{
@@ -166,24 +166,26 @@ impl Shard {
 
     fn take_call(&self, from: ShardId, number: u32, tablet: TabletId, request: Request) {
         self.0.dispatch.requests.update(|count| count + 1);
+        if let (NO_REPLY, Request::Tablet(TabletRequest::Decide(call))) = (number, &request) {
+            // The coordinator repeats it with `ConfirmCommits`.
+            self.router().take_decision(tablet, call);
+            return;
+        }
         let mut responder = Responder { shard: self.clone(), from, number, is_running: false, result: None };
-        let Request::Tablet(request) = request else {
-            return match self.0.clone().dispatch(tablet, request) {
-                Handling::Done(result) => responder.result = Some(result),
-                Handling::Pending(work) => self.env().spawn(TaskClass::Query, responder.run(|| work)).detach(),
-            };
-        };
-        let tablet = match self.tablets().require(tablet) {
-            Ok(tablet) => tablet,
-            Err(error) => return responder.result = Some(Err(error)),
-        };
-        match tablet.start(request) {
-            Started::Done(result) => responder.result = Some(result.map(Response::Tablet)),
-            started => {
-                let class = if matches!(started, Started::Loading(..)) { TaskClass::Load } else { TaskClass::Query };
-                let work = async move || tablet.finish(started).await.map(Response::Tablet);
-                self.env().spawn(class, responder.run(work)).detach();
-            }
+        let class =
+            if matches!(request, Request::Tablet(TabletRequest::Load(_))) { TaskClass::Load } else { TaskClass::Query };
+        let seldom_waits = matches!(
+            request,
+            Request::Fragment(_)
+                | Request::Core(CoreRequest::ReadKeys(_))
+                | Request::Tablet(
+                    TabletRequest::BufferWrites(_) | TabletRequest::LockKeys(_) | TabletRequest::GetMany(_)
+                )
+        );
+        let handling = self.router().start_here(tablet, request);
+        match if seldom_waits { handling.advance() } else { handling } {
+            Handling::Done(result) => responder.result = Some(result),
+            Handling::Pending(work) => self.env().spawn(class, responder.run(work)).detach(),
         }
     }
 
@@ -420,11 +422,10 @@ struct Responder {
 }
 
 impl Responder {
-    /// Takes a closure, because a future passed as an argument would be stored twice in the task.
-    async fn run<F: Future<Output = Result<Response>>>(mut self, work: impl FnOnce() -> F) {
+    async fn run(mut self, work: impl Future<Output = Result<Response>>) {
         self.shard.0.dispatch.running.update(|count| count + 1);
         self.is_running = true;
-        self.result = Some(work().await);
+        self.result = Some(work.await);
         drop(self);
     }
 }

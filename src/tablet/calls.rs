@@ -76,6 +76,8 @@ macro_rules! tablet_calls {
             -> (Vec<(TabletId, Timestamp)>, bool), once;
         /// A [`Decide`] to commit, for those of `tablets` that the same core leads. Replies with those that have it durably.
         61 CommitMany { transaction: TransactionId, tablets: Vec<TabletId>, at: Timestamp } -> Vec<TabletId>, repeatable;
+        /// A [`Decide`] to commit for each of several transactions. Only the cores of a single node send it to each other.
+        88 ConfirmCommits { commits: Vec<(TransactionId, Timestamp)> } -> (), idempotent;
         /// [`BufferWrites`] and [`Prepare`] in one, as the only call of a transaction. It fails instead of waiting.
         62 PrepareWrites {
             transaction: TransactionId,

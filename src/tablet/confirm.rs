@@ -1,4 +1,4 @@
-//! The read barriers of a transaction's statements, and when an earlier round has made them needless (`txn/confirmed.rs`).
+//! Statements by key with their read barriers, and when an earlier round has made them needless (`txn/confirmed.rs`).
 
 use super::{
     Tablet,
@@ -12,9 +12,9 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    txn::{Failure, Look, ReadView, TableUse, Writer},
+    txn::{Failure, Look, ReadView, RowChange, RowCommit, RowOutcome, TableUse, TableUses, Writer, interrupted},
 };
-use std::pin::pin;
+use std::{pin::pin, time::Duration};
 
 /// What the caller of a change by key says about the read barrier (`kv/vouched.rs`).
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,7 +25,81 @@ pub struct Vouch {
     pub is_latest: bool,
 }
 
+/// The row of [`Tablet::change_locked_row`].
+#[derive(Clone, Copy)]
+pub struct LockedRow<'a> {
+    pub key: &'a [u8],
+    pub snapshot: Timestamp,
+    pub tables: &'a TableUses,
+    /// The transaction has read nothing, so its snapshot may move past a newer version of the row.
+    pub may_move: bool,
+    pub vouch: Vouch,
+}
+
 impl Tablet {
+    /// Registers a statement that writes. Calls do so on arrival, so that they take effect in order.
+    pub fn begin_writer(
+        &self,
+        transaction: TransactionId,
+        statement: u32,
+        view: &ReadView,
+        patience: Option<Duration>,
+    ) -> Result<Writer> {
+        let begin = |()| self.transactions.begin(transaction, statement, view.snapshot, patience);
+        self.transactions
+            .check_expected(transaction, view.expected)
+            .and_then(begin)
+            .map_err(|failure| self.error(failure))
+    }
+
+    /// Locks and reads a row, and buffers the writes that `change` makes of it, which must all be for this tablet. It saves a
+    /// lookup if the row's own write comes first. Also returns the new snapshot, if that has moved.
+    pub async fn change_locked_row<R>(
+        &self,
+        writer: Writer,
+        row: LockedRow<'_>,
+        change: impl FnOnce(Option<&[u8]>, &mut Vec<Write>) -> Result<R>,
+    ) -> Result<(R, Option<Timestamp>)> {
+        if self.is_replicated() {
+            Box::pin(self.confirm_change(&writer, row.snapshot, row.vouch)).await?;
+        }
+        let mut changing = RowChange {
+            transactions: &self.transactions,
+            writer: writer.using(row.tables),
+            key: row.key,
+            snapshot: row.snapshot,
+            may_move: row.may_move,
+            is_latest: row.vouch.is_latest,
+        };
+        let reply = changing.run(&row.tables.uses, change).await.map_err(|failure| self.error(failure));
+        if self.is_replicated() && !reply.as_ref().is_err_and(|error| error.has_lost_leader()) {
+            self.recheck_lease().await.map_err(interrupted)?;
+        }
+        Ok((reply?, Some(changing.snapshot).filter(|moved| row.vouch.is_latest || *moved != row.snapshot)))
+    }
+
+    /// Commits the writes that `change` makes of the latest version of a row, as a whole transaction (`txn/row_commit.rs`). Also
+    /// returns the commit timestamp, if there were writes. After `None` nothing was done, and the change needs a transaction.
+    pub async fn commit_row<R>(
+        &self,
+        key: &[u8],
+        tables: &[TableUse],
+        patience: Option<Duration>,
+        change: impl FnMut(Option<&[u8]>, &mut Vec<Write>) -> Result<R>,
+    ) -> Result<Option<(R, Option<Timestamp>)>> {
+        let outcome = RowCommit::new(&self.transactions, key, tables).run(patience, change).await;
+        match outcome.map_err(|failure| self.error(failure))? {
+            RowOutcome::Committed(reply, at) => Ok(Some((reply, Some(at)))),
+            RowOutcome::Read(reply) => {
+                if self.read_barrier().await.is_err() || self.transactions.check_leads().is_err() {
+                    return Ok(None);
+                }
+                reply.map(|reply| Some((reply, None))).map_err(|failure| self.error(failure))
+            }
+            RowOutcome::Declined => Ok(None),
+        }
+    }
+
     /// Whether no later leader commits at or below a snapshot, or accepts the transaction without its writes.
     fn is_confirmed_for(&self, transaction: TransactionId, snapshot: Timestamp) -> bool {
         self.transactions.is_confirmed_at(snapshot.max(Timestamp(transaction.0))) && self.appointee().is_none()
@@ -71,7 +145,7 @@ impl Tablet {
     }
 
     /// Locks keys and buffers writes, after a barrier if they need one.
-    pub(super) async fn buffer_writes(
+    pub async fn buffer_writes(
         &self,
         (writer, snapshot): (Writer, Timestamp),
         writes: Vec<Write>,
@@ -87,7 +161,7 @@ impl Tablet {
         let written = self.transactions.write(&writer, writes, tables).await;
         if skips_barrier && matches!(written, Err(Failure::Duplicate { .. })) {
             // Reporting a duplicate is a read of the latest state. Earlier writes are buffered, so the call must not be sent again.
-            Box::pin(self.read_barrier_for(writer.transaction)).await.map_err(crate::txn::interrupted)?;
+            Box::pin(self.read_barrier_for(writer.transaction)).await.map_err(interrupted)?;
         }
         written
     }

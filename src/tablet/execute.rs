@@ -143,10 +143,29 @@ impl Tablet {
         })
     }
 
-    /// The rest of a call.
+    /// The rest of a call. This future has room only for the calls that write and commit, and boxes the others.
     pub async fn finish(&self, started: Started) -> Result<TabletReply> {
         let reply = match started {
             Started::Done(reply) => return reply,
+            Started::Writing(writer, writes, tables) => {
+                self.buffer_writes(writer, writes, &tables).await.map(TabletReply::BufferWrites)
+            }
+            Started::Waiting(TabletRequest::CommitOne(call)) => self.commit_one(call).await.map(TabletReply::CommitOne),
+            Started::Waiting(TabletRequest::CommitTransaction(call)) => {
+                self.read_barrier_for(call.transaction).await?;
+                self.transactions.commit(call.transaction).await.map(TabletReply::CommitTransaction)
+            }
+            Started::Waiting(TabletRequest::Prepare(call)) if self.appointee().is_none() => {
+                self.transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
+            }
+            other => return Box::pin(self.finish_other(other)).await,
+        };
+        reply.map_err(|failure| self.error(failure))
+    }
+
+    async fn finish_other(&self, started: Started) -> Result<TabletReply> {
+        let reply = match started {
+            Started::Done(_) | Started::Writing(..) => Err(Error::internal("a tablet call has no handler").into()),
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
                 Box::pin(self.execute_in_sync(request)).await
             }
@@ -160,9 +179,6 @@ impl Tablet {
                 Ok(TabletReply::CommitMany(Box::pin(together::decide(self, call)).await))
             }
             Started::Waiting(request) => self.execute(request).await,
-            Started::Writing(writer, writes, tables) => {
-                self.buffer_writes(writer, writes, &tables).await.map(TabletReply::BufferWrites)
-            }
             Started::Loading(writer, pack, tables, step) => {
                 self.read_barrier_for(writer.transaction).await?;
                 let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
@@ -174,7 +190,7 @@ impl Tablet {
                 let states = Box::pin(self.transactions.lock_keys(&writer, keys, request, &tables.uses)).await;
                 // Reporting a key as missing or taken is a read, which no commit proves.
                 if states.as_ref().is_ok_and(|states| states.iter().any(|state| *state != KeyState::Locked)) {
-                    Box::pin(self.read_barrier()).await?;
+                    self.read_barrier().await?;
                 }
                 states.map(TabletReply::LockKeys)
             }
@@ -237,9 +253,8 @@ impl Tablet {
             TabletRequest::LatestTimestamp(call) => {
                 Box::pin(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
             }
-            TabletRequest::CommitOne(call) => self.commit_one(call).await.map(TabletReply::CommitOne),
-            TabletRequest::CommitTransaction(call) => {
-                transactions.commit(call.transaction).await.map(TabletReply::CommitTransaction)
+            TabletRequest::ConfirmCommits(call) => {
+                transactions.confirm_commits(&call.commits).await.map(TabletReply::ConfirmCommits)
             }
             TabletRequest::Prepare(call) => {
                 transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
@@ -264,7 +279,7 @@ impl Tablet {
             TabletRequest::ReserveCommit(call) => Box::pin(transactions.reserve_commit(call.transaction, call.least))
                 .await
                 .map(TabletReply::ReserveCommit),
-            TabletRequest::Flush(_) => Ok(TabletReply::Flush(self.flush().await?)),
+            TabletRequest::Flush(_) => Ok(TabletReply::Flush(Box::pin(self.flush()).await?)),
             other => Box::pin(self.migrate(other)).await,
         }
     }
@@ -297,7 +312,7 @@ impl Tablet {
         let committed = self.transactions.commit_one_with(snapshot, writes, &tables.uses, tables.follows_locks).await;
         // Reporting a duplicate is a read.
         if let Err(Failure::Duplicate { .. }) = committed {
-            Box::pin(self.read_barrier()).await?;
+            self.read_barrier().await?;
         }
         Ok(match committed? {
             Whole::Committed(at) => CommitResult::Committed(at),

@@ -14,7 +14,8 @@ use crate::{
     catalog,
     env::Env,
     error::{Error, Result},
-    txn::{Failure, ReadView, Transactions},
+    storage::lsm::ValueRef,
+    txn::{Failure, Look, ReadView, Transactions},
 };
 use futures_lite::future::try_zip;
 use std::pin::Pin;
@@ -26,6 +27,16 @@ pub struct Tablet {
     /// Appends through the journal that its replication mode has provided.
     pub transactions: Transactions,
     pub(super) replication: Replication,
+}
+
+/// The outcome of a read that does not wait. `None` means that the key has no value.
+#[derive(Debug)]
+pub enum LocalRead<R> {
+    Committed(Option<R>),
+    /// Written by the reading transaction itself.
+    Own(Option<R>),
+    /// The read needs a block, the end of a commit, a read barrier or another core.
+    WouldWait,
 }
 
 impl Tablet {
@@ -69,6 +80,28 @@ impl Tablet {
                 && view.schema.is_none_or(|schema| self.transactions.accepts_catalog(schema.catalog))
         };
         (!self.is_replicated() || is_sole_voter()) && matches!(self.transactions.try_check_read(view, key), Ok(true))
+    }
+
+    /// Lends the value of a key to `read`, if that needs no wait. `read` must not write to the tablet.
+    #[inline]
+    pub fn try_read<R>(&self, view: &ReadView, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<LocalRead<R>> {
+        if !self.may_read_at_once(view, key) {
+            return Ok(LocalRead::WouldWait);
+        }
+        Ok(match self.transactions.look_with(view, key, read).map_err(|failure| self.error(failure))? {
+            Look::Value(value) => LocalRead::Committed(value),
+            Look::Own(value) => LocalRead::Own(value),
+            Look::Wait(_) | Look::Read => LocalRead::WouldWait,
+        })
+    }
+
+    /// The committed version of a key. The outer `None` means that the read would wait.
+    #[inline]
+    pub fn try_read_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<Option<ValueRef>>> {
+        if !self.may_read_at_once(view, key) {
+            return Ok(None);
+        }
+        self.transactions.look_version(view, key).map_err(|failure| self.error(failure))
     }
 
     /// Runs a read while its read barrier is in flight, and returns its outcome only if the barrier passes.

@@ -37,8 +37,9 @@ mod upkeep;
 
 pub use call::{Call, Family};
 pub use clock::Clock;
+pub use confirm::LockedRow;
 pub use execute::Started;
-pub use handle::Tablet;
+pub use handle::{LocalRead, Tablet};
 pub use recovery::tree_missing;
 pub use replication::Replication;
 pub use set::{Options, TabletSet};

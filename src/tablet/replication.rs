@@ -54,6 +54,7 @@ impl Replication {
     }
 
     /// The transactions of a tablet, which append in this mode. `None` unless the tablet is led here.
+    #[inline]
     pub(super) fn transactions(&self, tablet: TabletId) -> Option<Transactions> {
         match self {
             Replication::Local(local) => (local.id == tablet).then(|| local.transactions.clone()),
@@ -91,14 +92,14 @@ impl Replication {
     pub(super) async fn read_barrier(&self, tablet: TabletId) -> Result<()> {
         match self {
             Replication::Local(_) => Ok(()),
-            Replication::Raft(replicas) => replicas.confirm(tablet).await,
+            Replication::Raft(replicas) => Box::pin(replicas.confirm(tablet)).await,
         }
     }
 
     pub(super) async fn recheck_lease(&self, tablet: TabletId) -> Result<()> {
         match self {
             Replication::Local(_) => Ok(()),
-            Replication::Raft(replicas) => replicas.confirm_again(tablet).await,
+            Replication::Raft(replicas) => Box::pin(replicas.confirm_again(tablet)).await,
         }
     }
 

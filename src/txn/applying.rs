@@ -7,7 +7,7 @@
 //! While the device is busy with a batch of the core's own log, its commits are *entered*: put into the tree, where nobody sees
 //! them yet, for whoever reads at their time waits for their gates.
 
-use super::pending::PendingNumber;
+use super::pending::{Pending, PendingNumber};
 use crate::{
     base::time::Timestamp,
     storage::{log::LogPosition, lsm::DeletedRange},
@@ -22,9 +22,9 @@ pub enum Work {
     /// Nothing but to move the mark.
     Nothing,
     /// Apply a commit, unless that is done, then let go of its pending keys.
-    Commit { at: Timestamp, changes: Changes, versions: Vec<Timestamp>, pending: PendingNumber, is_entered: bool },
+    Commit { pending: Rc<Pending>, number: PendingNumber, versions: Vec<Timestamp>, is_entered: bool },
     /// The same of one that deletes a range of keys first.
-    DeleteRange { range: Rc<DeletedRange>, changes: Changes, pending: PendingNumber },
+    DeleteRange { range: Rc<DeletedRange>, pending: Rc<Pending>, number: PendingNumber },
 }
 
 /// The queue.
@@ -73,9 +73,9 @@ impl Applying {
     pub fn enter(&mut self, end: LogPosition, mut put: impl FnMut(Timestamp, &Changes)) {
         while let Some((_, work)) = self.records.get_mut(self.entered).filter(|(record_end, _)| *record_end <= end) {
             self.entered += 1;
-            if let Work::Commit { at, changes, is_entered, .. } = work {
+            if let Work::Commit { pending, is_entered, .. } = work {
                 *is_entered = true;
-                put(*at, changes);
+                put(pending.proposed, &pending.changes);
             }
         }
     }
@@ -112,8 +112,8 @@ mod tests {
     fn commits_are_entered_once_and_in_order() {
         let changes = |name: u8| vec![(vec![name], None)];
         let commit = |name: u8| {
-            let (at, versions, pending) = (Timestamp(name.into()), Vec::new(), PendingNumber::default());
-            Work::Commit { at, changes: changes(name), versions, pending, is_entered: false }
+            let pending = Rc::new(Pending::new(Timestamp(name.into()), changes(name)));
+            Work::Commit { pending, number: PendingNumber::default(), versions: Vec::new(), is_entered: false }
         };
         let mut applying = Applying::new(LogPosition(10));
         applying.push(LogPosition(20), commit(2));
@@ -128,7 +128,8 @@ mod tests {
         assert_eq!(enter(&mut applying, 39), [(2, changes(2))]);
         assert_eq!(enter(&mut applying, 39), []);
         let is_entered = |popped: Option<(LogPosition, Work)>| match popped {
-            Some((end, Work::Commit { at, changes: left, is_entered, .. })) => {
+            Some((end, Work::Commit { pending, is_entered, .. })) => {
+                let (at, left) = (pending.proposed, pending.changes.clone());
                 assert_eq!((end.0, left), (at.0 * 10, changes(at.0 as u8)));
                 is_entered
             }

@@ -6,8 +6,10 @@
 
 use super::{
     Failure, ReadView, TableUse, Transactions, Whole,
+    commit::Ticket,
     failure::stale,
     gate::Gate,
+    pending::key_hash,
     record::Encoder,
     state::Counters,
     write::{Obstacle, Tried},
@@ -27,6 +29,9 @@ use std::{rc::Rc, time::Duration};
 
 /// How long a blind commit waits for a table lock or a closed partition. It has no session that could cancel the wait.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A number of consecutive writes, and what became of them.
+type Run<T> = (usize, Result<Option<T>, Failure>);
 
 impl Transactions {
     /// Commits writes that belong to no table; of several of one key the last counts. Returns when they are durable.
@@ -56,6 +61,54 @@ impl Transactions {
                 Tried::Wait(obstacle) => self.wait(obstacle).await?,
                 Tried::Read => return self.commit_buffered(writes, tables).await,
             }
+        }
+    }
+
+    /// Commits independent writes, which share records and a sync. It leaves out those that would wait for a lock or a transaction.
+    ///
+    /// Returns runs of consecutive writes: how many there are, and their timestamp, or `None` if they were left out.
+    pub async fn commit_each(&self, writes: Vec<Write>, tables: &[TableUse]) -> Vec<Run<Timestamp>> {
+        if let Err(failure) = self.check_writes(&writes) {
+            return vec![(writes.len(), Err(failure))];
+        }
+        self.0.journal.room().await;
+        self.0.lsm.throttle().await;
+        let (mut started, mut run, mut hashes) = (Vec::new(), Vec::with_capacity(writes.len()), Vec::new());
+        for write in writes {
+            // Two writes of one key get different timestamps, by which their callers can order them.
+            let hash = key_hash(&write.key);
+            if hashes.contains(&hash) {
+                self.start_run(std::mem::take(&mut run), tables, &mut started);
+                hashes.clear();
+            }
+            hashes.push(hash);
+            run.push(write);
+        }
+        self.start_run(run, tables, &mut started);
+        let mut outcomes = Vec::with_capacity(started.len());
+        for (count, ticket) in started {
+            let outcome = match ticket {
+                Ok(Some(ticket)) => self.applied(ticket).await.map(Some),
+                Ok(None) => Ok(None),
+                Err(failure) => Err(failure),
+            };
+            outcomes.push((count, outcome));
+        }
+        outcomes
+    }
+
+    /// Starts one commit for writes of different keys. If something is in its way, it halves them to find the keys concerned.
+    fn start_run(&self, mut writes: Vec<Write>, tables: &[TableUse], started: &mut Vec<Run<Ticket>>) {
+        let count = writes.len();
+        match self.try_commit_one(Timestamp::MAX, &mut writes, tables) {
+            Ok(Tried::Done(ticket)) => started.push((count, Ok(Some(ticket)))),
+            // The attempt leaves the writes here unless it gets as far as the log.
+            _ if writes.len() > 1 => {
+                let later = writes.split_off(count / 2);
+                self.start_run(writes, tables, started);
+                self.start_run(later, tables, started);
+            }
+            other => started.push((count, other.map(|_| None))),
         }
     }
 
@@ -152,7 +205,7 @@ impl Transactions {
         if state.pending.is_empty() {
             return None;
         }
-        keys.find_map(|key| state.pending.on_key(key, |_| true)).map(|pending| pending.done.clone())
+        keys.find_map(|key| state.pending.on_key(key, |_| true)).map(|pending| pending.gate())
     }
 
     fn write_now<'w>(

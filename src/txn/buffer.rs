@@ -57,6 +57,11 @@ impl Buffer {
         self.bytes
     }
 
+    /// The most that a write adds to that.
+    pub fn bytes_of(key: &[u8], value: Option<&[u8]>) -> usize {
+        key.len() + value.map_or(0, <[u8]>::len) + ENTRY_BYTES + size_of::<Version>()
+    }
+
     /// How many keys are written.
     #[cfg(test)]
     pub fn len(&self) -> usize {

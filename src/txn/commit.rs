@@ -9,7 +9,7 @@ use super::{
     changed::Written,
     failure::{conflict, gone},
     gate::Gate,
-    pending::{Pending, key_hash, storages_of},
+    pending::{Pending, key_hash},
     record::Encoder,
     row_locks::{excludes_blind_commit, key_share_marker},
     spill::pairs,
@@ -29,10 +29,12 @@ use crate::{
         lsm::{Newest, Resolution},
     },
 };
-use std::{mem, rc::Rc, time::Duration};
+use std::{iter::once, mem, rc::Rc, time::Duration};
 
 /// Writes of a single statement that are checked pair by pair for the same key; more go through a transaction's buffer.
-const SHORT_COMMIT_WRITES_MAX: usize = 8;
+pub(super) const SHORT_COMMIT_WRITES_MAX: usize = 8;
+/// How often a commit without locks waits for others. A hot row always has one pending, and only its lock stops them.
+const COMMIT_WAITS_MAX: usize = 4;
 
 /// What became of a whole transaction.
 #[derive(Debug)]
@@ -69,9 +71,7 @@ impl Transactions {
         tables: &[TableUse],
         follows_locks: bool,
     ) -> Result<Whole, Failure> {
-        writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
-        self.check_space()?;
-        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
+        self.check_writes(&writes)?;
         self.admit_snapshot(snapshot)?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
@@ -82,10 +82,11 @@ impl Transactions {
             if is_kept_off || is_outdated() || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));
             }
-            return self.commit_or_give_back(snapshot, writes, tables).await;
+            return Box::pin(self.commit_or_give_back(snapshot, writes, tables)).await;
         }
+        let mut waits = 0;
         loop {
-            if is_outdated() {
+            if is_outdated() || waits > COMMIT_WAITS_MAX && snapshot != Timestamp::MAX {
                 return Ok(Whole::Locked(writes));
             }
             match self.try_commit_one(snapshot, &mut writes, tables)? {
@@ -93,8 +94,11 @@ impl Transactions {
                 Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_) | Obstacle::Fence { .. }) => {
                     return Ok(Whole::Locked(writes));
                 }
-                Tried::Wait(obstacle) => self.wait(obstacle).await?,
-                Tried::Read => return self.commit_or_give_back(snapshot, writes, tables).await,
+                Tried::Wait(obstacle) => {
+                    waits += 1;
+                    self.wait(obstacle).await?;
+                }
+                Tried::Read => return Box::pin(self.commit_or_give_back(snapshot, writes, tables)).await,
             }
         }
     }
@@ -119,8 +123,7 @@ impl Transactions {
         let is_open = |(_, resolution): (Timestamp, Resolution)| resolution == Resolution::Open;
         let may_meet_open = self.0.retained.retention.provisional.borrow().iter().any(is_open);
         let kept = (may_meet_open && snapshot != Timestamp::MAX).then(|| writes.clone());
-        // Boxed: every short commit would have to have room for it.
-        match (Box::pin(self.commit_long(snapshot, writes, tables)).await, kept) {
+        match (self.commit_long(snapshot, writes, tables).await, kept) {
             (Err(Failure::Error(error)), Some(writes)) if error.is_stale_snapshot() => Ok(Whole::Locked(writes)),
             (committed, _) => committed.map(Whole::Committed),
         }
@@ -159,9 +162,8 @@ impl Transactions {
         if let Some(gate) = self.busy(writes.iter().map(|write| write.key.as_slice()), None, blind) {
             return Ok(Tried::Wait(Obstacle::Commit(gate)));
         }
-        let deleted = writes.iter().filter(|write| write.value().is_none());
-        let markers: Vec<Vec<u8>> = deleted.map(|write| key_share_marker(&write.key)).collect();
-        if let Some(gate) = self.busy(markers.iter().map(Vec::as_slice), None, blind) {
+        let mut deleted = writes.iter().filter(|write| write.value().is_none());
+        if let Some(gate) = deleted.find_map(|write| self.busy(once(&key_share_marker(&write.key)[..]), None, blind)) {
             return Ok(Tried::Wait(Obstacle::Commit(gate)));
         }
         let ordinary = self.0.retained.retention.provisional.borrow().is_empty();
@@ -183,11 +185,16 @@ impl Transactions {
                 }
             }
         }
+        self.start_whole(mem::take(writes)).map(Tried::Done)
+    }
+
+    /// Starts the commit of writes that have passed all checks and belong to no open transaction.
+    pub(super) fn start_whole(&self, writes: Vec<Write>) -> Result<Ticket, Failure> {
         let mut written = Written::default();
         writes.iter().for_each(|write| written.count(&write.key, &write.kind));
-        let started = self.start_commit(None, changes_of(mem::take(writes)), Vec::new(), &[])?;
+        let started = self.start_commit(None, changes_of(writes), Vec::new(), &[])?;
         self.0.changed.add(&written);
-        Ok(Tried::Done(started))
+        Ok(started)
     }
 
     /// The gate of a pending transaction on one of the keys. Blind writes wait only for those that are not sure of their
@@ -205,7 +212,7 @@ impl Transactions {
         let matters = |pending: &Pending| {
             (except.is_none() || pending.transaction != except) && (!blind || pending.prepared || pending.spilled)
         };
-        keys.find_map(|key| state.pending.on_key(key, matters)).map(|pending| pending.done.clone())
+        keys.find_map(|key| state.pending.on_key(key, matters)).map(|pending| pending.gate())
     }
 
     /// Commits a transaction that has written on this core alone. If it fails, the transaction is rolled back, unless it may commit
@@ -271,7 +278,7 @@ impl Transactions {
         if state.pending.is_empty() {
             return None;
         }
-        open.buffer.keys().find_map(|key| state.pending.on_key(key, matters)).map(|pending| pending.done.clone())
+        open.buffer.keys().find_map(|key| state.pending.on_key(key, matters)).map(|pending| pending.gate())
     }
 
     /// Fails if a commit without locks has overtaken this transaction on a key.
@@ -299,20 +306,18 @@ impl Transactions {
         };
         let end = appended.inspect_err(|_| self.resolve(&versions, Resolution::Aborted))?;
         let pending = Rc::new(Pending {
-            proposed: at,
-            prepared: false,
             transaction,
-            storages: storages_of(changes.iter().map(|(key, _)| key.as_slice()), spilled_storages),
+            end,
+            storages: spilled_storages.to_vec(),
             spilled: !versions.is_empty(),
-            range: None,
-            done: Gate::default(),
+            ..Pending::new(at, changes)
         });
         let mut state = self.0.state.borrow_mut();
         if transaction.is_none() {
-            state.doom_holders(changes.iter().map(|(key, value)| (key.as_slice(), value.is_some())));
+            state.doom_holders(pending.changes.iter().map(|(key, value)| (key.as_slice(), value.is_some())));
         }
-        let number = state.pending.insert(pending, changes.iter().map(|(key, _)| key.as_slice()));
-        state.applying.push(end, Work::Commit { at, changes, versions, pending: number, is_entered: false });
+        let number = state.pending.insert(pending.clone(), pending.keys());
+        state.applying.push(end, Work::Commit { pending, number, versions, is_entered: false });
         Counters::count(&self.0.statistics.committed);
         Ok(Ticket { at, end })
     }
@@ -359,21 +364,20 @@ impl Transactions {
             match next {
                 None => return,
                 Some((end, Work::Nothing)) => self.0.lsm.advance(end),
-                Some((end, Work::Commit { at, changes, versions, pending, is_entered })) => {
+                Some((end, Work::Commit { pending, number, versions, is_entered })) => {
+                    let (at, changes) = (pending.proposed, &pending.changes);
                     self.resolve(&versions, Resolution::Committed(at));
                     if is_entered {
                         self.0.lsm.advance(end);
                     } else {
-                        self.0.lsm.apply(pairs(&changes), at, end);
+                        self.0.lsm.apply(pairs(changes), at, end);
                     }
-                    self.0.retained.held.note(pairs(&changes), at);
-                    let keys = changes.iter().map(|(key, _)| key.as_slice());
-                    self.0.state.borrow_mut().pending.remove(pending, keys);
+                    self.0.retained.held.note(pairs(changes), at);
+                    self.0.state.borrow_mut().pending.remove(number, pending.keys());
                 }
-                Some((end, Work::DeleteRange { range, changes, pending })) => {
-                    self.0.lsm.delete_range(range, pairs(&changes), end);
-                    let keys = changes.iter().map(|(key, _)| key.as_slice());
-                    self.0.state.borrow_mut().pending.remove(pending, keys);
+                Some((end, Work::DeleteRange { range, pending, number })) => {
+                    self.0.lsm.delete_range(range, pairs(&pending.changes), end);
+                    self.0.state.borrow_mut().pending.remove(number, pending.keys());
                 }
             }
         }

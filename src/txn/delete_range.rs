@@ -14,7 +14,7 @@ use super::{
     commit::{Ticket, changes_of},
     failure::{conflict, too_many_ranges},
     gate::Gate,
-    pending::{Pending, storages_of},
+    pending::Pending,
     record::Encoder,
     spill::pairs,
     state::Counters,
@@ -130,19 +130,17 @@ impl Transactions {
             self.0.journal.append(&record)?
         };
         let pending = Rc::new(Pending {
-            proposed: at,
-            prepared: false,
-            transaction: None,
-            storages: storages_of(changes.iter().map(|(key, _)| key.as_slice()), &[storage]),
+            end,
+            storages: vec![storage],
             spilled: true,
             range: Some(range.clone()),
-            done: Gate::default(),
+            ..Pending::new(at, changes)
         });
         let mut state = self.0.state.borrow_mut();
-        state.doom_holders(changes.iter().map(|(key, value)| (key.as_slice(), value.is_some())));
+        state.doom_holders(pending.changes.iter().map(|(key, value)| (key.as_slice(), value.is_some())));
         state.doom_writers(&range);
-        let number = state.pending.insert(pending, changes.iter().map(|(key, _)| key.as_slice()));
-        state.applying.push(end, Work::DeleteRange { range, changes, pending: number });
+        let number = state.pending.insert(pending.clone(), pending.keys());
+        state.applying.push(end, Work::DeleteRange { range, pending, number });
         Counters::count(&self.0.statistics.committed);
         Ok(Tried::Done(Ticket { at, end }))
     }
@@ -151,7 +149,7 @@ impl Transactions {
     fn unsure(&self, storage: StorageId) -> Option<Gate> {
         let state = self.0.state.borrow();
         let is_unsure = |pending: &Pending| pending.prepared || (pending.spilled && pending.range.is_none());
-        state.pending.on_storage(storage, is_unsure).map(|pending| pending.done.clone())
+        state.pending.on_storage(storage, is_unsure).map(|pending| pending.gate())
     }
 
     /// Whether an open transaction has versions of a storage in the tree.
@@ -168,7 +166,7 @@ impl Transactions {
     pub(super) fn deleting(&self, key: &[u8]) -> Option<Gate> {
         let state = self.0.state.borrow();
         let pending = state.pending.on_key(key, |pending| pending.range.is_some());
-        pending.map(|pending| pending.done.clone())
+        pending.map(|pending| pending.gate())
     }
 }
 

@@ -27,7 +27,7 @@ use super::{
     failure::{gone, lock_timeout, stale, table_changed, taken_over, too_many_waits},
     gate::Gate,
     locks::Refused,
-    pending::{Pending, storages_of},
+    pending::Pending,
     sequencer::Sequencer,
     state::{Counters, State},
     waits::WaitsFor,
@@ -275,7 +275,7 @@ fn end_of_first(state: &mut State, holders: &[TransactionId]) -> Option<Gate> {
 /// Whether a prepared transaction has at most locked keys of a storage.
 fn has_only_locked(state: &State, pending: &Pending, storage: StorageId) -> bool {
     let prepared = pending.transaction.and_then(|id| state.prepared.get(&id)).filter(|_| !pending.spilled);
-    prepared.is_some_and(|it| !storages_of(it.changes.iter().map(|(key, _)| key.as_slice()), &[]).contains(&storage))
+    prepared.is_some_and(|it| !it.pending.changes_storage(storage))
 }
 
 /// What a call holds of the tables that it names. With KEY SHARE the version is checked, but not held.
@@ -307,6 +307,9 @@ impl Transactions {
         tables: &[TableUse],
     ) -> Result<Option<Obstacle>, Failure> {
         let state = self.0.state.borrow();
+        if state.fences.standing.is_empty() && state.fences.closed.is_none() {
+            return self.check_versions(transaction, tables).map(|()| None);
+        }
         let held = transaction.and_then(|transaction| state.open.get(&transaction)).map(|open| &open.tables);
         let holds = |wanted: &TableUse| {
             let covers =
@@ -333,7 +336,7 @@ impl Transactions {
         let is_current = |used: &TableUse| {
             catalog.table(used.table).is_some_and(|it| it.version == used.version || used.is_key_share())
         };
-        match tables.iter().find(|used| !owns(used.table) && !is_current(used)) {
+        match tables.iter().find(|used| !is_current(used) && !owns(used.table)) {
             Some(used) => Err(table_changed(used.table)),
             None => Ok(()),
         }
@@ -491,7 +494,7 @@ impl Transactions {
         let Some(storage) = self.0.catalog.borrow().table(table).map(|table| table.storage) else { return Ok(None) };
         let matters = |it: &Pending| it.transaction != Some(owner) && !(spares && has_only_locked(&state, it, storage));
         let pending = state.pending.on_storage(storage, matters);
-        Ok(pending.map(|pending| (pending.transaction.into_iter().collect(), pending.done.clone())))
+        Ok(pending.map(|pending| (pending.transaction.into_iter().collect(), pending.gate())))
     }
 
     /// Waits for the open transactions that hold the table now. It needs no fence, and ignores those that come later.

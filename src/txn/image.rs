@@ -50,7 +50,7 @@ impl Transactions {
                     prepared.pending.proposed,
                     participants,
                     versions,
-                    &prepared.changes,
+                    &prepared.pending.changes,
                     &prepared.locked,
                 );
                 prepares.insert((prepared.start, *transaction), Some(record));

@@ -473,7 +473,7 @@ impl Transactions {
                 let Some(hashes) = hashes else { return Ok(Next::Hash) };
                 let contains = |hash| hashes.contains_key(&hash);
                 if let Some(pending) = state.pending.on_keys(&storages, contains, others) {
-                    return Ok(Next::Wait(Obstacle::Commit(pending.done.clone())));
+                    return Ok(Next::Wait(Obstacle::Commit(pending.gate())));
                 }
                 if let Some(lock) = state.locks.held_by_other(contains, transaction) {
                     return Ok(Next::Wait(Obstacle::Lock(lock, LockMode::of_write(false))));
@@ -537,7 +537,7 @@ impl Transactions {
                 return Ok(());
             }
             for installed in &installed {
-                self.0.lsm.saved(installed).await?;
+                Box::pin(self.0.lsm.saved(installed)).await?;
             }
             let mut record = self.0.record.borrow_mut();
             Encoder::loaded(&mut record, self.0.lsm.extent());

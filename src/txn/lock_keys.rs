@@ -119,7 +119,7 @@ impl Transactions {
         // Commits that begin under a KEY SHARE lock are no deletes, and on a hot row there is always one.
         let granted_at = *granted_at.get_or_insert_with(|| self.0.sequencer.last());
         let matters = |it: &Pending| it.transaction != Some(writer.transaction) && it.proposed <= granted_at;
-        Ok(state.pending.on_key(key, matters).map(|pending| Obstacle::Commit(pending.done.clone())))
+        Ok(state.pending.on_key(key, matters).map(|pending| Obstacle::Commit(pending.gate())))
     }
 
     /// Judges a locked row by its newest version.

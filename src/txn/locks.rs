@@ -237,6 +237,10 @@ impl Locks {
     pub fn reduce(&mut self, key: u64, transaction: TransactionId, kept: LockModes) {
         let Entry::Occupied(mut entry) = self.held.entry(key) else { return };
         let lock = entry.get_mut();
+        if kept.is_empty() && lock.first.0 == transaction && lock.others.is_empty() && lock.queue.is_empty() {
+            entry.remove();
+            return;
+        }
         lock.set_modes(transaction, kept);
         if !lock.queue.is_empty() {
             self.settle(key);

@@ -16,7 +16,7 @@
 //!   commit that takes none dooms it. Locks only spare conflicts; they may be lost.
 //! - The same holds for a key that a transaction has locked without writing it (`row_locks.rs`).
 //! - Who commits gives its locks back in the step in which its keys become pending: the next holder waits for the commit
-//!   to be durable before it reads or writes the key.
+//!   to be durable before it reads or writes the key. Only an autocommit change may build on it earlier (`row_commit.rs`).
 //! - Who changes a table waits for those who have written to it, and keeps others from beginning to (`fence.rs`).
 //! - A key is read and written only where its partition is held at that time (`guard.rs`).
 //! - A circle of waits is refused when it would close, over all cores of the node (`waits.rs`). One over several nodes is found
@@ -71,10 +71,14 @@ mod ownership;
 mod pages;
 mod peer_clocks;
 mod pending;
+#[cfg(test)]
+mod pending_tests;
 mod read;
 mod record;
 mod recover;
 mod reserve;
+mod row_change;
+mod row_commit;
 #[cfg(test)]
 mod row_lock_tests;
 mod row_locks;
@@ -120,6 +124,8 @@ pub use read::Look;
 pub use record::Encoder;
 pub use record::{Decision, Record, Writes};
 pub use recover::{needed_from, release_when_flushed};
+pub(crate) use row_change::RowChange;
+pub(crate) use row_commit::{RowCommit, RowOutcome};
 pub use sample::{PositionSample, median};
 pub use scan::{Scan, Step};
 pub use schema::SchemaVersion;

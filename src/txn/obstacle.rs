@@ -36,6 +36,17 @@ impl Transactions {
             Newest::Unknown => self.newest(key).await?,
             newest => newest,
         };
+        self.snapshot_for_locked(writer, newest, snapshot, may_move)
+    }
+
+    /// The end of [`Transactions::lock`], given the key's newest version.
+    pub(super) fn snapshot_for_locked(
+        &self,
+        writer: &Writer,
+        newest: Newest,
+        snapshot: Timestamp,
+        may_move: bool,
+    ) -> Result<Timestamp, Failure> {
         let Newest::Version { at, .. } = newest else { return Ok(snapshot) };
         let committed = match self.0.retained.retention.provisional.borrow().get(at) {
             None => at,
@@ -64,7 +75,7 @@ impl Transactions {
         Ok(open.snapshot)
     }
 
-    fn try_lock(&self, writer: &Writer, key: &[u8]) -> Result<Tried<()>, Failure> {
+    pub(super) fn try_lock(&self, writer: &Writer, key: &[u8]) -> Result<Tried<()>, Failure> {
         let mut state = self.0.state.borrow_mut();
         writer.open(&mut state)?;
         Ok(take_lock(&mut state, writer, key, LockMode::of_write(false))?.map_or(Tried::Done(()), Tried::Wait))
@@ -74,9 +85,9 @@ impl Transactions {
     pub(super) async fn wait_for(&self, writer: &Writer, obstacle: Obstacle) -> Result<(), Failure> {
         match obstacle {
             Obstacle::Lock(..) | Obstacle::Version(_) if writer.patience == Some(Duration::ZERO) => Err(stale()),
-            Obstacle::Lock(key, mode) => self.wait_for_lock(writer, key, mode).await,
-            Obstacle::Version(version) => self.wait_for_version(writer, version).await,
-            Obstacle::Fence { table, owner, gone } => self.wait_for_fence(writer, (table, owner, gone)).await,
+            Obstacle::Lock(key, mode) => Box::pin(self.wait_for_lock(writer, key, mode)).await,
+            Obstacle::Version(version) => Box::pin(self.wait_for_version(writer, version)).await,
+            Obstacle::Fence { table, owner, gone } => Box::pin(self.wait_for_fence(writer, (table, owner, gone))).await,
             // That ends by itself.
             commit @ Obstacle::Commit(_) => self.wait(commit).await,
         }

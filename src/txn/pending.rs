@@ -4,9 +4,9 @@
 //! or after that timestamp, and writers of the same keys, wait for its gate.
 //!
 //! Keys are kept as 64-bit hashes. Two keys that collide make somebody wait, or fail with 40001, without need; nothing
-//! is missed. Pure and of one core.
+//! is missed. A scan compares its range with the keys themselves. Pure and of one core.
 
-use super::gate::Gate;
+use super::{applying::Changes, gate::Gate, scan::Range};
 use crate::{
     base::{
         ids::{StorageId, TransactionId},
@@ -14,11 +14,13 @@ use crate::{
         time::Timestamp,
     },
     catalog::control_rows::is_control_row,
-    storage::lsm::DeletedRange,
+    storage::{log::LogPosition, lsm::DeletedRange},
 };
 use std::{
-    collections::BTreeMap,
+    cell::OnceCell,
+    collections::VecDeque,
     hash::{BuildHasherDefault, Hasher},
+    ops::{Bound, RangeBounds},
     rc::Rc,
 };
 
@@ -53,6 +55,7 @@ pub type HashedMap<V> = hashbrown::HashMap<u64, V, BuildHasherDefault<Identity>>
 pub const ANY_STORAGE: StorageId = StorageId(u32::MAX);
 
 /// A transaction that is committing.
+#[derive(Default)]
 pub struct Pending {
     /// Its commit timestamp is at least this; exactly this once it is final.
     pub proposed: Timestamp,
@@ -60,19 +63,73 @@ pub struct Pending {
     pub prepared: bool,
     /// Its id, if it has one: a reader within the transaction does not wait for it.
     pub transaction: Option<TransactionId>,
-    /// The storages it writes, ascending, or just [`ANY_STORAGE`]: scans wait by storage.
+    /// Its writes in key order, except those that were spilled. A reservation has the keys only.
+    pub changes: Changes,
+    /// The end of its record, unless it is prepared.
+    pub end: LogPosition,
+    /// The storages of the keys that it has spilled or only locked, ascending. The last may be [`ANY_STORAGE`].
     pub storages: Vec<StorageId>,
-    /// Whether some of its keys are not in the table, because they were spilled: then point readers wait by storage, too.
+    /// Whether some of its keys are not in the table, because they were spilled: then readers wait by storage.
     pub spilled: bool,
     /// The same where all of these lie in a range that it deletes: then only readers of that wait.
     pub range: Option<Rc<DeletedRange>>,
-    /// Opens when its writes are applied, or dropped.
-    pub done: Gate,
+    /// See [`Pending::gate`]. Most commits are never waited for.
+    pub done: OnceCell<Gate>,
 }
 
 impl Pending {
+    /// A commit that has neither prepared nor spilled.
+    #[inline]
+    pub fn new(proposed: Timestamp, mut changes: Changes) -> Pending {
+        changes.sort_by(|left, right| left.0.cmp(&right.0));
+        Pending { proposed, changes, ..Pending::default() }
+    }
+
+    /// Opens when its writes are applied, or dropped. It must still be in the table.
+    pub fn gate(&self) -> Gate {
+        self.done.get_or_init(Gate::default).clone()
+    }
+
+    fn open_gate(&self) {
+        self.done.get().into_iter().for_each(Gate::open);
+    }
+
+    /// The keys of `changes`.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.changes.iter().map(|(key, _)| key.as_slice())
+    }
+
+    /// What it makes of a key: a value, or none. `None` if the key is not in `changes`.
+    pub fn version_of(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        let after = self.changes.partition_point(|(written, _)| written.as_slice() <= key);
+        self.changes[..after].last().filter(|(written, _)| written == key).map(|(_, value)| value.as_deref())
+    }
+
+    /// Whether `changes` has a key of a storage.
+    pub fn changes_storage(&self, storage: StorageId) -> bool {
+        let prefix = storage.0.to_be_bytes();
+        let first = self.changes.partition_point(|(key, _)| key[..] < prefix[..]);
+        self.changes.get(first).is_some_and(|(key, _)| key.starts_with(&prefix))
+    }
+
+    /// Whether it may change a key of a range, which lies in `storage`.
+    pub fn may_change(&self, storage: StorageId, range: &Range) -> bool {
+        if self.spilled {
+            return self.may_write(storage);
+        }
+        let first = self.changes.partition_point(|(key, _)| match &range.0 {
+            Bound::Included(start) => key < start,
+            Bound::Excluded(start) => key <= start,
+            Bound::Unbounded => false,
+        });
+        let is_in_range = |key: &Vec<u8>| RangeBounds::<Vec<u8>>::contains(range, key);
+        self.changes.get(first).is_some_and(|(key, _)| is_in_range(key)) && self.changes_storage(storage)
+    }
+
     fn may_write(&self, storage: StorageId) -> bool {
-        self.storages.binary_search(&storage).is_ok() || self.storages == [ANY_STORAGE]
+        self.storages.binary_search(&storage).is_ok()
+            || self.storages.last() == Some(&ANY_STORAGE)
+            || self.changes_storage(storage)
     }
 }
 
@@ -117,8 +174,8 @@ impl<T> Holders<T> {
 #[derive(Default)]
 pub struct PendingTable {
     keys: HashedMap<Holders<Rc<Pending>>>,
-    /// By a running number.
-    all: BTreeMap<u64, Rc<Pending>>,
+    /// With their running numbers, ascending. They mostly leave in this order.
+    all: VecDeque<(u64, Rc<Pending>)>,
     spilled: usize,
     next: u64,
 }
@@ -140,13 +197,17 @@ impl PendingTable {
         }
         self.spilled += usize::from(pending.spilled);
         self.next += 1;
-        self.all.insert(self.next, pending);
+        self.all.push_back((self.next, pending));
         PendingNumber(self.next)
     }
 
     /// Takes the marks away and lets the waiting through. Called when the writes are applied or dropped.
     pub fn remove<'k>(&mut self, number: PendingNumber, keys: impl Iterator<Item = &'k [u8]>) {
-        let Some(pending) = self.all.remove(&number.0) else { return };
+        let removed = self.all.pop_front_if(|(first, _)| *first == number.0).or_else(|| {
+            let place = self.all.binary_search_by_key(&number.0, |(number, _)| *number).ok()?;
+            self.all.remove(place)
+        });
+        let Some((_, pending)) = removed else { return };
         for key in keys {
             if let hashbrown::hash_map::Entry::Occupied(mut holders) = self.keys.entry(key_hash(key))
                 && holders.get_mut().remove(|holder| Rc::ptr_eq(holder, &pending))
@@ -155,14 +216,27 @@ impl PendingTable {
             }
         }
         self.spilled -= usize::from(pending.spilled);
-        pending.done.open();
+        pending.open_gate();
     }
 
-    /// Forgets all of them and lets the waiting through.
-    pub fn clear(&mut self) {
-        std::mem::take(&mut self.all).into_values().for_each(|pending| pending.done.open());
+    /// Takes all of them out and lets the waiting through.
+    pub fn take_all(&mut self) -> Vec<Rc<Pending>> {
+        self.values().for_each(|pending| pending.open_gate());
         self.keys.clear();
         self.spilled = 0;
+        self.all.drain(..).map(|(_, pending)| pending).collect()
+    }
+
+    fn values(&self) -> impl Iterator<Item = &Rc<Pending>> {
+        self.all.iter().map(|(_, pending)| pending)
+    }
+
+    /// The commit that has the newest version of a key, if that version only waits for the log: no pending transaction of the key
+    /// can still abort, or has keys that are not known.
+    pub fn newest_commit(&self, key: &[u8]) -> Option<&Rc<Pending>> {
+        let last = self.keys.get(&key_hash(key))?.iter().last()?;
+        let is_certain = self.on_key(key, |pending| pending.prepared || pending.spilled).is_none();
+        (is_certain && last.version_of(key).is_some()).then_some(last)
     }
 
     /// Whether nothing is pending.
@@ -192,7 +266,7 @@ impl PendingTable {
             let may_have = pending.range.as_ref().map_or(!is_control_row, |range| range.has(key));
             pending.spilled && may_have && pending.may_write(storage)
         };
-        self.all.values().filter(spilled).find(|pending| matters(pending))
+        self.values().filter(spilled).find(|pending| matters(pending))
     }
 
     /// A pending transaction that fulfils `matters` and touches one of many keys: of these storages, and with hashes that
@@ -204,7 +278,7 @@ impl PendingTable {
         matters: impl Fn(&Pending) -> bool,
     ) -> Option<&Rc<Pending>> {
         let touches = |pending: &Pending| storages.iter().any(|storage| pending.may_write(*storage));
-        let spilled = self.all.values().find(|pending| pending.spilled && touches(pending) && matters(pending));
+        let spilled = self.values().find(|pending| pending.spilled && touches(pending) && matters(pending));
         spilled.or_else(|| {
             let held = self.keys.iter().filter(|(hash, _)| contains(**hash));
             held.flat_map(|(_, holders)| holders.iter()).find(|pending| matters(pending))
@@ -213,17 +287,17 @@ impl PendingTable {
 
     /// How many delete a range of keys.
     pub fn ranges(&self) -> usize {
-        self.all.values().filter(|pending| pending.range.is_some()).count()
+        self.values().filter(|pending| pending.range.is_some()).count()
     }
 
     /// A pending transaction that fulfils `matters`.
     pub fn any(&self, matters: impl Fn(&Pending) -> bool) -> Option<&Rc<Pending>> {
-        self.all.values().find(|pending| matters(pending))
+        self.values().find(|pending| matters(pending))
     }
 
     /// A pending transaction that touches `storage` and fulfils `matters`.
     pub fn on_storage(&self, storage: StorageId, matters: impl Fn(&Pending) -> bool) -> Option<&Rc<Pending>> {
-        self.all.values().find(|pending| pending.may_write(storage) && matters(pending))
+        self.values().find(|pending| pending.may_write(storage) && matters(pending))
     }
 }
 
@@ -252,8 +326,7 @@ mod tests {
     fn pending(proposed: u64, storages: &[u32], spilled: bool) -> Rc<Pending> {
         let storages = storages.iter().map(|storage| StorageId(*storage)).collect();
         let proposed = Timestamp(proposed);
-        let (transaction, range, done) = Default::default();
-        Rc::new(Pending { proposed, prepared: false, transaction, storages, spilled, range, done })
+        Rc::new(Pending { proposed, storages, spilled, ..Pending::default() })
     }
 
     #[test]
@@ -268,8 +341,9 @@ mod tests {
             |keys: &[&[u8]]| table.on_keys(&[], |hash| keys.iter().any(|key| key_hash(key) == hash), |_| true);
         assert_eq!(on_keys(&[b"other", &b]).unwrap().proposed, Timestamp(5));
         assert!(on_keys(&[b"other"]).is_none());
+        let gate = first.gate();
         table.remove(one, [a.as_slice(), &b].into_iter());
-        assert!(first.done.is_open());
+        assert!(gate.is_open());
         assert!(table.on_key(&b, |_| true).is_none());
         assert!(table.on_key(&a, |_| true).is_some());
         assert!(table.on_storage(StorageId(2), |_| true).is_none());
@@ -294,9 +368,7 @@ mod tests {
         let mut table = PendingTable::default();
         let [start, end] = ["d", "m"].map(|name| user_key(4, name).into());
         let range = Rc::new(DeletedRange { start, end, at: Timestamp(5) });
-        let Pending { storages, done, .. } = Rc::into_inner(pending(5, &[4], true)).unwrap();
-        let (proposed, range) = (Timestamp(5), Some(range));
-        let deleting = Pending { proposed, prepared: false, transaction: None, storages, spilled: true, range, done };
+        let deleting = Pending { range: Some(range), ..Rc::into_inner(pending(5, &[4], true)).unwrap() };
         let number = table.insert(Rc::new(deleting), [&user_key(4, "z")[..]].into_iter());
         for (name, is_met) in [("c", false), ("d", true), ("lz", true), ("m", false), ("z", true)] {
             assert_eq!(table.on_key(&user_key(4, name), |_| true).is_some(), is_met, "{name}");
@@ -304,6 +376,21 @@ mod tests {
         assert_eq!(table.ranges(), 1);
         table.remove(number, [&user_key(4, "z")[..]].into_iter());
         assert_eq!((table.ranges(), table.is_empty()), (0, true));
+    }
+
+    #[test]
+    fn a_range_meets_only_the_keys_in_it() {
+        use Bound::{Excluded, Included, Unbounded};
+        let keys = [user_key(4, "m"), user_key(5, "a"), user_key(4, "d")];
+        let mut commit = Pending::new(Timestamp(5), keys.map(|key| (key, None)).into());
+        let meets = |commit: &Pending, start: Bound<&str>, end: Bound<&str>| {
+            commit.may_change(StorageId(4), &(start.map(|it| user_key(4, it)), end.map(|it| user_key(4, it))))
+        };
+        assert!(meets(&commit, Included("d"), Excluded("m")) && meets(&commit, Excluded("d"), Included("m")));
+        assert!(meets(&commit, Unbounded, Included("d")) && meets(&commit, Included("e"), Unbounded));
+        assert!(!meets(&commit, Excluded("d"), Excluded("m")) && !meets(&commit, Unbounded, Excluded("d")));
+        commit.spilled = true;
+        assert!(meets(&commit, Excluded("d"), Excluded("m")));
     }
 
     #[test]

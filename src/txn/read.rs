@@ -1,13 +1,18 @@
 //! Point reads: own writes first, then the tree, after every commit that the snapshot must see.
 
-use super::{Failure, ReadView, Transactions, buffer::Own, gate::Gate, pending::Pending, state::Counters};
-use crate::{
-    base::ids::StorageId,
-    storage::lsm::{Cached, ValueRef},
+use super::{
+    Broken, Failure, ReadView, Transactions, buffer::Own, gate::Gate, pending::Pending, scan::Range, state::Counters,
 };
+use crate::{
+    base::{key, time::Timestamp},
+    storage::lsm::{Cached, ValueRef, View},
+};
+use std::ops::Bound;
 
 /// Values of so many bytes end an answer that could have more.
 const ANSWER_BYTES: usize = 1 << 20;
+/// A read of several keys that misses the cache fetches the blocks of so many together.
+const PREFETCH_KEYS: usize = 32;
 
 /// What a key holds, as far as a look without waiting can tell.
 pub enum Look<R> {
@@ -30,17 +35,10 @@ impl Transactions {
     ) -> Result<Option<R>, Failure> {
         let mut read = Some(read);
         let mut once = |value: &[u8]| read.take().map(|read| read(value));
-        loop {
-            match self.look_with(view, key, &mut once)? {
-                Look::Value(value) | Look::Own(value) => return Ok(value.flatten()),
-                Look::Wait(gate) => {
-                    Counters::count(&self.0.statistics.waits);
-                    gate.wait().await;
-                }
-                Look::Read => break,
-            }
+        if let Look::Value(value) | Look::Own(value) = self.look_with(view, key, &mut once)? {
+            return Ok(value.flatten());
         }
-        let value: Option<ValueRef> = self.0.lsm.get(&self.tree_view(view), key).await?;
+        let value = Box::pin(self.await_version(view, key)).await?;
         // An abort during the read lets the tree drop the transaction's provisional versions.
         self.check_own_writes(view)?;
         Ok(value.and_then(|value| once(&value)))
@@ -88,13 +86,29 @@ impl Transactions {
 
     /// The same in any case.
     pub async fn get_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
-        loop {
-            if let Some(version) = self.look_version(view, key)? {
-                return Ok(version);
-            }
-            let Some(gate) = self.commit_before(view, key) else { break };
+        match self.look_version(view, key)? {
+            Some(version) => Ok(version),
+            None => Box::pin(self.await_version(view, key)).await,
+        }
+    }
+
+    /// The part of a read that waits for pending commits and for the disk.
+    async fn await_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
+        while let Some(gate) = self.commit_before(view, key) {
+            // A hot row always has a pending commit, so a reader without a snapshot takes the one that is the newest now.
+            let newest =
+                self.0.state.borrow().pending.newest_commit(key).filter(|_| view.snapshot == Timestamp::MAX).cloned();
             Counters::count(&self.0.statistics.waits);
-            gate.wait().await;
+            newest.as_ref().map_or(gate, |commit| commit.gate()).wait().await;
+            self.check_leads()?;
+            if let Some(commit) = newest.filter(|commit| commit.proposed >= self.0.retained.retention.horizon.get()) {
+                return Ok(self
+                    .0
+                    .lsm
+                    .get(&self.tree_view(&ReadView { snapshot: commit.proposed, ..*view }), key)
+                    .await?);
+            }
+            self.admit_snapshot(view.snapshot)?;
         }
         Ok(self.0.lsm.get(&self.tree_view(view), key).await?)
     }
@@ -106,9 +120,20 @@ impl Transactions {
 
     /// Copies of several keys' values; fewer than asked for, but one at least, if they are long.
     pub async fn get_many(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Failure> {
-        let (mut values, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let (mut values, mut bytes, mut prefetched) = (Vec::with_capacity(keys.len()), 0, 0);
         for (number, key) in keys.iter().enumerate() {
-            let value = self.get(view, key).await?;
+            let value = match self.look_with(view, key, <[u8]>::to_vec)? {
+                Look::Value(value) | Look::Own(value) => value,
+                Look::Read if (prefetched..keys.len() - 1).contains(&number) => {
+                    prefetched = keys.len().min(number + PREFETCH_KEYS);
+                    self.0
+                        .lsm
+                        .prefetch(&self.tree_view(view), keys[number..prefetched].iter().map(Vec::as_slice))
+                        .await;
+                    self.get(view, key).await?
+                }
+                Look::Read | Look::Wait(_) => self.get(view, key).await?,
+            };
             bytes += value.as_ref().map_or(0, Vec::len);
             values.push(value);
             if bytes > ANSWER_BYTES {
@@ -121,32 +146,54 @@ impl Transactions {
         Ok(values)
     }
 
+    /// The view that the tree is read with.
+    pub(super) fn tree_view(&self, view: &ReadView) -> View {
+        let own = match view.transaction {
+            None => None,
+            Some(transaction) => {
+                self.0.state.borrow().readable(transaction).map(|open| open.own_before(view.statement))
+            }
+        };
+        View { snapshot: view.snapshot, own: own.unwrap_or_else(|| self.0.no_versions.clone()) }
+    }
+
     /// A commit of the key that is under way and that the view will see, if it comes about. Commits that begin later draw
     /// a later timestamp than any snapshot there is, so there is nothing to watch for after this.
     pub(super) fn commit_before(&self, view: &ReadView, key: &[u8]) -> Option<Gate> {
         let state = self.0.state.borrow();
-        state.pending.on_key(key, |pending| matters(pending, view)).map(|pending| pending.done.clone())
+        state.pending.on_key(key, |pending| matters(pending, view)).map(|pending| pending.gate())
     }
 
     /// The same of any key.
     pub(super) fn any_commit_before(&self, view: &ReadView) -> Option<Gate> {
         let state = self.0.state.borrow();
-        state.pending.any(|pending| matters(pending, view)).map(|pending| pending.done.clone())
+        state.pending.any(|pending| matters(pending, view)).map(|pending| pending.gate())
     }
 
-    /// Waits for all commits under way in a storage that the view will see.
-    pub(super) async fn wait_for_commits(&self, view: &ReadView, storage: StorageId) {
-        loop {
-            let gate = {
-                let state = self.0.state.borrow();
-                let pending = state.pending.on_storage(storage, |pending| matters(pending, view));
-                pending.map(|pending| pending.done.clone())
-            };
-            let Some(gate) = gate else { return };
-            Counters::count(&self.0.statistics.waits);
-            gate.wait().await;
-        }
+    /// The same of the keys in a range.
+    pub(super) fn commit_in_range(&self, view: &ReadView, range: &Range) -> Option<Gate> {
+        let state = self.0.state.borrow();
+        let is_missed = |pending: &Pending| self.is_broken(Broken::ScansPastPrepared) && pending.prepared;
+        state
+            .pending
+            .any(|pending| matters_in(pending, view, range) && !is_missed(pending))
+            .map(|pending| pending.gate())
     }
+
+    /// Whether there was such a commit when this leader stepped down.
+    pub(super) fn had_commit_in_range(&self, view: &ReadView, range: &Range) -> bool {
+        self.0.state.borrow().former_pending.iter().any(|pending| matters_in(pending, view, range))
+    }
+}
+
+fn matters_in(pending: &Pending, view: &ReadView, range: &Range) -> bool {
+    let bound = match range {
+        (Bound::Included(bound) | Bound::Excluded(bound), _) | (_, Bound::Included(bound) | Bound::Excluded(bound)) => {
+            bound
+        }
+        _ => return false,
+    };
+    matters(pending, view) && key::split(bound).is_some_and(|(storage, ..)| pending.may_change(storage, range))
 }
 
 fn matters(pending: &Pending, view: &ReadView) -> bool {

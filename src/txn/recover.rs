@@ -8,15 +8,7 @@
 //! [`Follower::open`](super::Follower::open) instead; then [`lead`](super::Follower::lead), decide all [`Transactions::undecided`], [`Transactions::settle`]; then, when all
 //! participants have come so far, [`Transactions::forget_all`].
 
-use super::{
-    InDoubt, Transactions,
-    attachment::Attachment,
-    follower::Found,
-    gate::Gate,
-    pending::{ANY_STORAGE, Pending, storages_of},
-    record::Decision,
-    row_locks::pending_keys,
-};
+use super::{InDoubt, Transactions, attachment::Attachment, follower::Found, pending::ANY_STORAGE, record::Decision};
 use crate::{
     base::{hash::HashSet, ids::TransactionId, time::Timestamp},
     error::Result,
@@ -41,20 +33,8 @@ impl Transactions {
     ) {
         self.0.state.borrow_mut().decided = decided;
         for (transaction, found) in prepared {
-            let storages = match found.versions.is_empty() {
-                true => storages_of(pending_keys(&found.changes, &found.locked), &[]),
-                false => vec![ANY_STORAGE],
-            };
-            let pending = Rc::new(Pending {
-                proposed: found.proposed,
-                prepared: true,
-                transaction: Some(transaction),
-                storages,
-                spilled: !found.versions.is_empty(),
-                range: None,
-                done: Gate::default(),
-            });
-            self.add_prepared(pending, found);
+            let spilled_storages: &[_] = if found.versions.is_empty() { &[] } else { &[ANY_STORAGE] };
+            self.add_prepared(transaction, found, spilled_storages);
         }
     }
 

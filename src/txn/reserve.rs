@@ -4,12 +4,7 @@
 //! The written keys are pending from the reservation on, as if the transaction had prepared, but nothing is logged or promised: it is
 //! still open, and any abort ends the reservation. Its prepare then proposes exactly the reserved timestamp.
 
-use super::{
-    Failure, Transactions,
-    failure::gone,
-    gate::Gate,
-    pending::{Pending, storages_of},
-};
+use super::{Failure, Transactions, failure::gone, pending::Pending};
 use crate::base::{ids::TransactionId, time::Timestamp};
 use std::rc::Rc;
 
@@ -34,13 +29,11 @@ impl Transactions {
             None => self.draw(),
         };
         let pending = Rc::new(Pending {
-            proposed,
             prepared: true,
             transaction: Some(transaction),
-            storages: storages_of(open.buffer.keys(), &open.spilled_storages),
+            storages: open.spilled_storages.clone(),
             spilled: !open.spilled.is_empty(),
-            range: None,
-            done: Gate::default(),
+            ..Pending::new(proposed, open.buffer.keys().map(|key| (key.to_vec(), None)).collect())
         });
         open.reserved = Some((proposed, state.pending.insert(pending, open.buffer.keys())));
         Ok(proposed)

@@ -1,8 +1,8 @@
 //! Range reads: the tree's cursor with the transaction's own buffered writes laid over it.
 
-use super::{Failure, ReadView, Transactions, buffer::Own};
+use super::{Failure, ReadView, Transactions, buffer::Own, state::Counters};
 use crate::{
-    base::{key, time::Timestamp},
+    base::time::Timestamp,
     error::Error,
     storage::lsm::{self, Cursor, Direction, segment::Segment},
 };
@@ -67,8 +67,8 @@ impl Transactions {
         self.open_scan(view, range, direction, false).await
     }
 
-    /// The same for a reader that has read this storage through this leader before, with the same view. It has waited for all commits
-    /// that it may see, so it can go on after a handover.
+    /// The same for a reader that has read this storage through this leader before, with the same view. No later leader commits below
+    /// its snapshot, so it can go on after a handover, unless a commit in this range was still pending then.
     pub async fn resume_scan(&self, view: ReadView, range: Range, direction: Direction) -> Scan {
         self.open_scan(view, range, direction, view.snapshot != Timestamp::MAX).await
     }
@@ -76,20 +76,17 @@ impl Transactions {
     async fn open_scan(&self, view: ReadView, range: Range, direction: Direction, is_resumed: bool) -> Scan {
         // From here on nothing is committed below the snapshot.
         self.0.sequencer.saw(view.snapshot);
-        let bound = match (&range.0, &range.1) {
-            (Bound::Included(bound) | Bound::Excluded(bound), _) => Some(bound),
-            (Bound::Unbounded, Bound::Included(bound) | Bound::Excluded(bound)) => Some(bound),
-            _ => None,
-        };
-        if let Some((storage, ..)) = bound.and_then(|bound| key::split(bound)) {
-            self.wait_for_commits(&view, storage).await;
+        while let Some(gate) = self.commit_in_range(&view, &range) {
+            Counters::count(&self.0.statistics.waits);
+            gate.wait().await;
         }
         let tree_view = self.tree_view(&view);
         let sees_spilled = !tree_view.own.is_empty();
         let cursor = self.0.lsm.cursor(tree_view, range.clone(), direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
-        let check_leader = |()| if is_resumed && self.has_handed_over() { Ok(()) } else { self.check_leads() };
+        let outlasts_leader = is_resumed && self.has_handed_over() && !self.had_commit_in_range(&view, &range);
+        let check_leader = |()| if outlasts_leader { Ok(()) } else { self.check_leads() };
         let admitted = self.admit_snapshot(view.snapshot).and_then(check_leader);
         let refusal = match admitted.and_then(|()| self.check_own_writes(&view)) {
             Err(Failure::Error(error)) => Some(error),

@@ -276,8 +276,8 @@ impl Sequencer {
 pub struct Snapshots {
     sequencer: std::sync::Arc<Sequencer>,
     shard: ShardId,
-    /// Open snapshots and how many guards share each.
-    open: std::cell::RefCell<std::collections::BTreeMap<Timestamp, usize>>,
+    /// Open snapshots, ascending, and how many guards share each. New ones nearly always go last.
+    open: std::cell::RefCell<Vec<(Timestamp, usize)>>,
 }
 
 impl Snapshots {
@@ -288,28 +288,33 @@ impl Snapshots {
 
     /// Opens a snapshot of now.
     pub fn begin(self: &std::rc::Rc<Snapshots>) -> Snapshot {
-        let mut open = self.open.borrow_mut();
         // While an older snapshot is open its slot value covers this one too.
-        let timestamp = if open.is_empty() { self.sequencer.register(self.shard) } else { self.sequencer.last() };
-        *open.entry(timestamp).or_insert(0) += 1;
+        let is_first = self.open.borrow().is_empty();
+        self.add(if is_first { self.sequencer.register(self.shard) } else { self.sequencer.last() })
+    }
+
+    fn add(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp) -> Snapshot {
+        let mut open = self.open.borrow_mut();
+        match open.binary_search_by_key(&timestamp, |(at, _)| *at) {
+            Ok(place) => open[place].1 += 1,
+            Err(place) => open.insert(place, (timestamp, 1)),
+        }
         Snapshot { timestamp, registry: self.clone() }
     }
 
     /// Opens a snapshot of a later time than one that is open: what it sees is kept for the other's sake already.
     pub fn begin_later(self: &std::rc::Rc<Snapshots>, than: &Snapshot, timestamp: Timestamp) -> Snapshot {
-        let timestamp = timestamp.max(than.timestamp);
-        *self.open.borrow_mut().entry(timestamp).or_insert(0) += 1;
-        Snapshot { timestamp, registry: self.clone() }
+        self.add(timestamp.max(than.timestamp))
     }
 
     /// How many snapshots are open.
     pub fn count(&self) -> usize {
-        self.open.borrow().values().sum()
+        self.open.borrow().iter().map(|(_, count)| count).sum()
     }
 
     /// The oldest open one.
     pub fn oldest(&self) -> Option<Timestamp> {
-        self.open.borrow().first_key_value().map(|(timestamp, _)| *timestamp)
+        self.open.borrow().first().map(|(timestamp, _)| *timestamp)
     }
 }
 
@@ -328,23 +333,21 @@ impl Snapshot {
 
 impl Clone for Snapshot {
     fn clone(&self) -> Snapshot {
-        *self.registry.open.borrow_mut().entry(self.timestamp).or_insert(0) += 1;
-        Snapshot { timestamp: self.timestamp, registry: self.registry.clone() }
+        self.registry.add(self.timestamp)
     }
 }
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
         let mut open = self.registry.open.borrow_mut();
-        let Some(count) = open.get_mut(&self.timestamp) else { return };
-        *count -= 1;
-        if *count > 0 {
+        let Ok(place) = open.binary_search_by_key(&self.timestamp, |(at, _)| *at) else { return };
+        open[place].1 -= 1;
+        if open[place].1 > 0 {
             return;
         }
-        let was_oldest = open.first_key_value().is_some_and(|(oldest, _)| *oldest == self.timestamp);
-        open.remove(&self.timestamp);
-        if was_oldest {
-            let oldest = open.first_key_value().map(|(oldest, _)| *oldest);
+        open.remove(place);
+        if place == 0 {
+            let oldest = open.first().map(|(oldest, _)| *oldest);
             self.registry.sequencer.set_oldest(self.registry.shard, oldest);
         }
     }

@@ -51,7 +51,7 @@ impl Transactions {
             let others = |pending: &Pending| pending.transaction != Some(transaction);
             let busy = open.buffer.keys().find_map(|key| state.pending.on_key(key, others));
             if let Some(pending) = busy {
-                return Ok(Tried::Wait(Obstacle::Commit(pending.done.clone())));
+                return Ok(Tried::Wait(Obstacle::Commit(pending.gate())));
             }
             let buffer = std::mem::take(&mut open.buffer);
             state.buffered_bytes -= buffer.bytes();

@@ -3,7 +3,6 @@
 use super::{
     Queue, TableUse,
     aborted::Aborted,
-    applying::Changes,
     buffer::Buffer,
     changed::Written,
     fence::Fences,
@@ -89,7 +88,6 @@ pub struct Prepared {
     pub number: PendingNumber,
     pub participants: Vec<TabletId>,
     pub versions: Vec<Timestamp>,
-    pub changes: Changes,
     pub locked: Vec<Vec<u8>>,
     /// Not after the start of its record.
     pub start: LogPosition,
@@ -114,6 +112,8 @@ pub struct State {
     pub is_closed: bool,
     /// The transactions that were open then, for scans in flight and for the successor.
     pub former: BTreeMap<TransactionId, Open>,
+    /// The commits that were pending then. A scan in flight cannot tell what has become of them.
+    pub former_pending: Vec<Rc<Pending>>,
     pub prepared: BTreeMap<TransactionId, Prepared>,
     /// Decisions that a participant may still ask for, with the start of their prepare.
     pub decided: BTreeMap<TransactionId, (Decision, LogPosition)>,
@@ -142,6 +142,7 @@ impl State {
             open: HashMap::default(),
             is_closed: false,
             former: BTreeMap::new(),
+            former_pending: Vec::new(),
             prepared: BTreeMap::new(),
             decided: BTreeMap::new(),
             deciding: VecDeque::new(),

@@ -31,7 +31,8 @@ impl Transactions {
         }
         follower.decided = mem::take(&mut state.decided);
         while state.applying.pop(LogPosition(u64::MAX)).is_some() {}
-        state.pending.clear();
+        let pending = state.pending.take_all();
+        state.former_pending.extend(pending);
         state.fences.clear();
         drop(state);
         self.0.retained.held.wake_writers();
@@ -50,8 +51,9 @@ impl Transactions {
 
     /// A promise that is there to stay still holds; of another one only the provisional versions may be.
     fn hand_over(&self, follower: &mut Follower, transaction: TransactionId, prepared: Prepared, kept: LogPosition) {
-        let Prepared { pending, participants, versions, changes, locked, start, end, .. } = prepared;
+        let Prepared { pending, participants, versions, locked, start, end, .. } = prepared;
         if end <= kept {
+            let changes = pending.changes.clone();
             let found = Found { proposed: pending.proposed, participants, versions, changes, locked, start, end };
             follower.prepared.insert(transaction, found);
         } else {

@@ -18,7 +18,6 @@ use super::{
     applying::Work,
     failure::{conflict, gone},
     follower::Found,
-    gate::Gate,
     pending::{Pending, storages_of},
     record::{Decision, Encoder},
     row_locks::pending_keys,
@@ -27,7 +26,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{TabletId, TransactionId},
+        ids::{StorageId, TabletId, TransactionId},
         limits::PARTICIPANTS_MAX,
         sqlstate::SqlState,
         time::Timestamp,
@@ -117,38 +116,25 @@ impl Transactions {
         let end = appended.inspect_err(|_| self.resolve(&versions, Resolution::Aborted))?;
         state.applying.push(end, Work::Nothing);
         drop(state);
-        let storages = storages_of(pending_keys(&changes, &locked), &open.spilled_storages);
-        let pending = Rc::new(Pending {
-            proposed,
-            prepared: true,
-            transaction: Some(transaction),
-            storages,
-            spilled: !versions.is_empty(),
-            range: None,
-            done: Gate::default(),
-        });
-        self.add_prepared(pending, Found { proposed, participants, versions, changes, locked, start, end });
+        let found = Found { proposed, participants, versions, changes, locked, start, end };
+        self.add_prepared(transaction, found, &open.spilled_storages);
         Counters::count(&self.0.statistics.prepared);
         Ok((proposed, end))
     }
 
     /// All the reasons not to promise. A participant may not wait here: others may be waiting for its answer.
     pub(super) fn check_prepare(&self, transaction: TransactionId) -> Result<(), Failure> {
-        let tables = {
-            let state = self.0.state.borrow();
-            let open = state.open.get(&transaction).ok_or_else(gone)?;
-            self.check_doom(open)?;
-            self.check_places(open)?;
-            // A large commit counts for every key of its storages, but it has not written one whose lock is held here.
-            let is_apart = |pending: &Pending| pending.spilled && pending.range.is_none();
-            let others = |pending: &Pending| pending.transaction != Some(transaction) && !is_apart(pending);
-            let busy = open.buffer.keys().any(|key| state.pending.on_key(key, others).is_some());
-            if busy && !state.pending.is_empty() {
-                return Err(self.conflicts(conflict()));
-            }
-            open.tables.clone()
-        };
-        self.check_versions(Some(transaction), &tables)
+        let state = self.0.state.borrow();
+        let open = state.open.get(&transaction).ok_or_else(gone)?;
+        self.check_doom(open)?;
+        self.check_places(open)?;
+        // A large commit counts for every key of its storages, but it has not written one whose lock is held here.
+        let is_apart = |pending: &Pending| pending.spilled && pending.range.is_none();
+        let others = |pending: &Pending| pending.transaction != Some(transaction) && !is_apart(pending);
+        if !state.pending.is_empty() && open.buffer.keys().any(|key| state.pending.on_key(key, others).is_some()) {
+            return Err(self.conflicts(conflict()));
+        }
+        self.check_versions(Some(transaction), &open.tables)
     }
 
     /// The participants could not end it: if it is still prepared it begins to wait anew for a decision.
@@ -159,15 +145,21 @@ impl Transactions {
     }
 
     /// Enters a prepared transaction; recovery does so, too.
-    pub(super) fn add_prepared(&self, pending: Rc<Pending>, found: Found) {
-        let Found { participants, versions, changes, locked, start, end, .. } = found;
-        let Some(transaction) = pending.transaction else { return };
+    pub(super) fn add_prepared(&self, transaction: TransactionId, found: Found, spilled_storages: &[StorageId]) {
+        let Found { proposed, participants, versions, changes, locked, start, end } = found;
+        let pending = Rc::new(Pending {
+            prepared: true,
+            transaction: Some(transaction),
+            storages: storages_of(locked.iter().map(Vec::as_slice), spilled_storages),
+            spilled: !versions.is_empty(),
+            ..Pending::new(proposed, changes)
+        });
         self.0.retained.note_prepare(start, transaction);
         self.0.retained.note_end(&versions);
         let mut state = self.0.state.borrow_mut();
-        let number = state.pending.insert(pending.clone(), pending_keys(&changes, &locked));
-        let ender = Ender::Coordinator(self.0.env.now());
-        let prepared = Prepared { pending, number, participants, versions, changes, locked, start, end, ender };
+        let number = state.pending.insert(pending.clone(), pending_keys(&pending.changes, &locked));
+        let ender = Ender::Coordinator(self.0.env.recently());
+        let prepared = Prepared { pending, number, participants, versions, locked, start, end, ender };
         state.prepared.insert(transaction, prepared);
     }
 
@@ -186,7 +178,19 @@ impl Transactions {
         Ok(())
     }
 
-    /// The same up to where it is visible, but not durable yet: that is at `Some` position of the log.
+    /// Commits several transactions, most of which are decided already, and returns when all that is durable.
+    pub async fn confirm_commits(&self, commits: &[(TransactionId, Timestamp)]) -> Result<(), Failure> {
+        for (transaction, at) in commits {
+            self.decide_now(*transaction, Decision::Commit(*at))?;
+        }
+        if !self.is_broken(Broken::AcknowledgesBeforeSync) {
+            self.0.journal.durable(self.0.journal.end()).await?;
+        }
+        self.apply_durable();
+        Ok(())
+    }
+
+    /// [`Transactions::decide`] up to where it is visible, but not durable yet: that is at `Some` position of the log.
     pub fn decide_now(&self, transaction: TransactionId, decision: Decision) -> Result<Option<LogPosition>, Failure> {
         self.check_leads()?;
         let prepared = self.0.state.borrow_mut().prepared.remove(&transaction);
@@ -215,8 +219,8 @@ impl Transactions {
                 self.0.sequencer.saw(at);
                 self.resolve(&prepared.versions, Resolution::Committed(at));
                 // Not in log order, so the mark stays where it is: a restart applies the record again.
-                self.0.lsm.apply(pairs(&prepared.changes), at, applied);
-                self.0.retained.held.note(pairs(&prepared.changes), at);
+                self.0.lsm.apply(pairs(&prepared.pending.changes), at, applied);
+                self.0.retained.held.note(pairs(&prepared.pending.changes), at);
             }
             Decision::Abort => {
                 Counters::count(&self.0.statistics.aborted);
@@ -224,7 +228,7 @@ impl Transactions {
             }
         }
         let mut state = self.0.state.borrow_mut();
-        state.pending.remove(prepared.number, pending_keys(&prepared.changes, &prepared.locked));
+        state.pending.remove(prepared.number, pending_keys(&prepared.pending.changes, &prepared.locked));
         // Whoever asks about a transaction that is not known here takes it for aborted.
         if matches!(decision, Decision::Commit(_)) {
             state.decided.insert(transaction, (decision, prepared.start));

@@ -6,9 +6,9 @@
 //! snapshot and then meets nobody else. Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
 
 use super::{
-    Failure, ReadView, TableUse, TableUses, Transactions,
+    Failure, TableUse, TableUses, Transactions,
     applying::Work,
-    buffer::Own,
+    buffer::{Buffer, Own},
     failure::{conflict, gone, stale, taken_over},
     gate::Gate,
     journal::leads_no_more,
@@ -99,7 +99,7 @@ impl Transactions {
     ) -> Result<Writer, Failure> {
         self.check_accepts()?;
         self.admit_snapshot(snapshot)?;
-        let now = self.0.env.now();
+        let now = self.0.env.recently();
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
         let open = match state.open.entry(transaction) {
@@ -148,24 +148,56 @@ impl Transactions {
 
     /// Buffers writes of an open transaction that [`Transactions::begin`] made known.
     pub async fn write(&self, writer: &Writer, writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
-        writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
-        self.check_space()?;
-        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
-        if self.is_paused() && self.is_large(writer.transaction) {
+        self.check_writes(&writes)?;
+        if self.is_paused() && self.is_large(writer.transaction, 0) {
             // Nothing is spilled during a pause.
             Box::pin(self.resumed()).await;
         }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
-        let mut writes = writes.into_iter().enumerate().peekable();
+        self.write_admitted(writer, writes, Newest::Unknown).await
+    }
+
+    /// Fails if the writes are too long, or if there is no room for them.
+    pub(super) fn check_writes(&self, writes: &[Write]) -> Result<(), Failure> {
+        writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
+        self.check_space()?;
+        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))
+    }
+
+    /// The rest of [`Transactions::write`]. `first` is the newest version of the first key, if the caller has just locked and read it.
+    pub(super) async fn write_admitted(
+        &self,
+        writer: &Writer,
+        mut writes: Vec<Write>,
+        mut first: Newest,
+    ) -> Result<(), Failure> {
+        let mut done = 0;
+        for write in writes.iter_mut().take(ROWS_BETWEEN_YIELDS) {
+            let bytes = Buffer::bytes_of(&write.key, write.value());
+            if matches!(write.kind, WriteKind::Lock) || self.is_large(writer.transaction, bytes) {
+                break;
+            }
+            match self.try_write(writer, write, mem::replace(&mut first, Newest::Unknown)) {
+                Ok(Tried::Done(())) => done += 1,
+                Ok(Tried::Wait(_) | Tried::Read) => break,
+                Err(failure) => {
+                    let failure = if done == 0 { failure } else { failure.interrupted() };
+                    return Err(self.lock_ahead(writer, failure, writes.into_iter().skip(done + 1)));
+                }
+            }
+        }
+        if done == writes.len() { Ok(()) } else { Box::pin(self.write_rest(writer, writes, done)).await }
+    }
+
+    /// Goes on after the writes that needed no wait.
+    async fn write_rest(&self, writer: &Writer, writes: Vec<Write>, done: usize) -> Result<(), Failure> {
+        let mut writes = writes.into_iter().enumerate().skip(done).peekable();
         while let Some((number, write)) = writes.next() {
             if matches!(write.kind, WriteKind::Lock) && writes.peek().is_some_and(|(_, next)| next.key == write.key) {
                 Box::pin(self.lock_for_key_change(writer, write.key)).await.map_err(Failure::interrupted)?;
             } else if let Err(failure) = self.write_next(writer, number, write).await {
-                if matches!(&failure, Failure::Error(error) if error.is_stale_snapshot()) {
-                    self.lock_ahead(writer, writes.map(|(_, write)| write));
-                }
-                return Err(failure);
+                return Err(self.lock_ahead(writer, failure, writes.map(|(_, write)| write)));
             }
         }
         Ok(())
@@ -173,11 +205,13 @@ impl Transactions {
 
     /// Takes the free locks of the writes that a stale statement has not reached, so that its next attempt is not stale on those.
     #[cold]
-    fn lock_ahead(&self, writer: &Writer, writes: impl Iterator<Item = Write>) {
+    fn lock_ahead(&self, writer: &Writer, failure: Failure, writes: impl Iterator<Item = Write>) -> Failure {
         let mut state = self.0.state.borrow_mut();
-        if writer.open(&mut state).is_ok_and(|open| open.has_session) {
+        let is_stale = matches!(&failure, Failure::Error(error) if error.is_stale_snapshot());
+        if is_stale && writer.open(&mut state).is_ok_and(|open| open.has_session) {
             writes.for_each(|write| drop(acquire(&mut state, writer, &write.key, mode_of(&write))));
         }
+        failure
     }
 
     /// The same for a pack of a statement whose load was let in.
@@ -195,7 +229,7 @@ impl Transactions {
     async fn write_next(&self, writer: &Writer, number: usize, write: Write) -> Result<(), Failure> {
         let written = self.write_one(writer, write).await;
         written.map_err(|failure| if number == 0 { failure } else { failure.interrupted() })?;
-        if self.is_large(writer.transaction) {
+        if self.is_large(writer.transaction, 0) {
             self.spill(writer.transaction).await.map_err(Failure::interrupted)?;
             self.0.lsm.throttle().await;
         }
@@ -210,7 +244,7 @@ impl Transactions {
             return Ok(());
         }
         loop {
-            match self.try_write(writer, &mut write)? {
+            match self.try_write(writer, &mut write, Newest::Unknown)? {
                 Tried::Done(()) => return Ok(()),
                 Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
                 Tried::Read => {
@@ -232,13 +266,16 @@ impl Transactions {
 
     /// The newest version of a key, from disk if it must be.
     pub(super) async fn newest(&self, key: &[u8]) -> Result<Newest, Failure> {
-        Ok(match self.0.lsm.newest(key).await? {
+        Ok(match Box::pin(self.0.lsm.newest(key)).await? {
             Some((at, live)) => Newest::Version { at, live },
             None => Newest::Absent,
         })
     }
 
-    fn try_write(&self, writer: &Writer, write: &mut Write) -> Result<Tried<()>, Failure> {
+    fn try_write(&self, writer: &Writer, write: &mut Write, known: Newest) -> Result<Tried<()>, Failure> {
+        if known != Newest::Unknown && write.value().is_some() {
+            return self.check_and_buffer(writer, write, known, false);
+        }
         let (is_new, spilled) = {
             let mut state = self.0.state.borrow_mut();
             let open = writer.open(&mut state)?;
@@ -258,7 +295,7 @@ impl Transactions {
         if spilled.is_some_and(|view| self.0.lsm.rules_out_conflict(&view, &write.key)) {
             return self.check_and_buffer(writer, write, Newest::Absent, is_new);
         }
-        match self.0.lsm.newest_cached(&write.key)? {
+        match if matches!(known, Newest::Unknown) { self.0.lsm.newest_cached(&write.key)? } else { known } {
             Newest::Unknown => Ok(Tried::Read),
             newest => self.check_and_buffer(writer, write, newest, is_new),
         }
@@ -444,13 +481,14 @@ impl Transactions {
         }
     }
 
-    fn is_large(&self, transaction: TransactionId) -> bool {
+    /// Whether its buffer is to be spilled, with so many bytes added.
+    fn is_large(&self, transaction: TransactionId, added: usize) -> bool {
         let (state, options) = (self.0.state.borrow(), &self.0.options);
         let Some(open) = state.open.get(&transaction) else { return false };
-        let bytes = open.buffer.bytes();
+        let bytes = open.buffer.bytes() + added;
         // Under pressure from all together, small ones are left alone: spilling them frees little.
         bytes > options.buffer_bytes_max
-            || (state.buffered_bytes > options.buffers_bytes_max && bytes > options.buffer_bytes_max / 16)
+            || (state.buffered_bytes + added > options.buffers_bytes_max && bytes > options.buffer_bytes_max / 16)
     }
 
     pub(crate) fn row_bytes_max(&self) -> usize {
@@ -482,17 +520,6 @@ impl Transactions {
     ) -> Result<(), Failure> {
         let memory = self.0.lsm.memory();
         if memory.has_resident() { Ok(memory.admit_writes(writes)?) } else { Ok(()) }
-    }
-
-    /// The view that the tree is read with.
-    pub(super) fn tree_view(&self, view: &ReadView) -> View {
-        let own = match view.transaction {
-            None => None,
-            Some(transaction) => {
-                self.0.state.borrow().readable(transaction).map(|open| open.own_before(view.statement))
-            }
-        };
-        View { snapshot: view.snapshot, own: own.unwrap_or_else(|| self.0.no_versions.clone()) }
     }
 }
 
@@ -533,7 +560,7 @@ pub(super) fn take_lock(
     if pending.is_none() && mode == LockMode::AccessExclusive && !state.pending.is_empty() {
         pending = state.pending.on_key(&key_share_marker(key), others);
     }
-    Ok(pending.map(|pending| Obstacle::Commit(pending.done.clone())))
+    Ok(pending.map(|pending| Obstacle::Commit(pending.gate())))
 }
 
 /// Leaves an open transaction these modes of a lock, if it holds that.

@@ -1,15 +1,18 @@
 //! The most used keys of a stream, by the Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005).
 //!
 //! While there are no more keys than counters, the counts are exact. After that a new key takes over the counter with the least
-//! count. Of n operations, a key with more than n / [`COUNTERS`] is always in the sketch, and at most that many of them are missed.
+//! count, but only in one of [`ADMISSION_ODDS`] tries: most keys are cold, and a takeover costs several times as much as a count. Of n
+//! operations, about n / [`COUNTERS`] + [`ADMISSION_ODDS`] of a key are missed at most, and none is counted that it has not had.
 //!
 //! The counters are not kept in order. A clock hand sweeps over them and stops at those that have the least count. Each round raises
 //! that count, which cannot exceed n / [`COUNTERS`], so an operation takes constant time on average and three rounds at worst.
 
+use super::Random;
 use crate::base::{hash::HashMap, ids::TableId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(super) const COUNTERS: usize = 1024;
+const ADMISSION_ODDS: u64 = 8;
 /// Of a longer key only the beginning is kept.
 const KEY_BYTES_MAX: usize = 1024;
 
@@ -23,6 +26,7 @@ pub(super) struct HeavyHitters {
     least: u64,
     /// No count behind the hand is less.
     least_passed: u64,
+    random: Random,
 }
 
 #[derive(Default)]
@@ -48,6 +52,10 @@ impl HeavyHitters {
         let hash = xxh3_64_with_seed(key, table.0.into());
         if let Some(&place) = self.index.get(&hash) {
             self.counters[place].count += weight;
+            return;
+        }
+        // An operation with a weight was sampled already.
+        if self.counters.len() == COUNTERS && weight == 1 && !self.random.one_in(ADMISSION_ODDS) {
             return;
         }
         let place = self.free_counter();

@@ -7,9 +7,9 @@
 //! answer, the caller gets 40003, and the participants are asked until the outcome is known ([`Kv::resolve`]).
 //!
 //! `by_core.rs` saves calls when a core leads several participants, and `one_round.rs` sends writes together with their prepare.
-//! `catalog_change.rs` commits the transactions that changed the catalog.
+//! `catalog_change.rs` commits the transactions that changed the catalog, and `local_commits.rs` has a single node's second phase.
 
-use super::{Transaction, all, by_core::Groups, table_lock::unlock};
+use super::{Transaction, all, by_core::Groups, local_commits, table_lock::unlock};
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
@@ -26,10 +26,10 @@ use crate::{
 use std::{cell::RefCell, collections::BTreeMap, fmt, time::Duration};
 
 /// How long ended transactions are collected before the tablets are told to forget them.
-const FORGET_DELAY: Duration = Duration::from_millis(100);
+pub(super) const FORGET_DELAY: Duration = Duration::from_millis(100);
 /// How often, and how soon again, the coordinator tries to resolve an in-doubt transaction.
-const RESOLVE_TRIES: usize = 10;
-const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RESOLVE_TRIES: usize = 10;
+pub(super) const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Transactions whose commit is durable on every participant, by participant.
 #[derive(Default)]
@@ -68,7 +68,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
     };
     // Those of LOCK TABLE, or of a schema change that did not come about.
     if !transaction.table_locks.is_empty() {
-        unlock(kv, id, &transaction.lock_tablets, None).await;
+        Box::pin(unlock(kv, id, &transaction.lock_tablets, None)).await;
     }
     committed
 }
@@ -97,6 +97,7 @@ pub(super) fn finish_in_background(
     prepared: &Result<Timestamp>,
 ) {
     match prepared {
+        Ok(at) if local_commits::announce(kv, id, &participants, *at) => {}
         Ok(at) => decide_in_background(kv, id, participants, Decision::Commit(*at)),
         Err(error) if error.effect() == Effect::NotDone => decide_in_background(kv, id, participants, Decision::Abort),
         Err(_) => resolve_in_background(kv, id, participants),
@@ -133,8 +134,8 @@ pub(super) fn resolve_in_background(kv: &Kv, id: TransactionId, participants: Ve
 
 /// Tells tablets that know the transaction, but hold nothing of it, that it is over.
 pub(super) fn dismiss_bystanders(transaction: &Transaction) {
-    let bystanders: Vec<TabletId> = transaction.contacted.difference(&transaction.participants).copied().collect();
-    if !bystanders.is_empty() {
+    if transaction.contacted.iter().any(|tablet| !transaction.participants.contains(tablet)) {
+        let bystanders = transaction.contacted.difference(&transaction.participants).copied().collect();
         decide_in_background(&transaction.kv, transaction.id, bystanders, Decision::Abort);
     }
 }

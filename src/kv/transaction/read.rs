@@ -9,6 +9,7 @@ use crate::{
     catalog::Table,
     error::Result,
     rpc::{Reread, calls},
+    tablet::LocalRead,
     txn::{Expected, ReadView, Snapshot},
 };
 use std::rc::Rc;
@@ -84,6 +85,24 @@ impl Transaction {
                 self.reads.key(tablet, key);
                 value
             }
+        })
+    }
+
+    /// Lends the value to `read` if this core can read it without a wait. After the outer `None`, call [`Transaction::get_at`].
+    pub fn try_get_at<R>(
+        &mut self,
+        view: &ReadView,
+        tablet: TabletId,
+        key: &[u8],
+        read: impl FnOnce(&[u8]) -> R,
+    ) -> Result<Option<Option<R>>> {
+        Ok(match self.kv.router().try_read(tablet, view, key, read)? {
+            LocalRead::Own(value) => Some(value),
+            LocalRead::Committed(value) => {
+                self.reads.key(tablet, key.to_vec());
+                Some(value)
+            }
+            LocalRead::WouldWait => None,
         })
     }
 

@@ -10,7 +10,10 @@ use crate::{
     },
     catalog::{Keyspace, Partition, Partitioner, Replication, Table},
     kv::Kv,
+    rpc::calls,
     shard::tests::together,
+    tablet::LockedRow,
+    txn::{Outcome, TableUses},
 };
 use futures_lite::future;
 use std::time::Duration;
@@ -238,5 +241,54 @@ fn a_scan_of_long_values_ends_early_and_skips_none() {
             seen.extend(part);
         }
         assert_eq!(seen, all);
+    });
+}
+
+#[test]
+fn a_commit_on_two_cores_is_confirmed_and_forgotten_later() {
+    with_table(Partitioner::Range, |t| async move {
+        let (router, mut writer) = (t.kv.router(), t.begin());
+        t.put(&mut writer, &[1, 30], "a").await.unwrap();
+        let (transaction, participants) = (writer.id(), writer.participants().clone());
+        writer.commit().await.unwrap();
+        for tablet in participants {
+            let mut outcome = router.call(tablet, calls::GetOutcome { transaction }).await.unwrap();
+            while matches!(outcome, Outcome::Committed(_)) {
+                router.env().sleep(Duration::from_millis(20)).await;
+                outcome = router.call(tablet, calls::GetOutcome { transaction }).await.unwrap();
+            }
+            assert_eq!(outcome, Outcome::Unknown);
+        }
+        assert_eq!([t.committed(1).await, t.committed(30).await], [Some("a".into()), Some("a".into())]);
+    });
+}
+
+/// A future is copied whenever it is boxed or spawned, and is a part of the futures of all its callers.
+#[test]
+fn the_futures_of_short_calls_are_small() {
+    with_table(Partitioner::Range, |t| async move {
+        let (router, mut transaction, tables) = (t.kv.router(), t.begin(), TableUses::default());
+        let (tablet, view) = (router.tablets().led().remove(0), transaction.view());
+        let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
+        let writer = tablet.begin_writer(transaction.id(), 1, &view, None).unwrap();
+        let row = LockedRow {
+            key: &[],
+            snapshot: view.snapshot,
+            tables: &tables,
+            may_move: false,
+            vouch: Default::default(),
+        };
+        let mut large = Vec::new();
+        let mut check =
+            |name: &'static str, bytes: usize, most: usize| large.extend((bytes > most).then_some((name, bytes)));
+        check("call", size_of_val(&router.call(tablet.id, calls::Get { view, key: Vec::new() })), 512);
+        check("finish", size_of_val(&tablet.finish(tablet.start(calls::TabletRequest::Flush(calls::Flush)))), 1536);
+        check("change", size_of_val(&tablet.change_locked_row(writer, row, |_, _| Ok(()))), 1024);
+        check("commit_row", size_of_val(&tablet.commit_row(&[], &[], None, |_, _| Ok(()))), 1024);
+        check("get", size_of_val(&transaction.get_at(view, tablet.id, Vec::new())), 1024);
+        check("send", size_of_val(&transaction.send(&mut batch, None, None)), 1024);
+        check("one hop", size_of_val(&transaction.try_commit_with(&mut batch)), 1024);
+        check("commit", size_of_val(&transaction.commit()), 2048);
+        assert_eq!(large, []);
     });
 }

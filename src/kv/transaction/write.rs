@@ -158,7 +158,8 @@ impl Transaction {
     ) -> Result<()> {
         let (transaction, snapshot, statement) = (self.id, self.view().snapshot, self.statement);
         let snapshot = if batch.ignores_snapshot { Timestamp::MAX } else { snapshot };
-        let mut sending = Vec::with_capacity(only.map_or(batch.pending.len(), |_| 1));
+        let (mut sending, is_single) = (Vec::new(), only.is_some() || batch.pending.len() == 1);
+        batch.sent = true;
         let mut next = || match only {
             Some(tablet) => batch.pending.remove_entry(&tablet),
             None => batch.pending.pop_first(),
@@ -175,10 +176,12 @@ impl Transaction {
                 lock_timeout,
                 expected: Expected::Nothing,
             };
-            sending.push(self.kv.router().call(tablet, call));
+            if is_single {
+                return self.kv.router().call(tablet, call).await;
+            }
+            sending.push(Box::pin(self.kv.router().call(tablet, call)));
         }
-        batch.sent = true;
-        conflict_first(join_all(sending.into_iter().map(Box::pin).collect()).await)
+        conflict_first(join_all(sending).await)
     }
 
     /// Tries to commit with `batch` as the only writes, in one hop. After true the transaction has ended. After false nothing has
@@ -188,11 +191,23 @@ impl Transaction {
         self.commit_in_one_hop(batch).await.map(|at| at.is_some())
     }
 
-    async fn commit_in_one_hop(&mut self, batch: &mut WriteBatch) -> Result<Option<Timestamp>> {
+    /// Whether a single call may commit the running statement in its place.
+    pub fn may_commit_in_one_hop(&self) -> bool {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
         let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
-        let is_simple = !self.needs_full_commit && !self.reads.recorder.has_reads();
-        if !is_fresh || !is_simple {
+        is_fresh && !self.needs_full_commit && !self.reads.recorder.has_reads()
+    }
+
+    /// Follows such a call. Earlier statements may have locked rows that they then did not change.
+    pub fn note_committed(&mut self) {
+        if !self.contacted.is_empty() {
+            dismiss_bystanders(self);
+            self.contacted.clear();
+        }
+    }
+
+    async fn commit_in_one_hop(&mut self, batch: &mut WriteBatch) -> Result<Option<Timestamp>> {
+        if !self.may_commit_in_one_hop() {
             return Ok(None);
         }
         let Some(tablet) = batch.only_tablet() else { return Box::pin(self.commit_in_one_round(batch)).await };
@@ -206,9 +221,7 @@ impl Transaction {
                 return Ok(None);
             }
         };
-        // Earlier statements may have locked rows that they then did not change.
-        dismiss_bystanders(self);
-        self.contacted.clear();
+        self.note_committed();
         Ok(Some(at))
     }
 
@@ -221,8 +234,7 @@ impl Transaction {
         let tables = self.written_tables(batch.tables.clone());
         let committed = one_round::commit(&self.kv, snapshot, writes, &tables).await?;
         if committed.is_some() {
-            dismiss_bystanders(self);
-            self.contacted.clear();
+            self.note_committed();
         }
         Ok(committed)
     }

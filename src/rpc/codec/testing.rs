@@ -24,6 +24,7 @@ use crate::{
     rpc::{
         Heartbeat, Modify, ModifyKind, Reread, Status, Stop,
         calls::{self, CommitResult, ControlReply, CoreReply, Epoch, FragmentReply, Lookup, MultiReply, TabletReply},
+        row_change::{ChangeRef, RowStep, RowWriter},
     },
     sql::{
         execute::{Measured, Measurements, Sent, spill::Usage},
@@ -237,6 +238,9 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let (plan, scans) = (calling("CurrentSetting"), context(&catalog));
     let mut reads = vec![Reread::Key(random.bytes(9)), Reread::Scans { plan: calling("Pi"), context: scans.clone() }];
     reads.extend((0..3).map(|_| Reread::Scans { plan: plan.clone(), context: scans.clone() }));
+    let step = RowStep { change: ChangeRef::Id([7; 16]), key: vec![1], arguments: vec![Value::Null, Value::Int4(3)] };
+    let (lock_timeout, follower, may_move, is_latest) = (patience, None, true, false);
+    let writer = RowWriter { transaction, view, tables: tables.clone(), lock_timeout, may_move, follower, is_latest };
     vec![
         Request::of(calls::Get { view: ReadView::at(snapshot), key: random.bytes(100) }),
         Request::of(calls::GetMany { view, keys: list(random, |random| random.bytes(20)) }),
@@ -291,6 +295,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         }),
         Request::of(calls::PrepareMany { transaction, tablets: vec![TabletId(1)], participants: vec![TabletId(2)] }),
         Request::of(calls::CommitMany { transaction, tablets: vec![TabletId(1), TabletId(300)], at: snapshot }),
+        Request::of(calls::ConfirmCommits { commits: vec![(transaction, snapshot)] }),
         Request::of(calls::PrepareWrites {
             transaction,
             snapshot,
@@ -422,13 +427,22 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
                 wants_all: false,
             }),
         }),
+        Request::of(calls::ChangeByProgram { step: step.clone(), writer: Box::new(writer) }),
+        Request::of(calls::CommitByProgram { step, clock: snapshot, catalog: 5, lock_timeout }),
+        Request::of(calls::FetchCatalogDelta { base: 3 }),
+        Request::of(calls::InstallLeaderDelta { delta: delta() }),
+        Request::of(calls::InstallCatalogDelta { delta: delta() }),
     ]
+}
+
+fn delta() -> crate::catalog::Delta {
+    crate::catalog::Delta { base: 3, version: 4, rows: vec![(vec![1], Some(vec![2])), (vec![3], None)] }
 }
 
 fn operation() -> multi::Operation {
     let entry = multi::Entry { key: vec![1; 20].into(), record: vec![2; 30].into() };
     let id = Some(multi::OperationId { node: 1, sequence: 1 << 40 });
-    multi::Operation { id, stamp: 9, mark: 8, entries: vec![entry] }
+    multi::Operation { id, stamp: 9, mark: 8, entries: vec![entry], deltas: Vec::new() }
 }
 
 fn applied() -> multi::Summary {
@@ -436,7 +450,7 @@ fn applied() -> multi::Summary {
     multi::Summary { node: 2, applied, promise: 7, ..Default::default() }
 }
 
-fn topology() -> Arc<Topology> {
+pub(super) fn topology() -> Arc<Topology> {
     let member = Member { folder: 7, ..Member::new("a", ([10, 0, 0, 1], 5000).into(), 2) };
     Arc::new(Topology::first(vec![member], [TabletId(70_000)], 3))
 }
@@ -546,23 +560,33 @@ pub(super) fn scan() -> (Catalog, Node) {
 }
 
 /// Messages of every kind, with names: what fuzzing begins with.
-pub(crate) fn samples() -> Vec<(String, Vec<u8>)> {
-    fn sample<T: Message>(name: impl Into<String>, message: &T, catalog: &Arc<Catalog>) -> (String, Vec<u8>) {
+pub(crate) fn samples(encoding: Encoding) -> Vec<(String, Vec<u8>)> {
+    fn sample<T: Message>(
+        encoding: Encoding,
+        name: impl Into<String>,
+        message: &T,
+        catalog: &Arc<Catalog>,
+    ) -> (String, Vec<u8>) {
         let mut bytes = Vec::new();
-        encode(message, Some(catalog), &mut bytes).unwrap();
+        encode_as(encoding, message, Some(catalog), &mut bytes).unwrap();
         (name.into(), bytes)
     }
     let (random, catalog) = (&mut Generator::new(3), Arc::new(any_bytes::catalog()));
     let mut all = vec![
-        sample("batch", &batch(random, 5), &catalog),
-        sample("summary", &Ok(Box::new(summary())), &catalog),
-        sample("context", &FragmentRequest { context: context(&catalog), ..fragment(calling("Pi"), None) }, &catalog),
+        sample(encoding, "batch", &batch(random, 5), &catalog),
+        sample(encoding, "summary", &Ok(Box::new(summary())), &catalog),
+        sample(
+            encoding,
+            "context",
+            &FragmentRequest { context: context(&catalog), ..fragment(calling("Pi"), None) },
+            &catalog,
+        ),
     ];
     for (number, request) in requests(random).iter().enumerate() {
-        all.push(sample(format!("request-{number}"), request, &catalog));
+        all.push(sample(encoding, format!("request-{number}"), request, &catalog));
     }
     for (number, response) in responses(random).iter().enumerate() {
-        all.push(sample(format!("answer-{number}"), response, &catalog));
+        all.push(sample(encoding, format!("answer-{number}"), response, &catalog));
     }
     let statements =
         "SELECT b, count(*), sum(c), max(d) FROM t WHERE a > 5 AND b LIKE 'x%' GROUP BY b ORDER BY 2 DESC LIMIT 3;
@@ -570,17 +594,19 @@ pub(crate) fn samples() -> Vec<(String, Vec<u8>)> {
         UPDATE t SET a = a + 1, b = upper(b) WHERE id = 4 RETURNING *; DELETE FROM t WHERE id < 9";
     for (number, parsed) in crate::sql::parse::script(statements).unwrap().iter().enumerate() {
         let statement = any_bytes::prepare(parsed, &catalog).unwrap();
-        all.extend(fragments(&statement).iter().map(|sent| sample(format!("fragment-{number}"), sent, &catalog)));
+        all.extend(
+            fragments(&statement).iter().map(|sent| sample(encoding, format!("fragment-{number}"), sent, &catalog)),
+        );
     }
     all
 }
 
-fn span() -> crate::txn::Span {
+pub(super) fn span() -> crate::txn::Span {
     let [low, high] = [1, 500].map(|bucket| crate::base::position::Intervals::bucket(PartitionId(bucket)));
     crate::txn::Span { keyspace: crate::catalog::SQL_KEYSPACE, positions: low.union(&high) }
 }
 
-fn ownership() -> Ownership {
+pub(super) fn ownership() -> Ownership {
     let mut ownership = Ownership::default();
     ownership.prepare(TabletId(1), span().keyspace, &Catalog::bootstrap(2), Timestamp::MIN);
     ownership.set_closed(Some(span()));

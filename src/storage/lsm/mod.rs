@@ -57,6 +57,7 @@ mod throttle;
 mod tree;
 mod value;
 mod version;
+mod warm;
 mod writer;
 
 pub use bulk::{Bulk, BulkRow, Installed, Look};
@@ -101,7 +102,8 @@ pub struct Lsm(Rc<Inner>);
 struct Inner {
     engine: Rc<Engine>,
     tasks: RefCell<Vec<Task<()>>>,
-    cleanup: RefCell<Option<Task<()>>>,
+    /// Tasks that write no files, and may be cancelled at any point.
+    optional: RefCell<Vec<Task<()>>>,
 }
 
 /// The answer of a lookup that does no I/O.
@@ -140,7 +142,7 @@ impl Lsm {
     /// whole. What is applied meanwhile stays in memory, as it did when it was first written.
     pub async fn read(env: &Env, options: Options) -> Result<Lsm> {
         let engine = open::open(env, options).await?;
-        Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default(), cleanup: RefCell::default() })))
+        Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default(), optional: RefCell::default() })))
     }
 
     /// Makes the folder the tree's own, with nothing in it that it does not need, and starts its tasks. If the disk is full, that is
@@ -152,7 +154,10 @@ impl Lsm {
             engine.env.spawn(TaskClass::Flush, flush::run(engine.clone())),
             engine.env.spawn(TaskClass::Compaction, compaction::run::run(engine.clone())),
         ];
-        self.0.cleanup.replace(Some(engine.env.spawn(TaskClass::Compaction, cleanup::run(engine.clone()))));
+        *self.0.optional.borrow_mut() = vec![
+            engine.env.spawn(TaskClass::Compaction, cleanup::run(engine.clone())),
+            engine.env.spawn(TaskClass::Background, warm::run(engine.clone())),
+        ];
         Ok(())
     }
 
@@ -292,6 +297,11 @@ impl Lsm {
         }
     }
 
+    /// Reads the missing blocks of a few dozen keys into the cache, all at the same time.
+    pub async fn prefetch<'k>(&self, view: &View, keys: impl Iterator<Item = &'k [u8]>) {
+        Box::pin(lookup::prefetch(self.engine(), view, keys)).await;
+    }
+
     /// Whether the open transaction of this view surely sees all changes of a key, so that it can overwrite the key. Reads no block.
     pub fn rules_out_conflict(&self, writer: &View, key: &[u8]) -> bool {
         let engine = self.engine();
@@ -306,6 +316,19 @@ impl Lsm {
             Lookup::Found(version) => Newest::Version { at: version.at, live: version.value.is_some() },
             Lookup::Absent => Newest::Absent,
             Lookup::Need(_) => Newest::Unknown,
+        })
+    }
+
+    /// The same with the version's value.
+    pub fn newest_value_cached(&self, key: &[u8]) -> Result<(Newest, Option<ValueRef>)> {
+        let engine = self.engine();
+        let snapshot = engine.snapshot.borrow();
+        Ok(match engine.find_newest(&snapshot, &Held::in_cache(&engine.store), key)? {
+            Lookup::Found(version) => {
+                (Newest::Version { at: version.at, live: version.value.is_some() }, version.value)
+            }
+            Lookup::Absent => (Newest::Absent, None),
+            Lookup::Need(_) => (Newest::Unknown, None),
         })
     }
 
@@ -519,8 +542,8 @@ impl Lsm {
         engine.flush_wanted.set();
         engine.compaction_wanted.set();
         engine.changed.set();
-        if let Some(cleanup) = self.0.cleanup.take() {
-            cleanup.cancel().await;
+        for task in self.0.optional.take() {
+            task.cancel().await;
         }
         let tasks = self.0.tasks.take();
         for task in tasks {

@@ -4,7 +4,7 @@ use super::Replica;
 use crate::{
     base::{features::Feature, sqlstate::SqlState},
     error::{Error, Result},
-    replication::raft::{self, EntryId, Term},
+    replication::raft::{self, Term},
     txn,
 };
 use bytes::Bytes;
@@ -26,13 +26,11 @@ pub struct Proposer {
 impl txn::Group for Proposer {
     fn propose(&self, record: Vec<u8>) -> Result<u64> {
         let replica = self.replica.upgrade().ok_or_else(|| refused(raft::Refusal::NotLeader { leader: None }))?;
-        let proposed = replica.group.borrow_mut().propose(Bytes::from(record)).map_err(refused)?;
-        if proposed.term != self.term {
-            // It has lost and won an election since, and was not told yet: the entry is not ours to speak for.
-            let EntryId { index, .. } = proposed;
-            let message = format!("entry {} came into another term", index.0);
-            return Err(Error::internal(message).with_effect(crate::error::Effect::Unknown));
+        // The group may have lost and won an election since. A record may build on earlier ones, which that term need not have.
+        if replica.group.borrow().status().term != self.term {
+            return Err(refused(raft::Refusal::NotLeader { leader: None }));
         }
+        let proposed = replica.group.borrow_mut().propose(Bytes::from(record)).map_err(refused)?;
         Ok(proposed.index.0)
     }
 
