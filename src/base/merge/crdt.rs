@@ -25,6 +25,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A counter and a set without entries, as a stored row has them.
 const ZERO: &[u8] = &[0];
 const EMPTY_SET: &[u8] = &[0x91, 0x90];
+/// A delta repeats shorter values, so that a concurrent assignment of one does not spoil it.
+const LONG_VALUE_BYTES: usize = 256;
 
 /// What an update does to one column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +84,16 @@ impl Tally {
     }
 }
 
+/// The keys that only `left` has, in one pass over both.
+fn difference<K: Ord + Copy>(left: &BTreeMap<K, ()>, right: &BTreeMap<K, ()>) -> BTreeMap<K, ()> {
+    let mut right = right.keys().peekable();
+    let is_missing = |key: &K| {
+        while right.next_if(|other| *other < key).is_some() {}
+        right.next_if(|other| *other == key).is_none()
+    };
+    left.keys().copied().filter(is_missing).map(|key| (key, ())).collect()
+}
+
 #[derive(Default)]
 pub(super) struct CrdtRow<'a> {
     seen: VersionVector,
@@ -95,32 +107,37 @@ pub(super) struct CrdtRow<'a> {
 
 impl<'a> CrdtRow<'a> {
     pub fn decode(record: &'a [u8]) -> Result<CrdtRow<'a>> {
-        let decode = || {
-            let (_, mut reader) = Header::decode(record).filter(|(it, _)| it.conflict == Conflict::Crdt)?;
-            let seen = VersionVector::decode(&mut reader)?;
-            let dot = |reader: &mut Reader<'a>| reader.stamp().filter(|stamp| seen.covers(*stamp));
-            let snapshots = reader.list(|reader| {
-                let (stamp, table_version) = (dot(reader)?, reader.number()?);
-                let registers = reader.list(|reader| Some((reader.stamp()?, reader.bytes()?)))?;
-                Some((stamp, Snapshot { table_version, registers }))
-            })?;
-            let tallies = reader.list(|reader| {
-                let key = (reader.number()?, dot(reader)?);
-                let (added, subtracted) = (reader.number()?, reader.number()?);
-                let (added_deleted, subtracted_deleted) = (reader.number()?, reader.number()?);
-                Some((key, Tally { added, subtracted, added_deleted, subtracted_deleted }))
-            })?;
-            let elements = reader.list(|reader| Some(((reader.number()?, reader.text()?, dot(reader)?), ())))?;
-            reader.finish(CrdtRow { seen, snapshots, tallies, elements })
-        };
-        decode().ok_or_else(malformed)
+        let header = Header::decode(record).filter(|(it, _)| it.conflict == Conflict::Crdt);
+        header.and_then(|(_, state)| CrdtRow::decode_state(state)).ok_or_else(malformed)
+    }
+
+    fn decode_state(mut reader: Reader<'a>) -> Option<CrdtRow<'a>> {
+        let seen = VersionVector::decode(&mut reader)?;
+        let dot = |reader: &mut Reader<'a>| reader.stamp().filter(|stamp| seen.covers(*stamp));
+        let snapshots = reader.list(|reader| {
+            let (stamp, table_version) = (dot(reader)?, reader.number()?);
+            let registers = reader.list(|reader| Some((reader.stamp()?, reader.bytes()?)))?;
+            Some((stamp, Snapshot { table_version, registers }))
+        })?;
+        let tallies = reader.list(|reader| {
+            let key = (reader.number()?, dot(reader)?);
+            let (added, subtracted) = (reader.number()?, reader.number()?);
+            let (added_deleted, subtracted_deleted) = (reader.number()?, reader.number()?);
+            Some((key, Tally { added, subtracted, added_deleted, subtracted_deleted }))
+        })?;
+        let elements = reader.list(|reader| Some(((reader.number()?, reader.text()?, dot(reader)?), ())))?;
+        reader.finish(CrdtRow { seen, snapshots, tallies, elements })
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let newest = self.snapshots.keys().next_back().copied();
         let (stamp, row) = (newest.unwrap_or_else(|| self.seen.latest()), newest.map(|_| self.visible_row()));
         let mut record = Header { conflict: Conflict::Crdt, stamp, row: row.as_deref() }.encode();
-        let out = &mut record;
+        self.encode_state(&mut record);
+        record
+    }
+
+    fn encode_state(&self, out: &mut Vec<u8>) {
         self.seen.encode(out);
         put_count(self.snapshots.len(), out);
         for (stamp, snapshot) in &self.snapshots {
@@ -146,7 +163,47 @@ impl<'a> CrdtRow<'a> {
             put_bytes(element.as_bytes(), out);
             put_stamp(*added, out);
         }
-        record
+    }
+
+    /// Encodes a delta as two states: one with the removed elements, and this one without the elements and the long values that
+    /// `old` has too. An encoded value is never empty, so an empty one marks the gap.
+    pub fn changes_since(mut self, old: CrdtRow<'a>) -> Vec<u8> {
+        for snapshot in self.snapshots.values_mut() {
+            for (column, (assigned, value)) in snapshot.registers.iter_mut().enumerate() {
+                if value.len() >= LONG_VALUE_BYTES && old.value_assigned_at(column, *assigned) == Some(*value) {
+                    *value = &[];
+                }
+            }
+        }
+        let elements = difference(&old.elements, &self.elements);
+        self.elements = difference(&self.elements, &old.elements);
+        let (mut removed, mut delta) = (Vec::new(), Vec::new());
+        CrdtRow { seen: old.seen, elements, ..CrdtRow::default() }.encode_state(&mut removed);
+        put_bytes(&removed, &mut delta);
+        self.encode_state(&mut delta);
+        delta
+    }
+
+    /// The state of a delta's origin, with what the delta leaves out taken from this one.
+    pub fn with_changes(mut self, delta: &'a [u8]) -> Option<CrdtRow<'a>> {
+        let mut reader = Reader(delta);
+        let removed = CrdtRow::decode_state(Reader(reader.bytes()?))?.elements;
+        let mut new = CrdtRow::decode_state(reader)?;
+        for snapshot in new.snapshots.values_mut() {
+            for (column, (assigned, value)) in snapshot.registers.iter_mut().enumerate() {
+                if value.is_empty() {
+                    *value = self.value_assigned_at(column, *assigned)?;
+                }
+            }
+        }
+        self.elements.retain(|element, ()| new.seen.covers(element.2) && !removed.contains_key(element));
+        self.elements.extend(new.elements);
+        Some(CrdtRow { elements: self.elements, ..new })
+    }
+
+    fn value_assigned_at(&self, column: usize, stamp: Timestamp) -> Option<&'a [u8]> {
+        let mut registers = self.snapshots.values().filter_map(|snapshot| snapshot.registers.get(column));
+        registers.find(|(assigned, _)| *assigned == stamp).map(|(_, value)| *value)
     }
 
     pub fn merge(self, other: CrdtRow<'a>) -> CrdtRow<'a> {

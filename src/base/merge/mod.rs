@@ -1,6 +1,6 @@
 //! The records of multi-leader tables, and how replicas merge them.
 //!
-//! A *record* is the whole state of one row: what readers see, and what [`merge`] needs. Replicas exchange whole records, and
+//! A *record* is the whole state of one row: what readers see, and what [`merge`] needs. Replicas merge whole records, and
 //! merging is commutative, associative and idempotent, so the order and number of deliveries do not matter. Equal states have
 //! equal bytes, which lets replicas compare hashes.
 //!
@@ -37,6 +37,9 @@ use crate::error::{Error, Result};
 
 /// The flag of a record that is no tombstone. The other bits are the conflict mode.
 const LIVE: u8 = 0x80;
+
+/// A shorter record is always sent whole.
+pub const LONG_RECORD_BYTES: usize = 512;
 
 /// What readers need of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +107,26 @@ pub fn merge(old: &[u8], new: &[u8]) -> Result<Option<Vec<u8>>> {
         _ => return Ok(((theirs.conflict, theirs.stamp, new) > (mine.conflict, mine.stamp, old)).then(|| new.to_vec())),
     };
     Ok(Some(merged).filter(|merged| merged != old))
+}
+
+/// The changes from `old` to the long CRDT record `new`. `None` for other records, and unless that saves half of the bytes.
+pub fn delta(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
+    if new.len() < LONG_RECORD_BYTES || Header::decode(new)?.0.conflict != Conflict::Crdt {
+        return None;
+    }
+    let changes = CrdtRow::decode(new).ok()?.changes_since(CrdtRow::decode(old).ok()?);
+    (changes.len() <= new.len() / 2).then_some(changes)
+}
+
+/// Rebuilds the new record of a [`delta`] from another replica's record of the key, which may have concurrent additions. The result
+/// is wrong if `own` lacks an earlier write or has a concurrent removal, so the caller must compare its [`digest`].
+pub fn rebuild(own: &[u8], delta: &[u8]) -> Option<Vec<u8>> {
+    Some(CrdtRow::decode(own).ok()?.with_changes(delta)?.encode())
+}
+
+/// The hash that stands for a record between nodes.
+pub fn digest(record: &[u8]) -> [u8; 16] {
+    xxhash_rust::xxh3::xxh3_128(record).to_be_bytes()
 }
 
 /// Whether a record is a tombstone that a purge mark covers.

@@ -99,6 +99,25 @@ fn merge_is_commutative_associative_and_idempotent() {
 }
 
 #[test]
+fn a_delta_rebuilds_its_record_unless_the_receiver_lacks_what_it_leaves_out() {
+    let (words, long) = (Vec::from_iter((0..100).map(|number| format!("word {number}"))), "x".repeat(1000));
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    let first = update([Some(&long), None], 1, &[], &words).apply(None, stamp(1, 1)).unwrap();
+    let old = update([None, None], 1, &[], &["second"]).apply(Some(&first), stamp(2, 1)).unwrap();
+    let new = update([None, Some("b")], 1, &["word 7"], &["third"]).apply(Some(&old), stamp(3, 1)).unwrap();
+    let changes = delta(&old, &new).unwrap();
+    assert!(changes.len() < 200, "{}", changes.len());
+    let concurrent = |change: Change| change.apply(Some(&old), stamp(3, 2)).unwrap();
+    for own in [&old, &new, &concurrent(update([None, Some("c")], 5, &[], &["other"]))] {
+        assert_eq!(rebuild(own, &changes).as_ref(), Some(&new));
+    }
+    for own in [&first, &concurrent(Change::Clear), &concurrent(update([None, None], 0, &["word 8"], &[]))] {
+        assert_ne!(rebuild(own, &changes).map(|record| digest(&record)), Some(digest(&new)));
+    }
+    assert!((0..changes.len()).all(|length| rebuild(&old, &changes[..length]).is_none()));
+}
+
+#[test]
 fn the_last_write_wins_even_from_a_slow_clock() {
     let first = Change::Put("a".into()).apply(None, stamp(9, 1)).unwrap();
     let deleted = Change::Delete.apply(Some(&first), stamp(2, 2)).unwrap();

@@ -114,7 +114,13 @@ impl Records<'_> {
     ) -> Result<Vec<Bytes>> {
         let (table, version, mut records) = (self.part.table.id.0, self.part.table.version, Vec::new());
         while let Some(rest @ [_, ..]) = self.keys.get(records.len()..) {
-            let request = Proto(ReadRequest { table, version, keys: rest.to_vec(), freshness: freshness.clone() });
+            let request = Proto(ReadRequest {
+                table,
+                version,
+                keys: rest.to_vec(),
+                freshness: freshness.clone(),
+                digests: Vec::new(),
+            });
             let reading = self.basis.router.call_replica(seat, self.unit.tablet, calls::ReadRecords { request });
             let Proto(reply) = reading.await?;
             if reply.records.is_empty() {

@@ -3,9 +3,11 @@
 use super::Quorums;
 use crate::{
     base::{
+        features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         join::{join_all, try_join_all},
         merge,
+        modes::Conflict,
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -228,20 +230,35 @@ impl Quorums<'_> {
         session: &Freshness,
     ) -> Result<(Vec<Answer>, Option<Error>)> {
         let router = self.router();
+        let (mut replicas, uses_digests) =
+            (std::borrow::Cow::from(replicas), needed > 1 && self.uses_digests(replicas));
+        if uses_digests {
+            // The next node gets this one's writes first, so its records are the most likely to be equal.
+            replicas.to_mut().sort_by_key(|seat| seat.node.0.wrapping_sub(router.node().0));
+        }
         let mut spare = replicas.iter().copied().filter(|seat| router.is_reachable(*seat)).enumerate().peekable();
         // At R = 1 the own replica answers, however long its disk takes.
         let may_hedge = needed > 1 || spare.peek().is_some_and(|(_, seat)| seat.node != router.node());
-        let (mut asking, mut answers, mut failure, mut wanted) = (Vec::new(), Vec::new(), None, needed);
+        let (mut asking, mut answers, mut failure) = (Vec::new(), Vec::<Answer>::new(), None);
+        let mut wanted = if uses_digests { 1 } else { needed };
         while answers.len() < needed {
             let more = spare.by_ref().take(wanted.saturating_sub(answers.len() + asking.len()));
             asking.extend(more.map(|(place, replica)| {
-                Box::pin(self.ask_replica(tablet, replica, keys, (place == 0 || place >= needed).then_some(session)))
+                let known = answers.first().filter(|_| uses_digests).map(|it| it.records.clone()).unwrap_or_default();
+                Box::pin(self.ask_replica(
+                    tablet,
+                    replica,
+                    keys,
+                    known,
+                    (place == 0 || place >= needed).then_some(session),
+                ))
             }));
             let outcome = match spare.peek() {
                 _ if asking.is_empty() => break,
                 Some(_) if may_hedge => router.env().timeout(HEDGE_AFTER, first_ready(&mut asking)).await,
                 _ => Some(first_ready(&mut asking).await),
             };
+            wanted = wanted.max(needed);
             match outcome {
                 None => wanted += 1,
                 Some(Ok(answer)) => answers.push(answer),
@@ -252,18 +269,38 @@ impl Quorums<'_> {
         Ok((answers, failure))
     }
 
+    /// Whether this node's replica is read first, so that the others need not send long CRDT records that equal its own.
+    fn uses_digests(self, replicas: &[Seat]) -> bool {
+        self.table.multi.as_ref().is_some_and(|options| options.conflict == Conflict::Crdt)
+            && replicas.first().is_some_and(|seat| seat.node == self.router().node())
+            && self.router().topology().is_enabled(Feature::CrdtDeltas)
+    }
+
+    /// `known` has another replica's records of the keys, or none.
     async fn ask_replica(
         self,
         tablet: TabletId,
         replica: Seat,
         keys: &[Bytes],
+        known: Vec<Bytes>,
         session: Option<&Freshness>,
     ) -> Result<Answer> {
         let (table, version, mut records) = (self.table.id.0, self.table.version, Vec::with_capacity(keys.len()));
+        let digests = Vec::from_iter(known.iter().map(|record| match record.len() >= merge::LONG_RECORD_BYTES {
+            true => Bytes::copy_from_slice(&merge::digest(record)),
+            false => Bytes::new(),
+        }));
         while let Some(rest @ [_, ..]) = keys.get(records.len()..) {
-            let request = ReadRequest { table, version, keys: rest.to_vec(), freshness: session.cloned() };
+            let digests = digests.get(records.len()..).unwrap_or_default().to_vec();
+            let request = ReadRequest { table, version, keys: rest.to_vec(), freshness: session.cloned(), digests };
             let call = calls::ReadRecords { request: Proto(request) };
-            let reply = self.router().call_replica(replica, tablet, call).await?.0;
+            let mut reply = self.router().call_replica(replica, tablet, call).await?.0;
+            for &position in &reply.unchanged {
+                let both = reply.records.get_mut(position as usize).zip(known.get(records.len() + position as usize));
+                let (record, known) =
+                    both.ok_or_else(|| Error::internal("a replica has confirmed an unknown record"))?;
+                record.clone_from(known);
+            }
             if reply.records.is_empty() {
                 return Err(Error::internal("a replica has answered a read without records"));
             }

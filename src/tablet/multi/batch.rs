@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{IndexId, StorageId},
         key,
         merge::{self, Cell, Change, Mutation},
@@ -26,7 +27,7 @@ use crate::{
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
-        proto::{Entry, MergeRequest, MutateRequest, Operation},
+        proto::{Delta, Entry, MergeRequest, MutateRequest, Operation},
     },
     storage::lsm::View,
     txn::{Broken, Changes, UnlockedWriter},
@@ -46,8 +47,13 @@ struct Row {
 /// The new records of one job, before they enter the batch.
 type Draft = BTreeMap<Bytes, Row>;
 
+/// The records that a commit writes or removes, ascending by key.
+pub(super) type Written = Vec<(Bytes, Option<Bytes>)>;
+
 /// A batch that is ready to be committed.
-pub(super) struct Staged {
+pub(super) struct Staged<'a> {
+    pub writer: UnlockedWriter<'a>,
+    pub written: Written,
     pub changes: Changes,
     pub state: State,
     pub indexes: Indexes,
@@ -56,7 +62,7 @@ pub(super) struct Staged {
 /// The records, index entries and replica state that one commit will write.
 pub(super) struct Batch<'a> {
     pub replica: &'a Rc<Replica>,
-    pub writer: &'a UnlockedWriter<'a>,
+    pub writer: UnlockedWriter<'a>,
     pub layout: Rc<Layout>,
     pub catalog: Arc<Catalog>,
     pub state: State,
@@ -65,6 +71,8 @@ pub(super) struct Batch<'a> {
     /// Changes of other keys than those of records.
     pub changes: Changes,
     rows: Draft,
+    /// The records of the commit before, which the LSM tree may not have yet.
+    syncing: Written,
     log: Appender,
     latest: View,
     bytes: usize,
@@ -88,7 +96,7 @@ fn removes_seen(change: &Change) -> bool {
 }
 
 impl<'a> Batch<'a> {
-    pub fn new(replica: &'a Rc<Replica>, writer: &'a UnlockedWriter<'a>) -> Batch<'a> {
+    pub fn new(replica: &'a Rc<Replica>, writer: UnlockedWriter<'a>) -> Batch<'a> {
         let (layout, catalog, state) =
             (replica.layout(), replica.transactions().catalog(), replica.state.borrow().clone());
         let (indexes, changes, rows, log) = Default::default();
@@ -101,10 +109,22 @@ impl<'a> Batch<'a> {
             indexes,
             changes,
             rows,
+            syncing: Written::new(),
             log,
             latest: View::at(Timestamp::MAX),
             bytes: 0,
         }
+    }
+
+    /// Builds on a commit that is being synced. The batch must not be finished before that commit is published.
+    pub fn after(self, state: State, syncing: Written) -> Batch<'a> {
+        Batch { state, syncing, ..self }
+    }
+
+    /// Whether the catalog and the topology are still those that it checks its jobs against.
+    pub fn is_current(&self) -> bool {
+        Rc::ptr_eq(&self.layout, &self.replica.layout())
+            && Arc::ptr_eq(&self.catalog, &self.replica.transactions().catalog())
     }
 
     /// About the bytes that it writes.
@@ -136,8 +156,11 @@ impl<'a> Batch<'a> {
             (None, Some(row)) => Row { stored: row.stored.clone(), new: row.new.clone() },
             (None, None) => {
                 self.replica.env().yield_if_needed().await;
-                let stored = self.replica.transactions().lsm().get(&self.latest, key).await?;
-                let stored = stored.map(|record| Bytes::copy_from_slice(&record));
+                let lsm = self.replica.transactions().lsm();
+                let stored = match self.syncing.binary_search_by(|(own, _)| own.cmp(key)) {
+                    Ok(position) => self.syncing[position].1.clone(),
+                    Err(_) => lsm.get(&self.latest, key).await?.map(|record| Bytes::copy_from_slice(&record)),
+                };
                 Row { new: stored.clone(), stored }
             }
         };
@@ -239,8 +262,8 @@ impl<'a> Batch<'a> {
     fn originate(&mut self, draft: Draft, mark: Timestamp) -> Operation {
         let entry = |(key, row): (&Bytes, &Row)| Some(Entry { key: key.clone(), record: row.new.clone()? });
         let (id, stamp) = (self.state.applied.next_of(self.replica.name), self.replica.host.sequencer.last());
-        let operation =
-            Operation { id: Some(id), stamp: stamp.0, mark: mark.0, entries: draft.iter().filter_map(entry).collect() };
+        let (entries, deltas) = (draft.iter().filter_map(entry).collect(), Vec::new());
+        let operation = Operation { id: Some(id), stamp: stamp.0, mark: mark.0, entries, deltas };
         self.take(draft);
         self.note_applied(&operation);
         operation
@@ -311,7 +334,48 @@ impl<'a> Batch<'a> {
             }
             records.push(row.new.insert(record.into()).clone());
         }
-        Ok(Outcome { operations: vec![self.originate(draft, mark)], records, ..Outcome::default() })
+        let deltas = self.deltas(&draft).await;
+        let operation = Operation { deltas, ..self.originate(draft, mark) };
+        Ok(Outcome { operations: vec![operation], records, ..Outcome::default() })
+    }
+
+    /// The deltas of the long CRDT records of a draft that has not entered the batch yet.
+    async fn deltas(&self, draft: &Draft) -> Vec<Delta> {
+        let mut deltas = Vec::new();
+        if self.layout.peers.is_empty() || !self.layout.topology.is_enabled(Feature::CrdtDeltas) {
+            return deltas;
+        }
+        for (entry, (key, row)) in (0..).zip(draft.iter().filter(|(_, row)| row.new.is_some())) {
+            let old = self.rows.get(key).map_or(&row.stored, |earlier| &earlier.new);
+            let (Some(old), Some(new)) = (old, &row.new) else { continue };
+            if let Some(changes) = merge::delta(old, new) {
+                deltas.push(Delta {
+                    entry,
+                    changes: changes.into(),
+                    digest: Bytes::copy_from_slice(&merge::digest(new)),
+                });
+            }
+            self.replica.env().yield_if_needed().await;
+        }
+        deltas
+    }
+
+    /// Fills in the records that came as deltas. False unless each is its origin's record byte for byte: so whatever was lost,
+    /// reordered, deleted or purged before, a delta has the effect of the whole record or none.
+    async fn rebuild(&self, operation: &mut Operation) -> Result<bool> {
+        let is_trusted = Broken::TrustsDeltas.is_selected(self.replica.host.broken);
+        for delta in &operation.deltas {
+            let Some(entry) = operation.entries.get_mut(delta.entry as usize) else { return Ok(false) };
+            let own = self.row(&mut Draft::new(), &entry.key, Timestamp::MIN).await?.new.take();
+            match own.and_then(|own| merge::rebuild(&own, &delta.changes)) {
+                Some(record) if is_trusted || merge::digest(&record)[..] == delta.digest[..] => {
+                    entry.record = record.into()
+                }
+                _ => return Ok(false),
+            }
+            self.replica.env().yield_if_needed().await;
+        }
+        Ok(true)
     }
 
     /// Moves the clock up to a stamp that a client has seen.
@@ -327,9 +391,9 @@ impl<'a> Batch<'a> {
     }
 
     /// Applies those of the operations that are new here.
-    pub async fn receive(&mut self, operations: &[Operation], source: Source) -> Result<Outcome> {
+    pub async fn receive(&mut self, operations: &mut [Operation], source: Source) -> Result<Outcome> {
         let mut outcome = Outcome::default();
-        for (position, operation) in operations.iter().enumerate() {
+        for (position, operation) in operations.iter_mut().enumerate() {
             let id = operation.id.ok_or_else(|| Error::internal("an operation has no id"))?;
             if self.state.applied.contains(id) {
                 continue;
@@ -337,6 +401,10 @@ impl<'a> Batch<'a> {
             if self.replica.is_ahead(Timestamp(operation.stamp)) {
                 self.replica.held_back.update(|count| count + 1);
                 self.replica.host.held_back_at.set(Some(self.replica.env().now()));
+                continue;
+            }
+            // The sender sees the gap in the summary, and pushes the whole records.
+            if !operation.deltas.is_empty() && !Box::pin(self.rebuild(operation)).await? {
                 continue;
             }
             // Stability has not waited for a hint whose origin was removed.
@@ -416,9 +484,10 @@ impl<'a> Batch<'a> {
     }
 
     /// Derives the index entries and the queue of tombstones from the records. `None` if nothing changes.
-    pub async fn finish(mut self) -> Result<Option<Staged>> {
+    pub async fn finish(mut self) -> Result<Option<Staged<'a>>> {
         // No other replica can ever have a single node's rows, so it needs no tombstones.
         let keeps_tombstones = self.replica.host.raft.is_some();
+        let mut written = Written::with_capacity(self.rows.len());
         for (key, Row { stored, new }) in std::mem::take(&mut self.rows) {
             let new = new.filter(|record| keeps_tombstones || !merge::is_purgeable(record, Timestamp::MAX));
             if new == stored {
@@ -435,15 +504,16 @@ impl<'a> Batch<'a> {
                 }
             }
             index::update(&mut self, storage, &key, [before.and_then(|it| it.row), after.and_then(|it| it.row)])?;
-            self.changes.push((key.to_vec(), new.map(|record| record.to_vec())));
+            self.changes.push((key.to_vec(), new.as_ref().map(|record| record.to_vec())));
+            written.push((key, new));
             self.replica.env().yield_if_needed().await;
         }
-        let Batch { replica, mut changes, state, indexes, log, .. } = self;
+        let Batch { replica, writer, mut changes, state, indexes, log, .. } = self;
         changes.extend(log.into_rows().chain(indexes.rows()));
         if changes.is_empty() && state == *replica.state.borrow() {
             return Ok(None);
         }
         changes.push(state.to_row());
-        Ok(Some(Staged { changes, state, indexes }))
+        Ok(Some(Staged { writer, written, changes, state, indexes }))
     }
 }

@@ -4,8 +4,8 @@ use crate::{
     cluster::proto::Proto,
     replication::multi::proto::{
         DigestReply, DigestRequest, FenceRequest, FetchReply, FetchRequest, Freshness, MergeReply, MergeRequest,
-        MutateReply, MutateRequest, Position, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest,
-        ScanReply, ScanRequest, Summary,
+        MutateReply, MutateRequest, Position, PushBatchReply, PushBatchRequest, PushRequest, ReadReply, ReadRequest,
+        RepairReply, RepairRequest, ScanReply, ScanRequest, Summary,
     },
     tablet::call::define_calls,
 };
@@ -36,6 +36,8 @@ macro_rules! multi_calls {
             178 Repair { request: Proto<RepairRequest> } -> Proto<RepairReply>, repeatable;
             /// Takes a step in moving rows to or from the tablet. Replies whether the replica has removed its stray rows.
             181 SetFence { request: Proto<FenceRequest> } -> bool, repeatable;
+            /// Delivers operations to several replicas of one core.
+            94 PushBatch { request: Proto<PushBatchRequest> } -> Proto<PushBatchReply>, repeatable;
         }
     };
 }

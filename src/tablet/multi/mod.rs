@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `writer.rs`, `batch.rs` | the one task that changes a replica: read, merge, commit |
 //! | `state.rs`, `oplog.rs`, `index.rs`, `long_entries.rs` | the replica's own rows |
-//! | `push.rs` | writes at the origin, and pushing along the table's topology |
+//! | `push.rs`, `push_batch.rs` | writes at the origin, and pushing along the table's topology |
 //! | `order.rs` | stamps a write above all that its quorum has |
 //! | `pull.rs` | summaries, `FetchUpdates`, and catching up for a read |
 //! | `read.rs` | reads |
@@ -35,6 +35,7 @@ mod order;
 mod peer;
 mod pull;
 mod push;
+mod push_batch;
 mod read;
 mod repair;
 mod replica;
@@ -124,6 +125,7 @@ struct Host {
     index_key: IndexKey,
     broken: Option<Broken>,
     salvage: salvage::Progress,
+    pushes: push_batch::Gathered,
 }
 
 impl Host {
@@ -218,6 +220,7 @@ impl Multi {
             index_key,
             broken,
             salvage,
+            pushes: push_batch::Gathered::default(),
         };
         Multi { host: Rc::new(host), storage, replicas: RefCell::default(), is_closed: Cell::new(false) }
     }
@@ -282,6 +285,10 @@ impl Multi {
     /// Executes a call. Rare ones are boxed, or every call would pay for their size.
     pub async fn execute(&self, tablet: TabletId, request: MultiRequest) -> Result<MultiReply> {
         use {MultiReply as Reply, MultiRequest as Request};
+        // The tablet only names the core, and its replica's state must not fail the pushes to others.
+        if let Request::PushBatch(call) = request {
+            return Ok(Reply::PushBatch(Proto(push_batch::receive(self, call.request.0).await)));
+        }
         self.host.admit(tablet, &request)?;
         let replica = &self.replica(tablet).await?;
         Ok(match request {
@@ -290,6 +297,7 @@ impl Multi {
             Request::PushOperations(call) => {
                 Reply::PushOperations(Proto(push::receive(replica, call.request.0).await?))
             }
+            Request::PushBatch(_) => return Err(Error::internal("a batch of pushes was sent to one replica")),
             Request::ScanRecords(call) => {
                 Reply::ScanRecords(Proto(Box::pin(read::scan(replica, call.request.0)).await?))
             }

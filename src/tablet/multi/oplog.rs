@@ -131,7 +131,7 @@ async fn with_records(replica: &Replica, id: OperationId, logged: LoggedOperatio
         }
         replica.env().yield_if_needed().await;
     }
-    Ok(Some(Operation { id: Some(id), stamp: logged.stamp, mark: mark.0, entries }))
+    Ok(Some(Operation { id: Some(id), stamp: logged.stamp, mark: mark.0, entries, deltas: Vec::new() }))
 }
 
 /// Removes whole rows within a run, oldest first, as long as the log has more than `bytes_max`. Returns their number.

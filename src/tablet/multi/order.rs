@@ -117,7 +117,7 @@ async fn latest_of_keys(replica: &Replica, peer: &Peer, request: &MutateRequest)
     let (mut latest, mut read) = (Timestamp::MIN, 0);
     while let Some(rest @ [_, ..]) = keys.get(read..) {
         let (table, version) = (request.table, request.version);
-        let request = Proto(ReadRequest { table, version, keys: rest.to_vec(), freshness: None });
+        let request = Proto(ReadRequest { table, version, keys: rest.to_vec(), ..ReadRequest::default() });
         let records = replica.call(peer.place.seat, ReadRecords { request }).await?.0.records;
         for record in records.iter().filter(|record| !record.is_empty()) {
             latest = latest.max(merge::latest_stamp(record)?);

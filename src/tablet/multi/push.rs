@@ -3,13 +3,14 @@
 //! A push is only the fast path: one that is dropped is made up for by the peer's next pull. One push is in flight to each peer,
 //! and what is committed meanwhile forms the next one. Each push costs the peer a commit and a sync, so under load those that no
 //! quorum waits for are paced: they are fewer and larger.
+//!
+//! Long CRDT records travel as deltas. An operation that the peer could not rebuild follows at once with its whole records.
 
 use super::{
     batch::storage_of,
-    calls::PushOperations,
     order,
     peer::Peer,
-    pull,
+    pull, push_batch,
     replica::{Layout, Replica},
     unavailable,
     writer::{Source, Work},
@@ -23,7 +24,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    cluster::{Place, proto::Proto},
+    cluster::Place,
     error::{Effect, Error, Result},
     replication::multi::{
         AppliedSet,
@@ -40,7 +41,7 @@ const QUORUM_WAIT_MAX: Duration = Duration::from_secs(5);
 const LIVENESS_CHECK: Duration = Duration::from_millis(100);
 /// The pause before a failed push is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The least time between two pushes to a peer, unless a quorum waits for one or it is full.
+/// A peer gets one push in each such interval, unless a quorum waits for one or it is full.
 const PUSH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A push takes no further operation once it has so many bytes.
@@ -131,18 +132,28 @@ pub(super) async fn run(replica: Rc<Replica>, peer: Rc<Peer>) {
             continue;
         }
         let next = peer.outbox.borrow_mut().next_push();
-        let Some(push) = next else {
+        let Some(mut push) = next else {
             peer.queued.wait().await;
             continue;
         };
         let until = env.now() + QUORUM_WAIT_MAX;
-        due = env.recently() + PUSH_INTERVAL;
+        // All replicas of the core use the same intervals, so that their pushes share calls and the peer's syncs.
+        let now = env.recently();
+        due = now + PUSH_INTERVAL - Duration::from_nanos((now.as_nanos() % PUSH_INTERVAL.as_nanos()) as u64);
         while replica.host.is_live(seat) {
-            let request = Proto(PushRequest { sender: Some(replica.summary()), ..push.clone() });
-            match replica.call(seat, PushOperations { request }).await.and_then(|reply| replica.hear(&reply.0)) {
+            let operations = push.operations.iter().map(Operation::with_deltas_only).collect();
+            let request = PushRequest { sender: Some(replica.summary()), operations, wants_pull: push.wants_pull };
+            match push_batch::send(&replica, seat, request).await.and_then(|summary| replica.hear(&summary)) {
                 Ok(_) => {
-                    peer.ops_pushed.update(|count| count + push.operations.len() as u64);
-                    break;
+                    let (sent, applied) = (push.operations.len(), peer.applied.borrow());
+                    let is_refused =
+                        |it: &Operation| !it.deltas.is_empty() && !applied.contains(it.id.unwrap_or_default());
+                    push.operations =
+                        push.operations.into_iter().filter(is_refused).map(Operation::without_deltas).collect();
+                    peer.ops_pushed.update(|count| count + (sent - push.operations.len()) as u64);
+                    if push.operations.is_empty() {
+                        break;
+                    }
                 }
                 Err(_) if env.now() < until => env.sleep(RETRY_PAUSE).await,
                 Err(error) => {
@@ -154,7 +165,7 @@ pub(super) async fn run(replica: Rc<Replica>, peer: Rc<Peer>) {
     }
 }
 
-/// Handles [`PushOperations`].
+/// Handles [`PushOperations`](super::calls::PushOperations).
 pub(super) async fn receive(replica: &Rc<Replica>, request: PushRequest) -> Result<Summary> {
     let PushRequest { sender, operations, wants_pull } = request;
     let Some(sender) = sender else { return receive_hint(replica, operations).await };
@@ -162,7 +173,8 @@ pub(super) async fn receive(replica: &Rc<Replica>, request: PushRequest) -> Resu
     if replica.host.is_paused.get() {
         return Ok(replica.summary());
     }
-    let has_history = |record: &[u8]| merge::header(record).is_ok_and(|header| header.conflict != Conflict::Lww);
+    // A record that is left out for its delta has no header.
+    let has_history = |record: &[u8]| !merge::header(record).is_ok_and(|header| header.conflict == Conflict::Lww);
     if operations.iter().filter_map(|operation| operation.entries.first()).any(|entry| has_history(&entry.record)) {
         let mut others = AppliedSet::from_runs(&sender.applied);
         others.retain_origins(|origin| origin != peer.place.id());
@@ -354,7 +366,7 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
         stamps: stamps.collect::<Result<_>>()?,
         records: if wants_records { outcome.records } else { Vec::new() },
         acks,
-        operation: (!down.is_empty()).then_some(operation),
+        operation: (!down.is_empty()).then(|| operation.without_deltas()),
         down,
         catalog: replica.last_move(),
     })

@@ -70,7 +70,14 @@ pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Resu
             replica.env().yield_if_needed().await;
         }
     }
-    Ok(ReadReply { records, position: Some(replica.position()) })
+    let mut unchanged = Vec::new();
+    for (position, (record, digest)) in (0..).zip(records.iter_mut().zip(&request.digests)) {
+        if !digest.is_empty() && merge::digest(record)[..] == digest[..] {
+            record.clear();
+            unchanged.push(position);
+        }
+    }
+    Ok(ReadReply { records, position: Some(replica.position()), unchanged })
 }
 
 /// Reads one record, or that there is none, and adds the replica's position to the session. `None` if the read would have to wait

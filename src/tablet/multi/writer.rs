@@ -1,10 +1,10 @@
 //! The one task that changes a replica.
 //!
 //! Every change reads before it writes, so changes of one key must not overlap. The writer takes all jobs that wait, computes them
-//! into one [`Batch`], and commits that. What arrives during the sync forms the next batch, as in the log below it.
+//! into one [`Batch`], and commits that. It computes the next batch during the sync, and commits it only after that has succeeded.
 
 use super::{
-    batch::Batch,
+    batch::{Batch, Staged},
     collect,
     fence::{self, Fences, Sweep},
     index, not_yet, push,
@@ -25,6 +25,7 @@ use crate::{
         AppliedSet,
         proto::{Fence, MergeRequest, MutateRequest, Operation},
     },
+    txn::UnlockedCommit,
 };
 use bytes::Bytes;
 use std::{
@@ -74,6 +75,11 @@ impl Work {
     /// These scan the LSM tree, so they would miss what other jobs of their batch have written.
     fn runs_alone(&self) -> bool {
         matches!(self, Work::BuildIndex(..) | Work::Collect | Work::Sweep(_))
+    }
+
+    /// These change only records, the op log and the applied set, which the next batch can take over before they are published.
+    fn may_overlap(&self) -> bool {
+        matches!(self, Work::Mutate(_) | Work::Receive(..))
     }
 }
 
@@ -132,21 +138,29 @@ impl Queue {
     }
 }
 
+/// The jobs of a batch.
+type Computed = Vec<(Job, Result<Outcome>)>;
+
 pub(super) async fn run(replica: Rc<Replica>) {
-    let queue = &replica.queue;
+    let (replica, queue) = (&replica, &replica.queue);
+    let (mut begun, mut done) = (None::<Batch<'_>>, Computed::new());
     loop {
-        if queue.jobs.borrow().is_empty() {
+        begun = begun.filter(Batch::is_current);
+        if begun.is_none() {
+            // What was computed for a batch that is given up is computed again.
+            done.drain(..).rev().for_each(|(job, _)| queue.jobs.borrow_mut().push_front(job));
+        }
+        if done.is_empty() && queue.jobs.borrow().is_empty() {
+            begun = None;
             queue.queued.wait().await;
             // What else arrives in this turn of the event loop shares the commit.
             replica.env().after_turn(Stage::Replicate).await;
         }
-        let mut done = Vec::new();
-        match commit_batch(&replica, &mut done).await {
-            Ok(true) => done.into_iter().for_each(|(job, outcome)| answer(&replica, job, outcome)),
-            Ok(false) => done.into_iter().rev().for_each(|(job, _)| queue.jobs.borrow_mut().push_front(job)),
+        match commit_batch(replica, begun.take(), &mut done).await {
+            Ok(next) => begun = next,
             Err(error) => {
                 let waiting = if done.is_empty() { queue.jobs.take() } else { VecDeque::new() };
-                let failed = done.into_iter().map(|(job, _)| job).chain(waiting);
+                let failed = done.drain(..).map(|(job, _)| job).chain(waiting);
                 failed.for_each(|job| job.reply.send(Err(error.clone())));
             }
         }
@@ -154,38 +168,91 @@ pub(super) async fn run(replica: Rc<Replica>) {
     }
 }
 
-/// Computes waiting jobs into `done`, and commits them. False if they must be computed again.
-async fn commit_batch(replica: &Rc<Replica>, done: &mut Vec<(Job, Result<Outcome>)>) -> Result<bool> {
+async fn begin_batch(replica: &Rc<Replica>) -> Result<Batch<'_>> {
     let writer = replica.transactions().unlocked_writer().await.map_err(|failure| replica.tablet.error(failure))?;
-    let mut batch = Batch::new(replica, &writer);
+    Ok(Batch::new(replica, writer))
+}
+
+/// Computes waiting jobs into `done`, commits them and answers them. Returns the next batch, if it has begun one. Jobs that are in
+/// `done` afterwards belong to that; without one they must be computed again.
+async fn commit_batch<'a>(
+    replica: &'a Rc<Replica>,
+    begun: Option<Batch<'a>>,
+    done: &mut Computed,
+) -> Result<Option<Batch<'a>>> {
+    let mut batch = match begun {
+        Some(batch) => batch,
+        None => begin_batch(replica).await?,
+    };
     // Those that arrive meanwhile must not keep the first ones waiting.
-    let waiting = replica.queue.jobs.borrow().len();
+    let waiting = done.len() + replica.queue.jobs.borrow().len();
     while batch.bytes() < BATCH_BYTES && done.len() < waiting {
         let fits = |job: &mut Job| done.is_empty() || !job.work.runs_alone();
-        let Some(job) = replica.queue.jobs.borrow_mut().pop_front_if(fits) else { break };
-        let (outcome, is_last) = (compute(&mut batch, &job.work).await, job.work.runs_alone());
+        let Some(mut job) = replica.queue.jobs.borrow_mut().pop_front_if(fits) else { break };
+        let (outcome, is_last) = (compute(&mut batch, &mut job.work).await, job.work.runs_alone());
         done.push((job, outcome));
         if is_last {
             break;
         }
     }
-    let Some(staged) = batch.finish().await? else { return Ok(true) };
-    let Some(commit) = writer.commit(staged.changes).map_err(|failure| replica.tablet.error(failure))? else {
-        return Ok(false);
+    let Some(mut staged) = batch.finish().await? else {
+        done.drain(..).for_each(|(job, outcome)| answer(replica, job, outcome));
+        return Ok(None);
     };
-    let mut state = staged.state;
+    let commit = staged.writer.commit(std::mem::take(&mut staged.changes));
+    let Some(commit) = commit.map_err(|failure| replica.tablet.error(failure))? else { return Ok(None) };
+    // The next batch draws its stamps after this one, so the promise holds.
+    staged.state.promise = commit.at;
+    let (jobs, written, state) = (std::mem::take(done), std::mem::take(&mut staged.written), staged.state.clone());
+    let may_overlap = jobs.iter().all(|(job, _)| job.work.may_overlap());
     replica.committing.replace(Some((commit.end, state.applied.clone())));
-    let finished = writer.finish(commit).await;
-    replica.committing.take();
-    finished.map_err(|failure| replica.tablet.error(failure))?;
-    state.promise = commit.at;
-    replica.state.replace(state);
-    replica.indexes.borrow_mut().publish(staged.indexes);
-    replica.active_at.set(replica.env().now());
-    Ok(true)
+    let computing = async {
+        if !may_overlap || !await_overlapping_job(replica).await {
+            return None;
+        }
+        let mut next = begin_batch(replica).await.ok()?.after(state, written);
+        while next.bytes() < BATCH_BYTES && done.len() < JOBS_MAX && await_overlapping_job(replica).await {
+            let Some(mut job) = replica.queue.jobs.borrow_mut().pop_front() else { break };
+            let outcome = compute(&mut next, &mut job.work).await;
+            done.push((job, outcome));
+        }
+        Some(next)
+    };
+    let (is_durable, next) = futures_lite::future::zip(publish(replica, staged, commit, jobs), computing).await;
+    Ok(next.filter(|_| is_durable))
 }
 
-async fn compute(batch: &mut Batch<'_>, work: &Work) -> Result<Outcome> {
+/// Waits until the first job of the queue can be computed during the sync. False if it cannot, or the sync is over.
+async fn await_overlapping_job(replica: &Replica) -> bool {
+    while replica.committing.borrow().is_some() {
+        let first = replica.queue.jobs.borrow().front().map(|job| job.work.may_overlap());
+        match first {
+            Some(may_overlap) => return may_overlap,
+            None => replica.queue.queued.wait().await,
+        }
+    }
+    false
+}
+
+/// Waits for the sync of a commit, publishes its state and answers its jobs. False if the sync has failed.
+async fn publish(replica: &Rc<Replica>, staged: Staged<'_>, commit: UnlockedCommit, jobs: Computed) -> bool {
+    let finished = staged.writer.finish(commit).await;
+    replica.committing.take();
+    // Ends the next batch's wait for jobs.
+    replica.queue.queued.set();
+    if let Err(failure) = finished {
+        let error = replica.tablet.error(failure);
+        jobs.into_iter().for_each(|(job, _)| job.reply.send(Err(error.clone())));
+        return false;
+    }
+    replica.state.replace(staged.state);
+    replica.indexes.borrow_mut().publish(staged.indexes);
+    replica.active_at.set(replica.env().now());
+    jobs.into_iter().for_each(|(job, outcome)| answer(replica, job, outcome));
+    true
+}
+
+async fn compute(batch: &mut Batch<'_>, work: &mut Work) -> Result<Outcome> {
     match work {
         Work::Mutate(request) => batch.mutate(request).await,
         Work::Receive(operations, source) => batch.receive(operations, *source).await,

@@ -1,6 +1,7 @@
 //! Multi-leader tables under faults, with their controls; and what replicas do after long absences.
 
 use super::{
+    cost::{Shape, with_meter},
     statement_tests::{ask, session, shard},
     tests::{found, plan, with_table_of},
     workload::divergence,
@@ -140,6 +141,96 @@ fn partitions_move_between_tablets_and_back_while_they_are_written() {
 fn applying_an_increment_twice_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::AppliesTwice);
     found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], faults: 3, ..multi(seed) }, &["a counter is"]);
+}
+
+fn insert_set(elements: u32) -> String {
+    format!("INSERT INTO t (k, s) SELECT 1, array_agg('element ' || n) FROM generate_series(1, {elements}) AS n")
+}
+
+#[test]
+fn an_update_of_a_large_set_sends_few_bytes() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let received =
+            || -> u64 { meter.shards().map(|shard| shard.router().network().unwrap().received_bytes()).sum() };
+        meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH (replication = 'multi')"]).await;
+        let empty = received();
+        meter.setup(&[&insert_set(3000)]).await;
+        let filled = received();
+        assert!(filled - empty > 200_000, "the whole record goes to two peers: {}", filled - empty);
+        let update = |number: u64| match number % 3 {
+            0 => "UPDATE t SET n = n + 1 WHERE k = 1".to_string(),
+            1 => format!("UPDATE t SET s = array_append(s, 'new {number}') WHERE k = 1"),
+            _ => format!("UPDATE t SET s = array_remove(s, 'element {number}') WHERE k = 1"),
+        };
+        meter.statements(&mut meter.session(0, 0), 12, update).await;
+        meter.scenario.env.sleep(Duration::from_millis(50)).await;
+        let bytes = (received() - filled) / 12;
+        assert!(bytes < 3000, "{bytes} bytes for each update");
+        assert_eq!(divergence(shard(&meter.scenario.machines.all[0])).await, None);
+    });
+}
+
+/// The nodes update one set in turn. Each push that no quorum waits for is overtaken by the next node's, and one node misses some
+/// altogether. Between the rounds the row is deleted, and its tombstone is purged once.
+fn check_deltas(adjust: Adjust, is_sound: bool) {
+    with_table_of(Plan { adjust, ..plan(1) }, move |Scenario { env, machines, .. }| async move {
+        let create = "CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH (replication = 'multi', read_quorum = 'one')";
+        run_all(&mut session(&machines.all[0]), &[create]).await;
+        let mut found = Vec::new();
+        for pause in [0, 20, 0] {
+            run_all(&mut session(&machines.all[0]), &["DELETE FROM t"]).await;
+            env.sleep(Duration::from_secs(pause)).await;
+            run_all(&mut session(&machines.all[0]), &[&insert_set(50)]).await;
+            env.sleep(Duration::from_secs(1)).await;
+            for step in 1..=30 {
+                if step == 25 {
+                    machines.stop(&machines.all[2], true);
+                }
+                let change = match step % 5 {
+                    0 => format!("array_remove(s, 'element {step}')"),
+                    _ => format!("array_append(s, 'new {step}')"),
+                };
+                let machine = &machines.all[step % if step < 25 { 3 } else { 2 }];
+                run_all(&mut session(machine), &[&format!("UPDATE t SET n = n + 1, s = {change} WHERE k = 1")]).await;
+            }
+            machines.start(&machines.all[2]).unwrap();
+            env.sleep(Duration::from_secs(10)).await;
+            for machine in &machines.all {
+                found.push(count(&mut session(machine), "t WHERE k = 1 AND n = 30 AND cardinality(s) = 68").await);
+            }
+        }
+        assert_eq!(found.iter().all(|rows| rows == "Int8(1)"), is_sound, "{found:?}");
+    });
+}
+
+#[test]
+fn deltas_that_are_lost_or_overtaken_lose_no_update() {
+    check_deltas(|_| {}, true);
+}
+
+#[test]
+fn trusting_a_delta_is_caught() {
+    check_deltas(|options| options.transactions.broken = Some(Broken::TrustsDeltas), false);
+}
+
+#[test]
+fn the_tablets_of_a_core_share_their_pushes() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        meter.setup(&[&LOOSE.replace(", partitions = 1", "")]).await;
+        let pushed = || -> u64 {
+            let replicas = meter.scenario.machines.all.iter().flat_map(statuses);
+            replicas.flat_map(|replica| replica.links).map(|link| link.ops_pushed).sum()
+        };
+        let writing = async {
+            for round in 0..10 {
+                let insert = format!("INSERT INTO t SELECT {round} * 100 + n, '' FROM generate_series(1, 100) AS n");
+                run_all(&mut meter.session(0, 0), &[&insert]).await;
+                meter.scenario.env.sleep(Duration::from_millis(15)).await;
+            }
+        };
+        let calls = meter.measure(1, writing).await.node_hops;
+        assert!(pushed() >= 60 && calls < pushed() as f64 * 0.75, "{calls} calls for {} pushes", pushed());
+    });
 }
 
 fn statuses(machine: &Machine) -> Vec<ReplicaStatus> {

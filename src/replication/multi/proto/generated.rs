@@ -18,7 +18,20 @@ pub struct OperationId {
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
 }
-/// A write as it travels between replicas: whole records, so that the order of arrival does not matter.
+/// What an operation has changed in a long CRDT record. A receiver rebuilds the record from this and from its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Delta {
+    /// The position of the entry in its operation.
+    #[prost(uint32, tag = "1")]
+    pub entry: u32,
+    /// From `base::merge::delta`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub changes: ::prost::bytes::Bytes,
+    /// `base::merge::digest` of the record. If the rebuilt one has another, the receiver does not apply the operation.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub digest: ::prost::bytes::Bytes,
+}
+/// A write as it travels between replicas. They merge whole records, so the order of arrival does not matter.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
     #[prost(message, optional, tag = "1")]
@@ -31,6 +44,9 @@ pub struct Operation {
     pub mark: u64,
     #[prost(message, repeated, tag = "4")]
     pub entries: ::prost::alloc::vec::Vec<Entry>,
+    /// A push leaves out the records of these entries. Hints and pulls have none.
+    #[prost(message, repeated, tag = "5")]
+    pub deltas: ::prost::alloc::vec::Vec<Delta>,
 }
 /// The operations of one origin node from `first` to `last`, both included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -134,6 +150,9 @@ pub struct ReadRequest {
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "4")]
     pub freshness: ::core::option::Option<Freshness>,
+    /// For each key, the digest of a long record that the caller has; else empty.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadReply {
@@ -142,6 +161,9 @@ pub struct ReadReply {
     pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "2")]
     pub position: ::core::option::Option<Position>,
+    /// The positions of the records that are left empty because they have the caller's digest.
+    #[prost(uint32, repeated, tag = "3")]
+    pub unchanged: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanRequest {
@@ -240,6 +262,31 @@ pub struct PushRequest {
     /// The sender waits for this replica's acknowledgement but has no link to it, so the replica is to pull before it replies.
     #[prost(bool, tag = "3")]
     pub wants_pull: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TabletPush {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(message, optional, tag = "2")]
+    pub push: ::core::option::Option<PushRequest>,
+}
+/// The pushes of one core's replicas to those of another core.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PushBatchRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub pushes: ::prost::alloc::vec::Vec<TabletPush>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PushOutcome {
+    /// Absent if the replica has failed or is slow. The sender then repeats that push alone.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<Summary>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PushBatchReply {
+    /// One for each push.
+    #[prost(message, repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<PushOutcome>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchRequest {

@@ -5,10 +5,11 @@
 mod generated;
 
 pub use generated::{
-    CoreStatus, DigestReply, DigestRequest, Entry, Fence, FenceRequest, FetchReply, FetchRequest, Freshness,
+    CoreStatus, Delta, DigestReply, DigestRequest, Entry, Fence, FenceRequest, FetchReply, FetchRequest, Freshness,
     LinkStatus, LogRow, LoggedOperation, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId,
-    Position, Promise, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus,
-    Run, ScanReply, ScanRequest, Segment, StorageCount, Summary,
+    Position, Promise, PushBatchReply, PushBatchRequest, PushOutcome, PushRequest, ReadReply, ReadRequest, RepairReply,
+    RepairRequest, ReplicaState, ReplicaStatus, Run, ScanReply, ScanRequest, Segment, StorageCount, Summary,
+    TabletPush,
 };
 
 impl Entry {
@@ -21,7 +22,24 @@ impl Entry {
 impl Operation {
     /// About the memory that it takes.
     pub fn bytes(&self) -> usize {
-        size_of::<Operation>() + self.entries.iter().map(Entry::bytes).sum::<usize>()
+        let deltas = self.deltas.iter().map(|delta| delta.changes.len());
+        size_of::<Operation>() + self.entries.iter().map(Entry::bytes).chain(deltas).sum::<usize>()
+    }
+
+    /// A copy without the records that have deltas.
+    pub(crate) fn with_deltas_only(&self) -> Operation {
+        let mut copy = self.clone();
+        for delta in &self.deltas {
+            if let Some(entry) = copy.entries.get_mut(delta.entry as usize) {
+                entry.record.clear();
+            }
+        }
+        copy
+    }
+
+    /// The operation with whole records alone.
+    pub(crate) fn without_deltas(self) -> Operation {
+        Operation { deltas: Vec::new(), ..self }
     }
 }
 

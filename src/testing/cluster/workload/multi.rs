@@ -52,7 +52,11 @@ pub fn setup(tables: Tables) -> Vec<String> {
         create("multi_loose", "v INT", "5", ", write_quorum = 'one', read_quorum = 'one', topology = 'ring'"),
         create("multi_hinted", "v INT", "5", ", sloppy = true"),
     ];
-    statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_counts (k) VALUES ({key})")));
+    // A long element makes the updates of a row travel as deltas. The first row stays short.
+    let padding = |key: u64| "x".repeat(1 + 400 * key as usize);
+    statements.extend(
+        (0..KEYS).map(|key| format!("INSERT INTO multi_counts (k, items) VALUES ({key}, '{{{}}}')", padding(key))),
+    );
     statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_carts VALUES ({key}, '')")));
     statements
 }
