@@ -5,6 +5,10 @@
 //! So one scan, however long, passes through the small queue without touching what is used again and again.
 //! (Yang et al., "FIFO queues are all you need for cache eviction", 2023.)
 //!
+//! Once the cache is full, a block that a lookup reads enters the main queue compressed, as it is in its file. Its decompressed
+//! copy is *transient*: it leaves at the end of the small queue unless it is hot. While the compressed blocks answer nearly all
+//! lookups, their copies are ordinary blocks again, so data that fits uncompressed ends up that way.
+//!
 //! It holds contents that passed their checksum, does no I/O, and never waits. A part of its bytes is for `hints`: where in the
 //! cached blocks keys were found.
 //!
@@ -15,9 +19,9 @@ use super::hints::Hints;
 use super::segment::Outline;
 use super::table::block::{Block, Spot};
 use super::table::filter::Filter;
-use crate::base::row::PackedColumn;
+use crate::base::{row::PackedColumn, time::Timestamp};
 use hashbrown::HashTable;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -26,6 +30,8 @@ use std::rc::Rc;
 pub enum Content {
     /// A data or index block.
     Block(Rc<Block>),
+    /// A data block as it is in its file.
+    Compressed(Rc<[u8]>),
     Filter(Rc<Filter>),
     /// Which blocks form a segment, and one decoded column of such a segment.
     Outline(Rc<Outline>),
@@ -36,6 +42,7 @@ impl Content {
     fn bytes(&self) -> usize {
         match self {
             Content::Block(block) => block.bytes(),
+            Content::Compressed(stored) => stored.len(),
             Content::Filter(filter) => filter.bytes(),
             Content::Outline(outline) => outline.bytes(),
             Content::Column(column) => column.bytes(),
@@ -51,6 +58,27 @@ const ENTRY_BYTES: usize = 96;
 const USES_MAX: u8 = 3;
 /// The part of the cache that hints take: about one for each row of a hundred bytes.
 const HINTS_SHARE: usize = 16;
+/// After so many decompressions without a read from the disk, memory is no longer what is scarce.
+const DECOMPRESSIONS_PER_READ: u32 = 256;
+/// A longer block is not kept compressed: a lookup would decompress it without yielding.
+const COMPRESSED_BLOCK_BYTES_MAX: usize = 64 << 10;
+/// Slots that one step of a sweep visits.
+const SWEEP_SLOTS: usize = 256;
+
+/// Where a hint leads.
+pub(super) struct Hinted {
+    pub block: Rc<Block>,
+    pub name: Name,
+    pub spot: Spot,
+    /// The stamp of the block's SSTable.
+    pub stamp: Option<Timestamp>,
+    pub generation: u64,
+}
+
+/// No offset has the highest bit.
+fn compressed((tree, table, offset): Name) -> Name {
+    (tree, table, offset | (1 << 63))
+}
 
 /// Figures for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,6 +111,10 @@ struct Inner {
     ghost_index: hashbrown::HashSet<u64, std::hash::BuildHasherDefault<Plain>>,
     hits: u64,
     misses: u64,
+    /// Since a compressed block was last read from the disk.
+    decompressions: u32,
+    /// Slots that a sweep has emptied and that are still in a queue.
+    swept: usize,
 }
 
 struct Slot {
@@ -90,6 +122,12 @@ struct Slot {
     content: Option<Content>,
     bytes: usize,
     uses: u8,
+    is_in_main: bool,
+    is_transient: bool,
+    /// Hints of earlier generations are about another block.
+    generation: u64,
+    /// The stamp that the block's SSTable had at the last hint.
+    stamp: Option<Timestamp>,
 }
 
 #[derive(Default)]
@@ -143,6 +181,8 @@ impl Cache {
             ghost_index: hashbrown::HashSet::default(),
             hits: 0,
             misses: 0,
+            decompressions: 0,
+            swept: 0,
         }))
     }
 
@@ -174,32 +214,106 @@ impl Cache {
         self.0.borrow().slot_of(name).is_some()
     }
 
-    /// A block of a tree and an entry of it that is the newest version of its key there, which may be the one with this hash.
+    /// A block, if it is here uncompressed. `slot` remembers where, which saves the next search.
     #[inline]
-    pub fn get_hinted(&self, tree: u64, key_hash: u64) -> Option<(Rc<Block>, Spot)> {
+    pub(super) fn block_at(&self, name: Name, slot: &Cell<u32>) -> Option<Rc<Block>> {
         let inner = &mut *self.0.borrow_mut();
-        let (slot, spot) = inner.hints.get(key_hash).filter(|&(slot, _)| inner.slots[slot as usize].name.0 == tree)?;
-        match inner.content(slot)? {
-            Content::Block(block) => Some((block, spot)),
-            Content::Filter(_) | Content::Outline(_) | Content::Column(_) => None,
-        }
+        slot.set(inner.slot_near(name, slot.get())?);
+        inner.block(slot.get())
     }
 
-    /// Notes which entry of a cached block is the newest version of a key in the block's tree.
-    pub fn hint(&self, key_hash: u64, name: Name, spot: Spot) {
+    /// A data block from either tier.
+    #[inline]
+    pub(super) fn data(&self, name: Name, decompress: impl FnOnce(&[u8]) -> Option<Block>) -> Option<Rc<Block>> {
+        if let Some(block) = self.block_at(name, &Cell::new(u32::MAX)) {
+            return Some(block);
+        }
+        let Content::Compressed(stored) = self.get(compressed(name))? else { return None };
+        let block = Rc::new(decompress(&stored)?);
+        self.admit(name, Content::Block(block.clone()), self.count_decompression());
+        Some(block)
+    }
+
+    /// Returns whether the copy is transient.
+    fn count_decompression(&self) -> bool {
         let inner = &mut *self.0.borrow_mut();
-        if let Some(slot) = inner.slot_of(name) {
+        inner.decompressions = inner.decompressions.saturating_add(1);
+        inner.decompressions < DECOMPRESSIONS_PER_READ
+    }
+
+    /// Takes in a data block that was read alone, with its bytes from the file.
+    pub(super) fn insert_data(&self, name: Name, block: Rc<Block>, stored: &[u8]) {
+        let gains = block.bytes() <= COMPRESSED_BLOCK_BYTES_MAX && 3 * stored.len() <= 2 * block.bytes();
+        let is_transient = gains && self.0.borrow().is_full();
+        if is_transient {
+            self.0.borrow_mut().decompressions = 0;
+            self.insert(compressed(name), Content::Compressed(stored.into()));
+        }
+        self.admit(name, Content::Block(block), is_transient);
+    }
+
+    /// A block of a tree and an entry of it that was the newest version of its key there, which may be the one with this hash.
+    #[inline]
+    pub(super) fn get_hinted(&self, tree: u64, key_hash: u64) -> Option<Hinted> {
+        let inner = &mut *self.0.borrow_mut();
+        let (slot, spot, generation) = inner.hints.get(key_hash)?;
+        let Slot { name, stamp, generation: since, .. } = inner.slots[slot as usize];
+        if name.0 != tree || generation < since {
+            return None;
+        }
+        Some(Hinted { block: inner.block(slot)?, name, spot, stamp, generation })
+    }
+
+    /// Notes which entry of a cached block is the newest version of a key in the block's tree. `slot` is a guess.
+    #[inline]
+    pub(super) fn hint(&self, key_hash: u64, (name, slot): (Name, u32), spot: Spot, stamp: Option<Timestamp>) {
+        let inner = &mut *self.0.borrow_mut();
+        if let Some(slot) = inner.slot_near(name, slot) {
+            inner.slots[slot as usize].stamp = stamp;
             inner.hints.note(key_hash, slot, spot);
         }
     }
 
-    /// A tree reads other tables from now on.
-    pub fn tables_changed(&self) {
-        self.0.borrow_mut().forget_hints();
+    /// A tree reads other tables from now on. Returns the first generation of the hints about those.
+    pub(super) fn tables_changed(&self) -> u64 {
+        let inner = &mut *self.0.borrow_mut();
+        inner.begin_generation();
+        inner.hints.generation()
+    }
+
+    /// Drops the dead entries among a few slots, beginning at `from`. Returns where to go on.
+    pub(super) fn sweep(&self, from: usize, is_dead: impl Fn(Name) -> bool) -> Option<usize> {
+        let inner = &mut *self.0.borrow_mut();
+        let end = inner.slots.len().min(from + SWEEP_SLOTS);
+        for slot in from..end {
+            let entry = &mut inner.slots[slot];
+            if entry.content.is_some() && is_dead(entry.name) {
+                let queue = if entry.is_in_main { &mut inner.main } else { &mut inner.small };
+                queue.bytes -= std::mem::take(&mut entry.bytes);
+                (entry.uses, entry.is_transient) = (0, true);
+                inner.empty(slot as u32);
+                inner.swept += 1;
+            }
+        }
+        // A cache that never fills would never take them off its queues.
+        if inner.swept > inner.slots.len() / 2 {
+            let is_empty = |slot: &u32| inner.slots[*slot as usize].content.is_none();
+            for queue in [&mut inner.small, &mut inner.main] {
+                inner.left.extend(queue.slots.iter().copied().filter(is_empty));
+                queue.slots.retain(|slot| !is_empty(slot));
+            }
+            inner.swept = 0;
+            inner.begin_generation();
+        }
+        (end < inner.slots.len()).then_some(end)
     }
 
     /// Takes a block in, putting others out as needed.
     pub fn insert(&self, name: Name, content: Content) {
+        self.admit(name, content, false);
+    }
+
+    fn admit(&self, name: Name, content: Content, is_transient: bool) {
         let inner = &mut *self.0.borrow_mut();
         let hash = hash(name);
         let bytes = content.bytes() + ENTRY_BYTES;
@@ -207,7 +321,9 @@ impl Cache {
             return;
         }
         inner.evict_to(inner.room_bytes() - bytes);
-        let entry = Slot { name, content: Some(content), bytes, uses: 0 };
+        let is_in_main = matches!(content, Content::Compressed(_)) || !is_transient && inner.ghost_index.remove(&hash);
+        let (content, generation) = (Some(content), inner.hints.generation());
+        let entry = Slot { name, content, bytes, uses: 0, is_in_main, is_transient, generation, stamp: None };
         let slot = match inner.free.pop() {
             Some(slot) => {
                 inner.slots[slot as usize] = entry;
@@ -220,7 +336,7 @@ impl Cache {
         };
         let slots = &inner.slots;
         inner.index.insert_unique(hash, slot, |&slot| self::hash(slots[slot as usize].name));
-        let queue = if inner.ghost_index.remove(&hash) { &mut inner.main } else { &mut inner.small };
+        let queue = if is_in_main { &mut inner.main } else { &mut inner.small };
         queue.slots.push_back(slot);
         queue.bytes += bytes;
     }
@@ -267,6 +383,27 @@ impl Inner {
         self.index.find(hash(name), |&slot| self.slots[slot as usize].name == name).copied()
     }
 
+    #[inline]
+    fn slot_near(&self, name: Name, guess: u32) -> Option<u32> {
+        match self.slots.get(guess as usize) {
+            Some(slot) if slot.name == name && slot.content.is_some() => Some(guess),
+            _ => self.slot_of(name),
+        }
+    }
+
+    #[inline]
+    fn block(&mut self, slot: u32) -> Option<Rc<Block>> {
+        let slot = &mut self.slots[slot as usize];
+        let Some(Content::Block(block)) = &slot.content else { return None };
+        slot.uses = (slot.uses + 1).min(USES_MAX);
+        self.hits += 1;
+        Some(block.clone())
+    }
+
+    fn is_full(&self) -> bool {
+        self.small.bytes + self.main.bytes > self.room_bytes() / 16 * 15
+    }
+
     /// What a slot holds, which counts as a use of it.
     #[inline]
     fn content(&mut self, slot: u32) -> Option<Content> {
@@ -295,8 +432,11 @@ impl Inner {
         let Some(slot) = self.small.slots.pop_front() else { return };
         let entry = &mut self.slots[slot as usize];
         self.small.bytes -= entry.bytes;
+        if entry.is_transient && entry.uses < USES_MAX {
+            return self.forget(slot);
+        }
         if entry.uses > 0 {
-            entry.uses = 0;
+            (entry.uses, entry.is_in_main) = (0, true);
             self.main.bytes += entry.bytes;
             self.main.slots.push_back(slot);
             return;
@@ -325,19 +465,25 @@ impl Inner {
         self.forget(slot);
     }
 
-    fn forget(&mut self, slot: u32) {
+    fn empty(&mut self, slot: u32) {
         let hash = hash(self.slots[slot as usize].name);
         if let Ok(entry) = self.index.find_entry(hash, |&other| other == slot) {
             entry.remove();
         }
         self.slots[slot as usize].content = None;
+    }
+
+    /// Frees a slot that has left its queue.
+    fn forget(&mut self, slot: u32) {
+        self.swept -= usize::from(self.slots[slot as usize].content.is_none());
+        self.empty(slot);
         self.left.push(slot);
         if self.left.len() > self.slots.len() / 4 {
-            self.forget_hints();
+            self.begin_generation();
         }
     }
 
-    fn forget_hints(&mut self) {
+    fn begin_generation(&mut self) {
         self.hints.begin_generation();
         self.free.append(&mut self.left);
     }
@@ -379,6 +525,17 @@ mod tests {
             for i in 0..20_000u64 {
                 cache.insert((0, 2, round * 20_000 + i), filter(1024));
             }
+        }
+    }
+
+    #[test]
+    fn sweeps_give_back_bytes_and_slots() {
+        let cache = Cache::new(1 << 20);
+        let empty = cache.counts().bytes;
+        for table in 0..50 {
+            (0..100).for_each(|offset| cache.insert((0, table, offset), filter(64)));
+            assert!(cache.contains((0, table, 99)) && cache.sweep(0, |name| name.1 == table).is_none());
+            assert_eq!((cache.counts().bytes, cache.0.borrow().slots.len()), (empty, 100));
         }
     }
 

@@ -91,11 +91,10 @@ fn newest_of_others(table: &Table, writer: &View, provisional: &Provisional) -> 
 /// Whether an open transaction surely sees all changes of a key.
 pub(super) fn sees_key(snapshot: &Snapshot, key: &[u8], writer: &View, provisional: &Provisional) -> bool {
     let hash = filter::hash(key);
-    let lacks_key = |table: &Table| {
-        let part = table.metadata.part_for(key, Timestamp::MAX);
-        part < table.metadata.parts.len() && table.cached_filter(part).is_some_and(|filter| !filter.may_contain(hash))
-    };
     !snapshot.deleted.hides(key, writer.snapshot)
         && !snapshot.memtables().any(|memtable| memtable.may_contain(hash) && memtable.touches(key, key))
-        && snapshot.version.tables_for(key).all(|table| sees_table(table, key, writer, provisional) || lacks_key(table))
+        && snapshot
+            .version
+            .tables_for(key)
+            .all(|table| sees_table(table, key, writer, provisional) || !table.may_contain(key, hash))
 }

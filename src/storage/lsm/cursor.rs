@@ -441,7 +441,7 @@ fn target(range: &Range, forward: bool) -> Option<(&[u8], Timestamp)> {
 pub(super) fn sources(snapshot: &Snapshot, range: &Range, forward: bool, reading: Reading) -> Vec<Source> {
     let target = target(range, forward);
     let limit = if forward { &range.1 } else { &range.0 };
-    let mut sources = Vec::new();
+    let mut sources = Vec::with_capacity(1 + snapshot.sealed.len() + snapshot.version.runs.len());
     for memtable in snapshot.memtables().filter(|memtable| !memtable.is_empty()) {
         let mut cursor = MemoryCursor::new(memtable.clone());
         match (target, forward) {

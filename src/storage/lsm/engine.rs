@@ -23,6 +23,7 @@ use super::options::Options;
 use super::resident;
 use super::retention::{Gone, Provisional, Resolution, View};
 use super::version::{Sealed, Snapshot, Version};
+use super::warm::Warming;
 use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::env::signal::Signal;
@@ -99,6 +100,7 @@ pub struct Engine {
     /// Key ranges to compact. A request that its caller has dropped is not carried on.
     pub compact_requests: RefCell<VecDeque<Weak<Request>>>,
     pub cleanup: Rc<Cleanup>,
+    pub warming: Warming,
     /// Its part of the core's memory.
     pub account: Account,
     /// The latest timestamp written since the tree was opened.
@@ -121,6 +123,7 @@ impl Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
             cleanup: Rc::default(),
+            warming: Warming::default(),
             newest_applied: Cell::default(),
             store,
             history: RefCell::new(vec![Rc::downgrade(&snapshot)]),
@@ -481,6 +484,7 @@ impl Engine {
         }
         drop(state);
         self.measure_depth();
+        self.warming.note(edit, &before.version);
         self.install(Snapshot::new(before.active.clone(), sealed, version));
     }
 

@@ -13,6 +13,7 @@ use super::memory::SharedMemory;
 use super::options::Options;
 use super::resident::PinnedBlocks;
 use super::table::block::{Block, BlockCursor, Malformed};
+use super::table::directory::Directory;
 use super::table::filter::Filter;
 use super::table::format::{self, Handle};
 use super::table::metadata::{Damage, Metadata, Parsed, read_handle};
@@ -28,6 +29,9 @@ use std::rc::Rc;
 /// The end of a file that is read when it is opened; nearly always all that is needed.
 const TAIL_BYTES: u64 = 16 << 10;
 
+/// Directories are built until this part of the cache is pinned. The rest of the room for pinning is for filters.
+const DIRECTORIES_SHARE: usize = 8;
+
 /// Hears of damage each time a reader meets it, and returns the error for that reader.
 pub type OnDamage = Rc<dyn Fn(Error) -> Error>;
 
@@ -40,6 +44,8 @@ pub struct Store {
     pub tree: u64,
     /// The latest timestamp in the current tables.
     pub newest: Cell<Timestamp>,
+    /// Hints of earlier generations were left before the tables last changed.
+    pub hint_generation: Cell<u64>,
     /// Numbers of tables whose files may be removed.
     pub garbage: RefCell<Vec<u64>>,
     /// Tables that will be garbage when nobody reads them any more.
@@ -64,6 +70,7 @@ impl Store {
             tree: memory.next_tree_id(),
             memory,
             newest: Cell::default(),
+            hint_generation: Cell::default(),
             garbage: RefCell::default(),
             leaving: Cell::new(0),
             damage: RefCell::default(),
@@ -85,7 +92,7 @@ impl Store {
     /// Other tables are read from now on, in which nothing is later than `newest`.
     pub fn tables_changed(&self, newest: Timestamp) {
         self.newest.set(newest);
-        self.memory.cache.tables_changed();
+        self.hint_generation.set(self.memory.cache.tables_changed());
     }
 
     /// Whether there are files to remove, now or as soon as nobody reads them any more.
@@ -166,6 +173,7 @@ impl Drop for Holders {
 struct Pinned {
     filter: OnceCell<Rc<Filter>>,
     index: OnceCell<Rc<Block>>,
+    directory: OnceCell<Directory>,
 }
 
 impl Drop for Table {
@@ -227,6 +235,10 @@ impl Table {
         }
     }
 
+    pub(super) fn is_obsolete(&self) -> bool {
+        self.holders.obsolete.get()
+    }
+
     /// An error about this table's bytes.
     pub fn damage(&self, offset: u64) -> impl Fn(Malformed) -> Error {
         move |Malformed(what)| damage_of(&self.store, self.meta.number, Damage { offset, what })
@@ -257,6 +269,31 @@ impl Table {
         }
     }
 
+    /// False if a filter in memory rules the key out.
+    pub(super) fn may_contain(&self, key: &[u8], hash: u64) -> bool {
+        self.cached_filter(self.metadata.part_for(key, Timestamp::MAX)).is_none_or(|filter| filter.may_contain(hash))
+    }
+
+    /// A part's filter if it is pinned, with its directory if it has one.
+    #[inline]
+    pub(super) fn pinned_part(&self, part: usize) -> Option<(&Rc<Filter>, Option<&Directory>)> {
+        let pinned = self.pinned.get(part)?;
+        Some((pinned.filter.get()?, pinned.directory.get()))
+    }
+
+    fn pin_directory(&self, part: usize, index: &Rc<Block>) -> Result<()> {
+        let (memory, bytes) = (&self.store.memory, index.entries() * Directory::ENTRY_BYTES);
+        if memory.cache.counts().reserved_bytes < memory.cache_bytes_max() / DIRECTORIES_SHARE
+            && memory.cache.reserve(bytes)
+        {
+            self.pinned_bytes.update(|pinned| pinned + bytes);
+            let first = self.metadata.parts[..part].last().map_or(self.meta.smallest(), |before| &before.last_key[..]);
+            let directory = Directory::new(first, &self.block_handles(part, index)?);
+            self.pinned[part].directory.get_or_init(|| directory);
+        }
+        Ok(())
+    }
+
     /// A part's index block, if it is in memory.
     #[inline]
     pub fn cached_index(&self, part: usize) -> Option<Rc<Block>> {
@@ -278,10 +315,9 @@ impl Table {
         if let Some(block) = self.resident.borrow().block(handle.offset) {
             return Some(block);
         }
-        match self.store.memory.cache.get(self.name(handle)) {
-            Some(Content::Block(block)) => Some(block),
-            _ => None,
-        }
+        let decompress =
+            |stored: &[u8]| format::restore(stored, self.metadata.salt, handle.offset).and_then(Block::new).ok();
+        self.store.memory.cache.data(self.name(handle), decompress)
     }
 
     /// A part's filter and index block, from memory or from the file.
@@ -320,6 +356,7 @@ impl Table {
             self.pinned_bytes.set(self.pinned_bytes.get() + size);
             // Both are empty: they are only ever set together.
             let _ = (pinned.filter.set(filter.clone()), pinned.index.set(index.clone()));
+            self.pin_directory(part, &index)?;
         } else if pinned.filter.get().is_none() {
             self.store.memory.cache.insert(self.name(filter_at), Content::Filter(filter.clone()));
             self.store.memory.cache.insert(self.name(index_at), Content::Block(index.clone()));
@@ -337,7 +374,9 @@ impl Table {
         for &handle in handles {
             let contents = self.restore(&bytes, start, handle)?;
             let block = Rc::new(Block::new(contents).map_err(self.damage(handle.offset))?);
-            if keep {
+            if keep && handles.len() == 1 {
+                self.store.memory.cache.insert_data(self.name(handle), block.clone(), &bytes[..handle.len as usize]);
+            } else if keep {
                 self.store.memory.cache.insert(self.name(handle), Content::Block(block.clone()));
             }
             restored_bytes += block.bytes();

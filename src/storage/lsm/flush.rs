@@ -63,6 +63,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     let cuts = Cuts { table_bytes: options.table_bytes * 2, prefix_bytes: options.table_bytes / 16 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
     output.avoid(start_of_next_bulk(engine));
+    output.spare(engine.current().version.tables());
     let horizon = options.retention.horizon.get();
     let written = write(engine, &sealed.memtable, horizon, &mut output).await;
     let numbers = output.numbers();

@@ -6,7 +6,21 @@ use std::cmp::Ordering;
 /// How many bytes two keys begin with that are the same.
 #[inline]
 pub fn common_bytes(left: &[u8], right: &[u8]) -> usize {
-    left.iter().zip(right).take_while(|(left, right)| left == right).count()
+    let len = left.len().min(right.len());
+    let (left, right) = (&left[..len], &right[..len]);
+    let (Some(left_end), Some(right_end)) = (left.last_chunk::<8>(), right.last_chunk::<8>()) else {
+        return left.iter().zip(right).position(|(left, right)| left != right).unwrap_or(len);
+    };
+    let common = |left: &[u8; 8], right: &[u8; 8]| {
+        (u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right)).trailing_zeros() as usize / 8
+    };
+    for (number, (left, right)) in left.as_chunks::<8>().0.iter().zip(right.as_chunks::<8>().0).enumerate() {
+        if left != right {
+            return number * 8 + common(left, right);
+        }
+    }
+    // The last word may overlap the one before.
+    len - 8 + common(left_end, right_end)
 }
 
 /// How `key` lies to all keys that start with `shared`.
@@ -23,9 +37,12 @@ pub fn head_of(key: &[u8], skip: usize) -> u64 {
     if let Some(eight) = rest.first_chunk::<8>() {
         return u64::from_be_bytes(*eight);
     }
-    let mut bytes = [0; 8];
-    bytes[..rest.len()].copy_from_slice(rest);
-    u64::from_be_bytes(bytes)
+    // A shift is far cheaper than a copy of unknown length.
+    let end = match key.last_chunk::<8>() {
+        Some(end) => u64::from_be_bytes(*end),
+        None => rest.iter().fold(0, |end, &byte| (end << 8) | u64::from(byte)),
+    };
+    end.checked_shl(8 * (8 - rest.len() as u32)).unwrap_or(0)
 }
 
 /// How many of some items, which come in the order of their keys, are before a key. `order` compares an item's head with that of
@@ -103,6 +120,19 @@ mod tests {
                     let found = fences.partition_point(key, |number| keys[number] < *key);
                     assert_eq!(found, keys.partition_point(|other| other < key), "{key:?} among {keys:?}");
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn words_agree_with_bytes_at_every_length() {
+        for key in (0..26u8).map(|len| Vec::from_iter(1..=len)) {
+            assert_eq!((common_bytes(&key, &key), head_of(&key, key.len())), (key.len(), 0));
+            for at in 0..key.len() {
+                let mut other = [&key[..], &[0; 8]].concat();
+                assert_eq!(head_of(&key, at).to_be_bytes(), other[at..at + 8]);
+                other[at] = 0x80;
+                assert_eq!(common_bytes(&key, &other), at);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Where keys were found: for those that are read again a short way to their block, past tables, filters and indexes.
 //!
-//! A hint says that a certain entry of a certain block is the newest version of its key. It is found by a few bits of that key's
+//! A hint says that a certain entry of a certain block was the newest version of its key. It is found by a few bits of that key's
 //! hash, so whoever follows it must see that the entry is of the key he looks for: that another entry of the block is proves
 //! nothing, for a table above may have a newer version of that one. It says nothing about keys that are not there.
 //!
@@ -9,8 +9,8 @@
 //! hint     20 bits of the hash | 10 bits generation | 21 bits place of the block | 10 bits restart | 3 bits entries behind it
 //! ```
 //!
-//! Invariant: hints of an older generation are never followed. Whoever changes the tables, or puts another block in the place
-//! of one that was hinted at, begins a generation first.
+//! Invariant: a generation begins before a tree's SSTables change, and before a slot of the cache gets another block. So a lookup
+//! can tell whether a hint is older than its slot's block, which voids it, or than its tree's SSTables, which calls for a check.
 
 use super::table::block::Spot;
 
@@ -20,8 +20,9 @@ const GENERATION_BITS: u32 = 10;
 const PLACE_BITS: u32 = 21;
 const RESTART_BITS: u32 = 10;
 const PASSED_BITS: u32 = 3;
-/// All but the place, restart and entries.
-const NAME_SHIFT: u32 = PLACE_BITS + RESTART_BITS + PASSED_BITS;
+const GENERATION_SHIFT: u32 = PLACE_BITS + RESTART_BITS + PASSED_BITS;
+const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;
+const TAG_SHIFT: u32 = GENERATION_SHIFT + GENERATION_BITS;
 /// Clearing more would take a core's time for too long.
 const BYTES_MAX: usize = 64 << 20;
 
@@ -30,8 +31,8 @@ pub struct Hints {
     /// None until there is one to note: most trees of a core that has thousands are never read.
     hints: Vec<u64>,
     lines: usize,
-    /// Never 0, which is what nobody has written yet.
-    generation: u32,
+    /// A hint has its low bits. These are never 0, which marks an empty way.
+    generation: u64,
 }
 
 impl Hints {
@@ -46,24 +47,30 @@ impl Hints {
         self.lines * size_of::<[u64; WAYS]>()
     }
 
-    /// Forgets all.
+    /// The generation of the hints that are noted now.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Begins a generation. All hints are dropped when their bits for it run out.
     pub fn begin_generation(&mut self) {
         self.generation += 1;
-        if self.generation >> GENERATION_BITS > 0 {
-            self.generation = 1;
+        if self.generation & GENERATION_MASK == 0 {
+            self.generation += 1;
             self.hints.fill(0);
         }
     }
 
-    /// The place of the block and the entry that were noted for a hash, or for another one like it.
+    /// The place of the block, the entry and the generation that were noted for a hash, or for another one like it.
     #[inline]
-    pub fn get(&self, hash: u64) -> Option<(u32, Spot)> {
-        let name = self.name(hash);
-        let hint = *self.hints.get(self.line(hash)..)?.iter().take(WAYS).find(|hint| *hint >> NAME_SHIFT == name)?;
+    pub fn get(&self, hash: u64) -> Option<(u32, Spot, u64)> {
+        let line = self.hints.get(self.line(hash)..)?.first_chunk::<WAYS>()?;
+        let hint = way_for(line, hash).map(|way| line[way]).filter(|hint| *hint != 0)?;
+        let generation = (self.generation & !GENERATION_MASK) | ((hint >> GENERATION_SHIFT) & GENERATION_MASK);
         let bits = |shift: u32, count: u32| hint >> shift & ((1 << count) - 1);
         let restart = bits(PASSED_BITS, RESTART_BITS) as usize;
         let spot = Spot { restart, passed: bits(0, PASSED_BITS) as usize };
-        Some((bits(PASSED_BITS + RESTART_BITS, PLACE_BITS) as u32, spot))
+        Some((bits(PASSED_BITS + RESTART_BITS, PLACE_BITS) as u32, spot, generation))
     }
 
     /// Notes where a key was found, unless a number is too large.
@@ -75,27 +82,26 @@ impl Hints {
         if self.hints.is_empty() {
             self.hints = vec![0; self.lines * WAYS];
         }
-        let (name, line, generation) = (self.name(hash), self.line(hash), u64::from(self.generation));
-        let Some(line) = self.hints.get_mut(line..line + WAYS) else { return };
-        let is_old = |hint: &u64| hint >> NAME_SHIFT & ((1 << GENERATION_BITS) - 1) != generation;
-        let same = line.iter().position(|hint| hint >> NAME_SHIFT == name);
-        // Any will do when all are in use.
-        let way = same.or_else(|| line.iter().position(is_old)).unwrap_or(hash as usize % WAYS);
+        let (line, generation) = (self.line(hash), self.generation & GENERATION_MASK);
+        let Some(line) = self.hints.get_mut(line..).and_then(<[u64]>::first_chunk_mut::<WAYS>) else { return };
+        // A full line loses one of its oldest hints. The hash chooses among them.
+        let ways = (0..WAYS).map(|way| way ^ (hash as usize % WAYS));
+        let oldest = || ways.min_by_key(|way| (line[*way] >> GENERATION_SHIFT) & GENERATION_MASK);
+        let way = way_for(line, hash).or_else(oldest).unwrap_or(0);
         let block = u64::from(place) << RESTART_BITS | restart as u64;
-        line[way] = name << NAME_SHIFT | block << PASSED_BITS | passed as u64;
+        line[way] = hash << TAG_SHIFT | generation << GENERATION_SHIFT | block << PASSED_BITS | passed as u64;
     }
 
     #[inline]
     fn line(&self, hash: u64) -> usize {
         ((hash >> 32).wrapping_mul(self.lines as u64) >> 32) as usize * WAYS
     }
+}
 
-    /// What tells hints of a line apart.
-    #[inline]
-    fn name(&self, hash: u64) -> u64 {
-        const HASH_BITS: u32 = 64 - NAME_SHIFT - GENERATION_BITS;
-        (hash & ((1 << HASH_BITS) - 1)) << GENERATION_BITS | u64::from(self.generation)
-    }
+/// The way that has the hint for a hash, or else the first empty one. Ways fill in order.
+#[inline]
+fn way_for(line: &[u64; WAYS], hash: u64) -> Option<usize> {
+    line.iter().position(|&hint| hint == 0 || (hint ^ (hash << TAG_SHIFT)) >> TAG_SHIFT == 0)
 }
 
 #[cfg(test)]
@@ -103,15 +109,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_is_followed_until_the_next_generation() {
+    fn a_hint_keeps_its_generation() {
         let mut hints = Hints::new(1 << 10);
         // Generations are numbered anew before long; what is older than that must not come back.
         for round in 0..3000u32 {
             let hash = u64::from(round % 7).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-            assert_eq!(hints.get(hash), None);
+            assert!(hints.get(hash).is_none_or(|(.., generation)| generation + 7 == hints.generation()));
             let spot = Spot { restart: 5, passed: round as usize % 8 };
             hints.note(hash, round, spot);
-            assert_eq!(hints.get(hash), Some((round, spot)));
+            assert_eq!(hints.get(hash), Some((round, spot, hints.generation())));
             hints.begin_generation();
         }
     }
@@ -122,7 +128,7 @@ mod tests {
         let last = Spot { restart: 1023, passed: 7 };
         (0..100u32).for_each(|hash| {
             hints.note(hash.into(), (1 << PLACE_BITS) - 1 - hash, last);
-            assert_eq!(hints.get(hash.into()), Some(((1 << PLACE_BITS) - 1 - hash, last)));
+            assert_eq!(hints.get(hash.into()), Some(((1 << PLACE_BITS) - 1 - hash, last, 1)));
         });
         hints.note(200, 1 << PLACE_BITS, last);
         hints.note(201, 0, Spot { restart: 1024, passed: 0 });

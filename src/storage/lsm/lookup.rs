@@ -5,16 +5,24 @@
 //!
 //! Who looks at the tree as it is now may follow hints that lookups before have left in the cache.
 
+use super::cache::Hinted;
+use super::engine::Engine;
 use super::file::{Store, Table};
+use super::retention::View;
 use super::table::block::{Block, BlockCursor, Span, Spot};
 use super::table::filter::{self, Filter};
 use super::table::format::Handle;
 use super::table::metadata::read_handle;
 use super::value::ValueRef;
 use super::version::Snapshot;
-use crate::base::time::Timestamp;
+use crate::base::{join::join_all, time::Timestamp};
 use crate::error::Result;
 use std::rc::Rc;
+
+/// A longer block is not prefetched, so that the blocks in flight take little memory.
+const PREFETCH_BLOCK_BYTES_MAX: u32 = 16 << 10;
+/// A smaller cache might drop prefetched blocks before their use.
+const PREFETCH_CACHE_BYTES_MIN: usize = 4 << 20;
 
 /// A version that was found: the time it stands at, the time it counts as written at, its value unless it is a tombstone.
 pub struct Version {
@@ -37,6 +45,7 @@ pub struct Need {
 }
 
 /// Which piece of a table.
+#[derive(PartialEq, Eq)]
 pub enum What {
     /// Filter and index block of a part.
     Part(usize),
@@ -91,6 +100,31 @@ impl<'a> Held<'a> {
     }
 }
 
+/// Reads the blocks that lookups of some keys would miss, each once and all at the same time. The lookups report any failure.
+pub async fn prefetch<'k>(engine: &Engine, view: &View, keys: impl Iterator<Item = &'k [u8]>) {
+    if engine.store.memory.cache_bytes_max() < PREFETCH_CACHE_BYTES_MIN {
+        return;
+    }
+    let mut keys = Vec::from_iter(keys);
+    // A key whose index block is missing learns its data block in the second round.
+    for _ in 0..2 {
+        let (snapshot, mut needs) = (engine.current(), Vec::<Need>::new());
+        keys.retain(|key| {
+            let Ok(Lookup::Need(need)) = engine.find_visible(&snapshot, &Held::default(), view, key) else {
+                return false;
+            };
+            let goes_on = matches!(need.what, What::Part(_));
+            let is_long = matches!(need.what, What::Data(handle) if handle.len > PREFETCH_BLOCK_BYTES_MAX);
+            if !is_long && !needs.iter().any(|other| Rc::ptr_eq(&other.table, &need.table) && other.what == need.what) {
+                needs.push(need);
+            }
+            goes_on
+        });
+        join_all(needs.into_iter().map(|need| Box::pin(async move { Held::default().load(need).await })).collect())
+            .await;
+    }
+}
+
 /// Cursors whose buffers are kept from one lookup to the next.
 #[derive(Default)]
 pub struct Scratch {
@@ -108,7 +142,7 @@ pub fn find(
     accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
 ) -> Result<Lookup> {
     let hash = filter::hash(key);
-    for memtable in snapshot.memtables().filter(|memtable| memtable.may_contain(hash)) {
+    for memtable in snapshot.memtables().filter(|memtable| !memtable.is_empty() && memtable.may_contain(hash)) {
         if let Some((place, (at, counts))) = memtable.find(key, from, |at| Some((at, accept(at)?))) {
             let live = memtable.entry(place).value.is_some();
             let value = live.then(|| ValueRef::in_memtable(memtable.clone(), place, counts));
@@ -116,13 +150,18 @@ pub fn find(
         }
     }
     if let Some(store) = held.hints
-        && let Some(version) = find_hinted(store, scratch, hash, key, from, accept)
+        && let Some(version) = find_hinted(store, snapshot, hash, key, from, accept)
     {
         return Ok(Lookup::Found(version));
     }
     let mut is_newest = true;
     for table in snapshot.version.tables_for(key) {
         let mut search = TableSearch { table, held, key, hash, accept, is_newest };
+        match search.by_directory(from) {
+            Some(Some(version)) => return Ok(Lookup::Found(version)),
+            Some(None) => continue,
+            None => {}
+        }
         let found = search.run(scratch, from);
         is_newest = search.is_newest;
         scratch.index.leave();
@@ -139,25 +178,27 @@ pub fn find(
 #[inline]
 fn find_hinted(
     store: &Store,
-    scratch: &mut Scratch,
+    snapshot: &Snapshot,
     hash: u64,
     key: &[u8],
     from: Timestamp,
     accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
 ) -> Option<Version> {
-    let (block, spot) = store.memory.cache.get_hinted(store.tree, hash)?;
-    let cursor = &mut scratch.data;
-    cursor.enter(block.clone());
-    let mut is_there = cursor.seek_from(spot.restart, key, Timestamp::MAX).unwrap_or(false)
-        && cursor.key() == key
-        && cursor.spot() == spot;
-    while is_there && cursor.timestamp() > from {
-        is_there = cursor.advance().unwrap_or(false) && cursor.key() == key;
+    let cache = &store.memory.cache;
+    let Hinted { block, name, spot, mut stamp, generation } = cache.get_hinted(store.tree, hash)?;
+    let (written_at, span, found) = block.find(Some(spot.restart), key, from).ok()??;
+    if found != spot {
+        return None;
     }
-    let (at, span) = (cursor.timestamp(), cursor.span());
-    cursor.leave();
-    let counts = if is_there { accept(at) } else { None };
-    counts.map(|counts| Version { at, value: span.live.then(|| ValueRef::in_block(block, span, counts)) })
+    if generation < store.hint_generation.get() {
+        // The tree's tables have changed. The hint holds if its table is still the first that may have the key.
+        let is_hinted = |table: &&Rc<Table>| table.meta.number == name.1;
+        let first = snapshot.version.tables_for(key).find(|table| is_hinted(table) || table.may_contain(key, hash));
+        stamp = first.filter(is_hinted)?.meta.stamp;
+        cache.hint(hash, (name, 0), spot, stamp);
+    }
+    let at = stamp.unwrap_or(written_at);
+    accept(at).map(|counts| Version { at, value: span.live.then(|| ValueRef::in_block(block, span, counts)) })
 }
 
 struct TableSearch<'a> {
@@ -171,6 +212,26 @@ struct TableSearch<'a> {
 }
 
 impl TableSearch<'_> {
+    /// The usual cases, without cursors: a pinned filter rules the key out, or the first version in a cached block is the wanted one.
+    /// `None` leaves the search to [`TableSearch::run`], which also reports damage.
+    #[inline]
+    fn by_directory(&self, from: Timestamp) -> Option<Option<Version>> {
+        let table = self.table;
+        let (filter, directory) = table.pinned_part(table.metadata.part_for(self.key, from))?;
+        if !filter.may_contain(self.hash) {
+            return Some(None);
+        }
+        let listed = directory?.block_for(self.key)?;
+        let block = table.store().memory.cache.block_at(table.name(listed.handle()), &listed.slot);
+        let block = block.or_else(|| table.resident.borrow().block(listed.handle().offset))?;
+        let Some((written_at, span, spot)) = block.find(None, self.key, from).ok()? else { return Some(None) };
+        let at = table.meta.stamp.unwrap_or(written_at);
+        let counts = (self.accept)(at)?;
+        self.leave_hint(listed.handle(), listed.slot.get(), from, spot);
+        Some(Some(Version { at, value: self.value(block, span, counts) }))
+    }
+
+    #[inline(never)]
     fn run(&mut self, scratch: &mut Scratch, from: Timestamp) -> Result<Lookup> {
         let metadata = &self.table.metadata;
         let mut part = metadata.part_for(self.key, from);
@@ -209,7 +270,7 @@ impl TableSearch<'_> {
         while found && scratch.data.key() == self.key {
             let at = self.table.meta.stamp.unwrap_or(scratch.data.timestamp());
             if let Some(counts) = (self.accept)(at) {
-                self.leave_hint(handle, from, scratch.data.spot());
+                self.leave_hint(handle, 0, from, scratch.data.spot());
                 return Ok(Lookup::Found(Version { at, value: self.value(block, scratch.data.span(), counts) }));
             }
             self.is_newest = false;
@@ -218,15 +279,15 @@ impl TableSearch<'_> {
         Ok(Lookup::Absent)
     }
 
-    /// Tells later lookups where the key's newest version is. Times in a table with a stamp are not what they seem.
-    fn leave_hint(&self, handle: Handle, seen_from: Timestamp, spot: Spot) {
+    /// Tells later lookups where the key's newest version is. `slot` is a guess of the block's slot in the cache.
+    #[inline]
+    fn leave_hint(&self, handle: Handle, slot: u32, seen_from: Timestamp, spot: Spot) {
         // A search from an earlier time may have passed over newer versions.
         if let Some(store) = self.held.hints
             && seen_from >= store.newest.get()
             && self.is_newest
-            && self.table.meta.stamp.is_none()
         {
-            store.memory.cache.hint(self.hash, self.table.name(handle), spot);
+            store.memory.cache.hint(self.hash, (self.table.name(handle), slot), spot, self.table.meta.stamp);
         }
     }
 

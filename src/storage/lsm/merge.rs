@@ -275,7 +275,7 @@ impl Merge {
     fn close(&mut self, source: u16) {
         self.shared = self.order.len() > 1;
         if let Source::Run(run) = &mut self.sources[source as usize] {
-            **run = RunCursor::finished();
+            run.release();
         }
     }
 

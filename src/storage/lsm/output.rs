@@ -6,13 +6,14 @@
 
 use super::compaction::keep::{Keeper, Verdict};
 use super::conflicts::WrittenCommits;
-use super::file::Store;
+use super::file::{Store, Table};
 use super::ingest::Sstable;
 use super::manifest::edit::TableMeta;
 use super::memtable::{MemoryCursor, Memtable};
 use super::merge::Merge;
 use super::run::Walk;
 use super::table::builder::{Shape, TableBuilder};
+use super::table::properties::Properties;
 use super::writer::TableWriter;
 use crate::base::ids::StorageId;
 use crate::base::key::PREFIX_BYTES;
@@ -49,6 +50,8 @@ pub struct Output<'a> {
     cuts: Cuts,
     /// See [`Output::avoid`].
     avoided: Option<Vec<u8>>,
+    /// See [`Output::spare`].
+    below: Vec<Rc<Properties>>,
     next_number: &'a dyn Fn() -> u64,
     /// Numbers of all tables so far.
     begun: Vec<u64>,
@@ -68,6 +71,7 @@ impl<'a> Output<'a> {
             shape,
             cuts,
             avoided: None,
+            below: Vec::new(),
             next_number,
             begun: Vec::new(),
             current: None,
@@ -79,6 +83,18 @@ impl<'a> Output<'a> {
     /// Lets no table have keys on both sides of this one.
     pub fn avoid(&mut self, key: Option<Vec<u8>>) {
         self.avoided = key;
+    }
+
+    /// Ends a table between two indexes if much of these older tables lies wholly between its keys. A flush with a system row and
+    /// the newest rows of a table would otherwise span all the older rows, and have compaction rewrite them.
+    pub fn spare<'t>(&mut self, below: impl Iterator<Item = &'t Rc<Table>>) {
+        self.below = below.map(|table| table.meta.properties.clone()).collect();
+    }
+
+    fn spans_older_tables(&self, last: &[u8], key: &[u8]) -> bool {
+        let between = self.below.iter().filter(|table| last < &table.smallest[..] && &table.largest[..] < key);
+        last.first_chunk::<PREFIX_BYTES>() != key.first_chunk::<PREFIX_BYTES>()
+            && between.map(|table| table.raw_bytes).sum::<u64>() > self.cuts.prefix_bytes
     }
 
     /// Writes what the keeper keeps of a merge.
@@ -171,6 +187,7 @@ impl<'a> Output<'a> {
 
     fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
         self.cuts.is_before(&writer.builder, key)
+            || self.spans_older_tables(writer.builder.last_key(), key)
             || self.avoided.as_deref().is_some_and(|avoided| writer.builder.last_key() < avoided && avoided < key)
     }
 

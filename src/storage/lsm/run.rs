@@ -106,10 +106,11 @@ impl RunCursor {
         }
     }
 
-    /// A walk that is over and holds nothing.
-    pub fn finished() -> RunCursor {
-        let reading = Reading { read_ahead_bytes: 0, keep: false, eager: false };
-        RunCursor::new(Vec::<Rc<Table>>::new(), true, Bound::Unbounded, reading)
+    /// Lets go of the blocks of a walk that is over.
+    pub fn release(&mut self) {
+        self.index.leave();
+        self.data.leave();
+        (self.ahead, self.loaded_index) = (Ahead::default(), None);
     }
 
     /// Whether the walk cannot go on without `load`.
@@ -505,13 +506,14 @@ impl RunCursor {
     }
 
     fn index_damage(&self) -> impl Fn(super::table::block::Malformed) -> Error {
-        let table = &self.tables[self.table];
-        table.damage(table.metadata.parts.get(self.part).map_or(0, |part| part.index.offset))
+        move |malformed| {
+            let table = &self.tables[self.table];
+            table.damage(table.metadata.parts.get(self.part).map_or(0, |part| part.index.offset))(malformed)
+        }
     }
 
     fn data_damage(&self) -> impl Fn(super::table::block::Malformed) -> Error {
-        let offset = self.handle().map_or(0, |handle| handle.offset);
-        self.tables[self.table].damage(offset)
+        move |malformed| self.tables[self.table].damage(self.handle().map_or(0, |handle| handle.offset))(malformed)
     }
 
     /// Whether a key lies before the limit.

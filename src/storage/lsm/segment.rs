@@ -74,6 +74,11 @@ fn tagged((tree, table, offset): Name, tag: u32) -> Name {
     (tree | (u64::from(tag) << 32), table, offset)
 }
 
+/// The tree that a name belongs to, whatever its tag.
+pub(super) fn tree_of(name: Name) -> u64 {
+    name.0 & u64::from(u32::MAX)
+}
+
 /// A segment that a cursor has passed. Its blocks are read only if a column is not cached.
 pub struct Segment {
     table: Rc<Table>,

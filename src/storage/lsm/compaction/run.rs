@@ -237,6 +237,7 @@ async fn merge(
     let next_number = || engine.next_number();
     let cuts = Cuts { table_bytes: options.table_bytes, prefix_bytes: options.table_bytes / 4 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
+    output.spare(version.levels.iter().skip(target + 1).flatten());
     let may_be_deeper = |key: &[u8]| {
         version.levels.iter().take(LEVELS).skip(target + 1).any(|tables| {
             let at = tables.partition_point(|table| table.meta.largest() < key);

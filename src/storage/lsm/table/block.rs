@@ -184,7 +184,7 @@ impl Block {
     }
 
     /// Reads an entry's head at `at`.
-    #[inline]
+    #[inline(always)]
     fn head(&self, at: usize) -> Result<Head, Malformed> {
         let entries = &self.bytes[..self.entries_end];
         let mut next = at;
@@ -247,6 +247,45 @@ impl Block {
         let before = partition_point(&self.restarts, |restart| restart.head.cmp(&head), is_before);
         Ok(before.saturating_sub(1))
     }
+
+    /// The newest version of a key from `timestamp` back, without a cursor. The search begins at `restart` if that is known.
+    pub(crate) fn find(
+        &self,
+        restart: Option<usize>,
+        key: &[u8],
+        timestamp: Timestamp,
+    ) -> Result<Option<(Timestamp, Span, Spot)>, Malformed> {
+        let restart = restart.map_or_else(|| self.restart_before(key, timestamp), Ok)?;
+        let found = self.search(restart, key, timestamp)?.filter(|found| found.is_key);
+        Ok(found.map(|Found { head, spot, .. }| (head.timestamp, head.span(), spot)))
+    }
+
+    /// The first entry at or after (key, timestamp), from a restart on. No key is put together.
+    #[inline(always)]
+    fn search(&self, restart: usize, key: &[u8], timestamp: Timestamp) -> Result<Option<Found>, Malformed> {
+        let (mut at, mut passed) = (self.restart(restart), 0);
+        // Of the entry before: the length of its key, and how much of that is as in the key looked for.
+        let (mut before_bytes, mut common) = (0, 0);
+        while at < self.entries_end {
+            let head = self.head(at)?;
+            if head.shared > before_bytes {
+                return Err(Malformed("a key shares more than there is"));
+            }
+            before_bytes = head.shared + (head.value_start - head.key_start);
+            // An entry that shares more with the one before than the key does lies before the key as well.
+            if head.shared <= common {
+                let (suffix, rest) = (&self.bytes[head.key_start..head.value_start], &key[head.shared..]);
+                let equal = common_bytes(suffix, rest);
+                let order = suffix.get(equal).cmp(&rest.get(equal));
+                if order.is_gt() || order.is_eq() && head.timestamp <= timestamp {
+                    return Ok(Some(Found { at, head, spot: Spot { restart, passed }, is_key: order.is_eq() }));
+                }
+                common = head.shared + equal;
+            }
+            (at, passed) = (head.value_end, passed + 1);
+        }
+        Ok(None)
+    }
 }
 
 struct Head {
@@ -256,6 +295,21 @@ struct Head {
     value_end: usize,
     live: bool,
     timestamp: Timestamp,
+}
+
+impl Head {
+    #[inline]
+    fn span(&self) -> Span {
+        Span { start: self.value_start as u32, end: self.value_end as u32, live: self.live }
+    }
+}
+
+/// Where a search has ended.
+struct Found {
+    at: usize,
+    head: Head,
+    spot: Spot,
+    is_key: bool,
 }
 
 /// An entry of a block.
@@ -365,7 +419,7 @@ impl BlockCursor {
             }
         }
         self.timestamp = head.timestamp;
-        self.value = Span { start: head.value_start as u32, end: head.value_end as u32, live: head.live };
+        self.value = head.span();
         self.next = head.value_end;
         self.valid = true;
         Ok(true)
@@ -418,38 +472,16 @@ impl BlockCursor {
     /// The same, if the restart of this number does not lie behind what is looked for.
     pub fn seek_from(&mut self, restart: usize, key: &[u8], timestamp: Timestamp) -> Result<bool, Malformed> {
         let Some(block) = &self.block else { return Ok(false) };
-        (self.spot, self.valid) = (Spot { restart, passed: 0 }, false);
-        let mut next = block.restart(restart);
-        // Of the entry before: the length of its key, and how much of that is as in the key looked for.
-        let (mut before_bytes, mut common) = (0, 0);
-        while next < block.entries_end {
-            let head = block.head(next)?;
-            if head.shared > before_bytes {
-                return Err(Malformed("a key shares more than there is"));
-            }
-            let suffix = &block.bytes[head.key_start..head.value_start];
-            before_bytes = head.shared + suffix.len();
-            // An entry that shares more with the one before than the key does lies before the key as well.
-            if head.shared <= common {
-                let rest = &key[head.shared..];
-                common = head.shared + common_bytes(suffix, rest);
-                if suffix.cmp(rest).then(timestamp.cmp(&head.timestamp)).is_ge() {
-                    self.key.clear();
-                    self.key.extend_from_slice(&key[..head.shared]);
-                    self.key.extend_from_slice(suffix);
-                    self.same_key = false;
-                    self.timestamp = head.timestamp;
-                    self.value = Span { start: head.value_start as u32, end: head.value_end as u32, live: head.live };
-                    (self.here, self.next, self.valid) = (next, head.value_end, true);
-                    return Ok(true);
-                }
-            }
-            next = head.value_end;
-            self.spot.passed += 1;
-        }
         self.key.clear();
-        (self.here, self.next) = (next, next);
-        Ok(false)
+        (self.here, self.next, self.valid) = (block.entries_end, block.entries_end, false);
+        let Some(Found { at, head, spot, .. }) = block.search(restart, key, timestamp)? else { return Ok(false) };
+        // With room for the keys that follow, so that the buffer is allocated once.
+        self.key.reserve(head.shared + (head.value_start - head.key_start) + START_BYTES);
+        self.key.extend_from_slice(&key[..head.shared]);
+        self.key.extend_from_slice(&block.bytes[head.key_start..head.value_start]);
+        (self.spot, self.same_key, self.timestamp, self.value) = (spot, false, head.timestamp, head.span());
+        (self.here, self.next, self.valid) = (at, head.value_end, true);
+        Ok(true)
     }
 
     /// Goes to the last entry before (key, timestamp), or without a key to the very last; false if there is none.

@@ -1,5 +1,6 @@
 //! What the tree promises, seen from outside.
 
+mod caching;
 mod cleanup;
 mod conflicts;
 mod crash;
