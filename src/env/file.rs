@@ -222,9 +222,13 @@ impl BufferWriter {
         BufferWriter((capacity > 0).then(|| Memory::with_capacity(capacity)))
     }
 
-    /// The memory of a buffer, to be filled anew.
-    pub fn reusing(mut buffer: Buffer) -> BufferWriter {
-        buffer.truncate(0);
+    /// The memory of a buffer that [`BufferWriter::finish`] has padded behind `used` bytes. If those are few, clearing them now is
+    /// cheaper than padding again.
+    pub fn reusing(mut buffer: Buffer, used: usize) -> BufferWriter {
+        match &mut buffer.0 {
+            Some(memory) if used < File::ALIGNMENT / 2 => memory.clear_padded(used),
+            _ => buffer.truncate(0),
+        }
         BufferWriter(buffer.0)
     }
 
@@ -291,10 +295,21 @@ mod tests {
         assert_eq!((buffer[0], buffer[3999], buffer[4000], buffer[4099], buffer[4100]), (9, 7, 8, 8, 0));
         assert!(buffer[4100..].iter().all(|byte| *byte == 0));
         assert!(BufferWriter::with_capacity(0).finish().is_empty());
-        let mut again = BufferWriter::reusing(buffer);
+        let mut again = BufferWriter::reusing(buffer, 4100);
         assert_eq!((again.len(), again.capacity()), (0, 8192));
         again.extend(&[1]);
         assert_eq!(&again.finish()[..3], [1, 0, 0]);
+    }
+
+    #[test]
+    fn reused_padding_holds_no_old_bytes() {
+        let mut writer = BufferWriter::with_capacity(8192);
+        for used in [8000, 100, 2000, 10, 5000, 20, 3000, 1] {
+            writer.extend(&vec![7; used]);
+            let buffer = writer.finish();
+            assert!(buffer.iter().enumerate().all(|(at, byte)| *byte == if at < used { 7 } else { 0 }), "{used}");
+            writer = BufferWriter::reusing(buffer, used);
+        }
     }
 
     #[test]

@@ -13,6 +13,8 @@ pub(super) struct Memory {
     start: NonNull<u8>,
     capacity: usize,
     len: usize,
+    /// The bytes from `len` up to here are initialised, and zero.
+    zeros_end: usize,
 }
 
 // SAFETY: the block belongs to this value alone, wherever it is.
@@ -25,7 +27,7 @@ impl Memory {
         let layout = Memory::layout(capacity);
         // SAFETY: the layout's size is not zero.
         let Some(start) = NonNull::new(unsafe { alloc(layout) }) else { handle_alloc_error(layout) };
-        Memory { start, capacity, len: 0 }
+        Memory { start, capacity, len: 0, zeros_end: 0 }
     }
 
     fn layout(capacity: usize) -> Layout {
@@ -60,19 +62,28 @@ impl Memory {
     /// Appends zeros; panics when they do not fit.
     pub(super) fn extend_zeros(&mut self, count: usize) {
         assert!(count <= self.capacity - self.len, "a write buffer overflows");
-        // SAFETY: the target is within the block (asserted).
-        unsafe { std::ptr::write_bytes(self.start.as_ptr().add(self.len), 0, count) };
+        if self.len + count > self.zeros_end {
+            // SAFETY: the target is within the block (asserted).
+            unsafe { std::ptr::write_bytes(self.start.as_ptr().add(self.len), 0, count) };
+        }
         self.len += count;
+    }
+
+    /// Empties memory that holds only zeros behind its first `used` bytes, and remembers the zeros.
+    pub(super) fn clear_padded(&mut self, used: usize) {
+        self.as_bytes_mut()[..used].fill(0);
+        (self.len, self.zeros_end) = (0, self.len);
     }
 
     /// Cuts what is behind `len`.
     pub(super) fn truncate(&mut self, len: usize) {
-        self.len = self.len.min(len);
+        (self.len, self.zeros_end) = (self.len.min(len), 0);
     }
 
     /// Where the byte at `offset` is: for the kernel to read, or to write.
     pub(super) fn address(&mut self, offset: usize) -> *mut u8 {
         assert!(offset <= self.capacity, "an address behind the memory");
+        self.zeros_end = 0;
         // SAFETY: within the block or one behind it (asserted).
         unsafe { self.start.as_ptr().add(offset) }
     }

@@ -41,6 +41,7 @@ pub(crate) mod terminal;
 pub(crate) mod tests;
 pub mod threads;
 pub(crate) mod wait;
+pub(crate) mod wakers;
 
 pub use self::glommio::{LocalPart, parts as local_parts, path_is_free};
 pub use backend::IoBackend;
@@ -212,9 +213,14 @@ impl Env {
     }
 
     /// Starts a task on this core. A panic inside is caught and logged, and the task then yields `None`.
+    #[inline(always)]
     pub fn spawn<T: 'static>(&self, class: TaskClass, future: impl Future<Output = T> + 'static) -> Task<T> {
-        // Compiled once for each kind of outcome: for each kind of future, tasks were a tenth of the whole program.
-        let future = Box::pin(future);
+        // Inlined, so that the caller can build the future in its box instead of copying it there.
+        self.spawn_boxed(class, Box::pin(future))
+    }
+
+    /// Compiled once for each kind of outcome: for each kind of future, tasks were a tenth of the whole program.
+    fn spawn_boxed<T: 'static>(&self, class: TaskClass, future: futures_lite::future::BoxedLocal<T>) -> Task<T> {
         match self {
             Env::Glommio(handle) => handle.spawn(class, future),
             Env::Sim(handle) => Task::from_sim(handle.spawn(future)),

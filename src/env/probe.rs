@@ -57,6 +57,7 @@ pub(super) fn io_uring() -> Option<Problem> {
 
 /// Makes each of the three system calls, because a seccomp filter may forbid any one of them.
 fn try_io_uring() -> io::Result<()> {
+    let _creating = super::glommio::lock_ring_creation();
     let (ring, mut probe) = (IoUring::new(4)?, Probe::new());
     ring.submit()?;
     ring.submitter().register_probe(&mut probe)?;

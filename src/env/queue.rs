@@ -1,10 +1,10 @@
 //! Bounded queues between cores: the only thing here that crosses threads.
 //!
-//! A flume channel carries the messages and wakes the receiver, which drains it in batches. Works unchanged in the simulator.
+//! A flume channel carries the messages, and the receiver drains it in batches. Works unchanged in the simulator.
 //! Three of flume's habits are kept from callers:
 //!
-//! - Dropping a `recv_async` future withdraws its waker, so the wake-up is lost. The [`Receiver`] owns one stream for its whole
-//!   life instead: the waker of the last poll stays registered, whatever happens to the future that was polled.
+//! - It wakes a task while it holds the channel's lock. The woken core often takes the sender's processor and then blocks on that
+//!   lock. So the receiver's waker is kept here, and stays registered whatever happens to the future that was polled.
 //! - A cancelled `send_async` may have delivered its message. Senders wait for room here instead, and then use `try_send`.
 //! - Queued messages outlive the receiver until the last sender is gone. Here they are dropped with the receiver, which is how
 //!   a caller learns that its request will get no reply.
@@ -12,13 +12,11 @@
 //! Invariants: at most `capacity` messages are queued; order is kept per sender; a message accepted while the receiver
 //! lives is seen by it or dropped with it; a [`Sender::send`] that is dropped before it completes has sent nothing.
 
-use flume::r#async::RecvStream;
-use futures_lite::StreamExt;
 use std::{
     future::poll_fn,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
 };
@@ -40,15 +38,20 @@ pub enum TrySendError<T> {
 pub fn bounded<T: Send + 'static>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity > 0, "a queue needs room for at least one message");
     let (channel, messages) = flume::bounded(capacity);
-    let stream = messages.clone().into_stream();
-    let shared = Arc::new(Shared { messages, closed: AtomicBool::new(false), blocked_senders: Mutex::default() });
-    (Sender { channel, shared: shared.clone() }, Receiver { stream, shared })
+    let (closed, has_news, receiver, blocked_senders) = Default::default();
+    let shared =
+        Arc::new(Shared { messages, closed, has_news, receiver, senders: AtomicUsize::new(1), blocked_senders });
+    (Sender { channel, shared: shared.clone() }, Receiver { shared })
 }
 
 struct Shared<T> {
     /// For draining; it is never waited on. A sender uses it to drop a message that raced with the receiver's end.
     messages: flume::Receiver<T>,
     closed: AtomicBool,
+    /// A message has been sent, or the last sender dropped, since the receiver last drained the channel.
+    has_news: AtomicBool,
+    receiver: Mutex<Option<Waker>>,
+    senders: AtomicUsize,
     blocked_senders: Mutex<Vec<Waker>>,
 }
 
@@ -56,6 +59,18 @@ impl<T> Shared<T> {
     /// No code under this lock can panic half-way through a change, so a poisoned lock is still good.
     fn blocked_senders(&self) -> MutexGuard<'_, Vec<Waker>> {
         self.blocked_senders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn replace_receiver(&self, waker: Option<Waker>) -> Option<Waker> {
+        std::mem::replace(&mut *self.receiver.lock().unwrap_or_else(PoisonError::into_inner), waker)
+    }
+
+    fn wake_receiver(&self) {
+        if !self.has_news.swap(true, Ordering::SeqCst)
+            && let Some(waker) = self.replace_receiver(None)
+        {
+            waker.wake();
+        }
     }
 
     fn wake_senders(&self) {
@@ -84,6 +99,7 @@ impl<T> Sender<T> {
             // The receiver may have emptied the queue for the last time just before this message arrived.
             drop(self.shared.messages.drain());
         }
+        self.shared.wake_receiver();
         Ok(())
     }
 
@@ -129,42 +145,54 @@ impl<T> Sender<T> {
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Sender<T> {
+        self.shared.senders.fetch_add(1, Ordering::SeqCst);
         Sender { channel: self.channel.clone(), shared: self.shared.clone() }
+    }
+}
+
+impl<T> Drop for Sender<T> {
+    fn drop(&mut self) {
+        if self.shared.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.shared.wake_receiver();
+        }
     }
 }
 
 /// Takes messages out. Give it one permanent task.
 pub struct Receiver<T: 'static> {
-    stream: RecvStream<'static, T>,
     shared: Arc<Shared<T>>,
 }
 
 impl<T> Receiver<T> {
     /// Waits for messages and appends all there are to `into`; false when the senders are gone and nothing is left.
     pub async fn recv_many(&mut self, into: &mut Vec<T>) -> bool {
-        let Some(first) = poll_fn(|context| self.poll_first(context)).await else { return false };
-        into.push(first);
-        self.try_recv_many(into);
-        true
+        poll_fn(|context| self.poll_many(into, context)).await
     }
 
-    fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
-        loop {
-            match self.stream.poll_next(context) {
-                // A stream that was woken before registers its waker again only after it has found the queue empty. A message
-                // that arrives in between wakes no task.
-                Poll::Pending if !self.shared.messages.is_empty() => {}
-                polled => return polled,
+    fn poll_many(&mut self, into: &mut Vec<T>, context: &Context<'_>) -> Poll<bool> {
+        while self.try_recv_many(into) == 0 {
+            if self.shared.senders.load(Ordering::SeqCst) == 0 {
+                return Poll::Ready(self.try_recv_many(into) > 0);
+            }
+            // A sender sets the flag before it takes the waker: either this check sees the flag, or the sender sees the waker.
+            self.shared.replace_receiver(Some(context.waker().clone()));
+            if !self.shared.has_news.load(Ordering::SeqCst) {
+                return Poll::Pending;
             }
         }
+        Poll::Ready(true)
     }
 
     /// Appends what is there now, without waiting; how many there were.
     pub fn try_recv_many(&mut self, into: &mut Vec<T>) -> usize {
-        let before = into.len();
-        // `drain` takes the channel's buffer with it, and the next sender would have to allocate another one.
-        if !self.shared.messages.is_empty() {
-            into.extend(self.shared.messages.drain());
+        if !self.shared.has_news.swap(false, Ordering::SeqCst) {
+            return 0;
+        }
+        let (before, messages) = (into.len(), &self.shared.messages);
+        match messages.len() {
+            // `drain` takes the channel's buffer with it, and the next sender has to allocate another one.
+            few @ 0..=4 => into.extend(messages.try_iter().take(few)),
+            _ => into.extend(messages.drain()),
         }
         self.shared.wake_senders();
         into.len() - before
@@ -174,6 +202,7 @@ impl<T> Receiver<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::SeqCst);
+        self.shared.replace_receiver(None);
         drop(self.shared.messages.drain());
         self.shared.wake_senders();
     }
@@ -265,6 +294,23 @@ mod tests {
             assert!(flag.0.swap(false, Ordering::SeqCst));
             assert_eq!(receiver.try_recv_many(&mut got), 1);
         }
+    }
+
+    #[test]
+    fn the_receiver_is_woken_once_and_outside_the_lock() {
+        struct Observer(Sender<u8>, AtomicUsize);
+        impl std::task::Wake for Observer {
+            fn wake(self: Arc<Self>) {
+                // `len` takes the channel's lock.
+                self.1.fetch_add(self.0.len(), Ordering::SeqCst);
+            }
+        }
+        let (sender, mut receiver) = bounded(3);
+        let observer = Arc::new(Observer(sender.clone(), AtomicUsize::new(0)));
+        let waker = Waker::from(observer.clone());
+        assert!(receiver.poll_many(&mut Vec::new(), &Context::from_waker(&waker)).is_pending());
+        (0..3).for_each(|message| sender.try_send(message).unwrap());
+        assert_eq!(observer.1.load(Ordering::SeqCst), 1);
     }
 
     #[test]

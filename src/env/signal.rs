@@ -3,36 +3,14 @@
 //! Neither crosses threads (see [`super::queue`] for that) and neither does I/O, so they are the same in both
 //! inhabitants. Both keep wakers of their own, one per waiting future, and forget a waiter that is dropped.
 
-use hashbrown::HashMap;
+use super::wakers::SortedWakers;
 use std::{
     cell::{Cell, RefCell},
     future::Future,
-    hash::{BuildHasherDefault, Hasher},
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, Waker},
 };
-
-/// Wakers keyed by waiter number.
-type Waiters = HashMap<u64, Waker, BuildHasherDefault<Numbers>>;
-
-/// Waiter numbers are consecutive, so any cheap mixing will do; it must not be seeded by chance.
-#[derive(Default)]
-struct Numbers(u64);
-
-impl Hasher for Numbers {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.write_u64(u64::from(*byte) ^ self.0);
-        }
-    }
-    fn write_u64(&mut self, number: u64) {
-        self.0 = number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
-    }
-}
 
 /// An event that any number of tasks of this core wait for. `set` wakes all who wait now; it is not remembered, so
 /// check the condition before waiting (nothing else runs between a check and the first poll of `wait`).
@@ -44,7 +22,7 @@ struct SignalState {
     /// Counts `set` calls; a waiter is done when it has changed since it was made.
     generation: Cell<u64>,
     next_waiter: Cell<u64>,
-    waiters: RefCell<Waiters>,
+    waiters: SortedWakers<u64>,
 }
 
 impl Signal {
@@ -56,22 +34,7 @@ impl Signal {
     /// Wakes everybody who waits.
     pub fn set(&self) {
         self.0.generation.set(self.0.generation.get() + 1);
-        if self.0.waiters.borrow().is_empty() {
-            return;
-        }
-        let mut waiters = self.0.waiters.borrow_mut();
-        if waiters.len() == 1 {
-            let only = waiters.drain().next();
-            drop(waiters);
-            return only.into_iter().for_each(|(_, waker)| waker.wake());
-        }
-        let mut woken: Vec<(u64, Waker)> = waiters.drain().collect();
-        drop(waiters);
-        // The order in which waiters run must not depend on a hash table.
-        woken.sort_unstable_by_key(|(number, _)| *number);
-        for (_, waker) in woken {
-            waker.wake();
-        }
+        self.0.waiters.wake_up_to(u64::MAX);
     }
 
     /// Waits for the next `set` after this call.
@@ -98,7 +61,7 @@ impl Future for Wait {
             self.registered = false;
             return Poll::Ready(());
         }
-        self.state.waiters.borrow_mut().insert(self.number, context.waker().clone());
+        self.state.waiters.insert(self.number, context.waker());
         self.registered = true;
         Poll::Pending
     }
@@ -107,7 +70,7 @@ impl Future for Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         if self.registered {
-            self.state.waiters.borrow_mut().remove(&self.number);
+            self.state.waiters.remove(self.number);
         }
     }
 }
@@ -190,7 +153,7 @@ mod tests {
         signal.set();
         assert!(block_on(poll_once(&mut first)).is_some());
         assert!(block_on(poll_once(&mut second)).is_some());
-        assert!(signal.0.waiters.borrow().is_empty());
+        assert!(block_on(poll_once(signal.wait())).is_none());
     }
 
     #[test]

@@ -69,17 +69,16 @@ impl Doorbell {
         }
     }
 
-    /// On the core: uses the wakers left here; whether there were any.
-    pub(super) fn answer(&self) -> bool {
+    /// On the core: uses the wakers left here; whether there were any. `spare` is empty before and after.
+    pub(super) fn answer(&self, spare: &mut Vec<Waker>) -> bool {
         if !self.rung.load(Ordering::Acquire) {
             return false;
         }
-        let wakers = {
-            let mut state = self.lock();
-            self.rung.store(false, Ordering::Release);
-            std::mem::take(&mut state.wakers)
-        };
-        wakers.into_iter().for_each(Waker::wake);
+        let mut state = self.lock();
+        self.rung.store(false, Ordering::Release);
+        std::mem::swap(&mut state.wakers, spare);
+        drop(state);
+        spare.drain(..).for_each(Waker::wake);
         true
     }
 

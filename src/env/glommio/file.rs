@@ -1,11 +1,12 @@
-//! Files with O_DIRECT: reads, writes and syncs on the core's ring or its pool of threads, the rest on its helper thread.
+//! Files with O_DIRECT: reads, writes and syncs through glommio, the core's ring or its pool of threads, the rest on its helper thread.
 
 use super::{
-    super::{Buffer, OpenOptions, memory::Memory},
+    super::{Buffer, OpenOptions, TaskClass, memory::Memory},
     Handle,
+    dma::LazyDmaFile,
     network::Network,
     pool::Pool,
-    ring::{Request, Ring},
+    ring::{Completion, Request, Ring},
 };
 use std::{
     io,
@@ -26,12 +27,7 @@ pub(super) enum FileIo {
 }
 
 impl FileIo {
-    async fn perform(
-        &self,
-        file: &Arc<std::fs::File>,
-        request: Request,
-        memory: Option<Memory>,
-    ) -> (io::Result<usize>, Option<Memory>) {
+    async fn perform(&self, file: &Arc<std::fs::File>, request: Request, memory: Option<Memory>) -> Completion {
         match self {
             FileIo::Ring(ring) => ring.perform(file, request, memory).await,
             // Boxed, or every future that may read a file would grow by its size.
@@ -63,6 +59,8 @@ pub struct File {
     /// Writes are on the device when they return.
     sync_writes: bool,
     network: Rc<Network>,
+    /// `None` on a core without glommio.
+    dma: Option<Rc<LazyDmaFile>>,
 }
 
 impl File {
@@ -109,7 +107,7 @@ impl File {
 
     pub(in crate::env) async fn sync(&self) -> io::Result<()> {
         loop {
-            match self.network.files.perform(&self.file, Request::Sync, None).await.0 {
+            match self.perform_once(Request::Sync, None).await.0 {
                 Err(error) if may_repeat(&error) => {}
                 result => return result.map(drop),
             }
@@ -117,7 +115,7 @@ impl File {
     }
 
     async fn write_part(&self, offset: u64, mut memory: Memory, done: usize) -> io::Result<(usize, Memory)> {
-        if !self.sync_writes {
+        if !self.sync_writes || trial("log-dma") {
             return self.perform(Request::Write { offset, done }, memory).await;
         }
         loop {
@@ -130,10 +128,22 @@ impl File {
         }
     }
 
+    async fn perform_once(&self, request: Request, mut memory: Option<Memory>) -> Completion {
+        let class = self.network.runnable.class();
+        let is_on_trial = trial(if self.sync_writes { "log-dma" } else { "read-dma" });
+        if let Some(dma) = &self.dma
+            && (matches!(class, TaskClass::Flush | TaskClass::Compaction) || is_on_trial)
+            && let Some(completion) = Box::pin(dma.perform(&self.file, request, &mut memory)).await
+        {
+            return completion;
+        }
+        self.network.files.perform(&self.file, request, memory).await
+    }
+
     /// Repeats what was interrupted before it did anything.
     async fn perform(&self, request: Request, mut memory: Memory) -> io::Result<(usize, Memory)> {
         loop {
-            let (result, given_back) = self.network.files.perform(&self.file, request, Some(memory)).await;
+            let (result, given_back) = self.perform_once(request, Some(memory)).await;
             let Some(given_back) = given_back else { return Err(io::Error::other("a buffer was not given back")) };
             memory = given_back;
             match result {
@@ -157,6 +167,13 @@ impl File {
         let Ok(file) = Arc::try_unwrap(self.file) else { return Ok(()) };
         self.network.helper.run(move || close(file)).await
     }
+}
+
+/// Whether `IO_TRIAL` names a variant, for paired measurements with one binary.
+pub(super) fn trial(variant: &str) -> bool {
+    static CHOSEN: std::sync::LazyLock<String> =
+        std::sync::LazyLock::new(|| std::env::var("IO_TRIAL").unwrap_or_default());
+    !CHOSEN.is_empty() && CHOSEN.contains(variant)
 }
 
 /// The kernel did nothing and asks to be asked again; not to be confused with a failed write.
@@ -185,7 +202,8 @@ impl Handle {
             .custom_flags(libc::O_DIRECT | if options.sync_writes { libc::O_DSYNC } else { 0 });
         let (network, path) = (self.0.network.clone(), path.to_owned());
         let file = network.helper.run(move || open.open(path)).await?;
-        Ok(File { file: Arc::new(file), sync_writes: options.sync_writes, network })
+        let dma = network.dma.as_ref().map(|dma| LazyDmaFile::new(dma, options));
+        Ok(File { file: Arc::new(file), sync_writes: options.sync_writes, network, dma })
     }
 }
 

@@ -4,31 +4,28 @@
 //! Invariants: calls are made one after the other, in the order in which they were handed over, also if nobody waits any more. A
 //! call owns all that it uses.
 
-use crate::{base::limits::HELPER_CALLS_MAX, env::queue};
-use std::{io, sync::mpsc, thread};
+use crate::{base::limits::HELPER_CALLS_MAX, env::wait};
+use std::{io, thread};
 
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The thread's desk; it ends when this is dropped.
-pub(super) struct Helper(mpsc::SyncSender<Job>);
+pub(super) struct Helper(flume::Sender<Job>);
 
 impl Helper {
     /// Before the core's thread is bound to a CPU, which this one would be, too.
     pub(super) fn start(name: &str) -> io::Result<Helper> {
-        let (sender, jobs) = mpsc::sync_channel::<Job>(HELPER_CALLS_MAX);
+        // Unlike the standard library's channel, flume releases its lock before it unparks a thread.
+        let (sender, jobs) = flume::bounded::<Job>(HELPER_CALLS_MAX);
         thread::Builder::new().name(name.into()).spawn(move || jobs.into_iter().for_each(|job| job()))?;
         Ok(Helper(sender))
     }
 
     /// Hands a call over at once; the future gives what it returns.
     pub(super) fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> {
-        let (answer, mut answers) = queue::bounded(1);
+        let (promise, answer) = wait::oneshot();
         // If the thread is gone, the job is dropped and no answer comes.
-        let _ = self.0.send(Box::new(move || drop(answer.try_send(call()))));
-        async move {
-            let mut outcome = Vec::new();
-            answers.recv_many(&mut outcome).await;
-            outcome.pop().unwrap_or_else(|| super::fatal("a helper thread has ended amid a system call"))
-        }
+        let _ = self.0.send(Box::new(move || promise.fulfil(call())));
+        async move { answer.await.unwrap_or_else(|| super::fatal("a helper thread has ended amid a system call")) }
     }
 }

@@ -4,17 +4,19 @@
 //! | --- | --- | --- |
 //! | Tasks (`scheduler.rs`) | glommio in `distdb start`, else `executor.rs` | `executor.rs` |
 //! | File operations (`file.rs`) | `ring.rs` | `pool.rs` |
+//! | Those of flushes and compactions | glommio (`dma.rs`) in `distdb start`, else `ring.rs` | `pool.rs` |
 //! | Short writes to sockets (`outbox.rs`) | One system call for all | One for each socket |
 //!
 //! The rest is common: the [`Handle`] behind `Env::Glommio`, [`start_shard`], which starts a pinned thread with one, sockets in an
 //! epoll set (`network.rs`), timers, QUIC (`quic.rs`), synchronous log writes (`through.rs`) and slow system calls (`helper.rs`).
-//! glommio only runs tasks by their classes and shares. Its other parts cost a round of its executor for each operation, and its
-//! faults are worked around where they are met (`runnable.rs`, `kick.rs`). Start at `pump.rs`.
+//! glommio's sockets and timers would cost a round of its executor for each operation. Its faults are worked around where they
+//! are met (`dma.rs`, `kick.rs`). Start at `pump.rs`.
 //!
 //! Invariant: a handle is used only on the thread that made it; it is `Rc` inside, so the compiler sees to that.
 
 mod clock;
 mod datagrams;
+mod dma;
 mod doorbell;
 mod executor;
 mod file;
@@ -34,6 +36,7 @@ mod start;
 mod through;
 mod timers;
 
+pub(super) use dma::lock_ring_creation;
 pub use file::File;
 pub use local::{LocalListener, LocalPart, parts, path_is_free};
 pub(super) use runnable::CancelOnDrop;
@@ -46,6 +49,7 @@ use futures_lite::{FutureExt, future::BoxedLocal};
 use network::Network;
 use std::{
     io,
+    os::fd::RawFd,
     panic::AssertUnwindSafe,
     path::Path,
     rc::Rc,
@@ -63,8 +67,8 @@ struct Core {
 
 impl Handle {
     /// Must be called inside the chosen executor, once. Fails when there are no descriptors or threads left.
-    fn new(choice: Choice) -> io::Result<Handle> {
-        Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice)? })))
+    fn new(choice: Choice, glommio_rings: &[RawFd]) -> io::Result<Handle> {
+        Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice, glommio_rings)? })))
     }
 
     pub(super) fn backend(&self) -> IoBackend {
@@ -103,19 +107,16 @@ impl Handle {
 
     /// A panic in any task, even a detached one, would unwind the whole executor, so it is caught here.
     pub(super) fn spawn<T: 'static>(&self, class: TaskClass, future: BoxedLocal<T>) -> Task<T> {
-        let runnable = &self.0.network.runnable;
-        let counted = runnable.count(class, future);
-        let ((sender, output), cancel) = (oneshot(), counted.cancel_on_drop());
-        runnable.scheduler.spawn(class, async move {
-            match AssertUnwindSafe(counted).catch_unwind().await {
-                Ok(Some(value)) => sender.send(value),
-                Ok(None) => {}
+        let (sender, output) = oneshot();
+        let task = Box::pin(async move {
+            match AssertUnwindSafe(future).catch_unwind().await {
+                Ok(value) => sender.send(value),
                 Err(panic) => {
                     tracing::error!(task = class.name(), "a task panicked: {}", super::task::panic_text(&*panic));
                 }
             }
         });
-        Task::from_glommio(output, cancel)
+        Task::from_glommio(output, self.0.network.runnable.spawn(class, task))
     }
 
     pub(super) fn set_shares(&self, class: TaskClass, shares: usize) {

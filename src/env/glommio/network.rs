@@ -6,7 +6,7 @@
 //! So sockets are non-blocking ones in an edge-triggered epoll set, file operations have a ring of their own
 //! ([`super::ring`]), and messages come by a [`Doorbell`]. The pump runs among the tasks of its core: it looks what is ready,
 //! wakes those tasks, lets them run, and looks again, all within one round of the executor. When nothing comes it
-//! sleeps, waiting for the set (which holds the ring too), and with it the core.
+//! sleeps, waiting for the set (which holds that ring and glommio's too), and with it the core.
 //!
 //! Invariants: an edge is never lost: readiness stays set until a call on the socket says otherwise, and a task waits only
 //! after such a call; the pump never sleeps on an unanswered doorbell.
@@ -15,6 +15,7 @@
 use super::{
     clock::Clock,
     datagrams::Port,
+    dma::{self, Dma},
     doorbell::Doorbell,
     file::FileIo,
     helper::Helper,
@@ -33,10 +34,11 @@ use std::{
     cell::{Cell, OnceCell, RefCell},
     io,
     net::UdpSocket,
+    os::fd::RawFd,
     rc::{Rc, Weak},
     sync::Arc,
     task::Waker,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// Events taken by one look.
@@ -45,6 +47,8 @@ const EVENTS_PER_LOOK: usize = 256;
 const RING: Token = Token(usize::MAX);
 /// The doorbell's.
 const DOORBELL: Token = Token(usize::MAX - 1);
+/// That of glommio's rings.
+const GLOMMIO: Token = Token(usize::MAX - 2);
 
 /// One socket's state.
 #[derive(Default)]
@@ -63,8 +67,7 @@ pub(super) struct Readiness {
 impl Readiness {
     /// Whether something waits to be sent.
     pub(super) fn has_outgoing(&self) -> bool {
-        let port = self.port.get().and_then(Weak::upgrade);
-        !self.outgoing.is_empty() || port.is_some_and(|port| !port.is_empty())
+        !self.outgoing.is_empty() || self.port.get().and_then(Weak::upgrade).is_some_and(|port| !port.is_empty())
     }
 
     fn mark(&self, event: &mio::event::Event) {
@@ -93,9 +96,13 @@ pub(super) struct Network {
     entries: RefCell<Entries>,
     pub(super) doorbell: Arc<Doorbell>,
     pub(super) files: FileIo,
+    /// `None` on a core without glommio.
+    pub(super) dma: Option<Rc<Dma>>,
     pub(super) outbox: Outbox,
     /// Who waits for the end of the turn, by stages.
     pub(super) late: [RefCell<Vec<Waker>>; Stage::COUNT],
+    /// How many there are in all stages.
+    pub(super) late_count: Cell<usize>,
     /// Those that are over.
     pub(super) turns: Cell<u64>,
     /// Nobody sends any more what is kept.
@@ -107,10 +114,8 @@ pub(super) struct Network {
     pub(super) timers: Rc<Timers>,
     pub(super) alone: RefCell<Alone>,
     pub(super) runnable: Rc<Runnable>,
-    /// Goes up when there was something to do: for a task, or because of a socket or a file operation.
-    pub(super) work: Cell<u64>,
-    /// When the thread was last given a write.
-    pub(super) handed_over: Cell<Instant>,
+    /// The wakers taken from the doorbell; kept for its memory.
+    rung: RefCell<Vec<Waker>>,
 }
 
 #[derive(Default)]
@@ -137,27 +142,34 @@ impl Drop for Registration {
 }
 
 impl Network {
-    pub(super) fn new(choice: Choice) -> io::Result<Rc<Network>> {
+    pub(super) fn new(choice: Choice, glommio_rings: &[RawFd]) -> io::Result<Rc<Network>> {
         let poll = Poll::new()?;
         let registry = Rc::new(poll.registry().try_clone()?);
         let (files, outbox) = if choice.backend == IoBackend::Portable {
             (FileIo::Pool(Pool::start()?), Outbox::default())
         } else {
+            let _creating = dma::lock_ring_creation();
             let ring = Ring::new()?;
             registry.register(&mut SourceFd(&ring.descriptor()), RING, Interest::READABLE)?;
             (FileIo::Ring(Box::new(ring)), Outbox::with_ring()?)
         };
         let doorbell = Doorbell::install(mio::Waker::new(&registry, DOORBELL)?);
+        for ring in glommio_rings {
+            registry.register(&mut SourceFd(ring), GLOMMIO, Interest::READABLE)?;
+        }
+        let runnable = Runnable::new(Scheduler::new(choice.uses_glommio), &doorbell);
         Ok(Rc::new(Network {
             poll: RefCell::new(poll),
             registry,
             events: RefCell::new(Events::with_capacity(EVENTS_PER_LOOK)),
             entries: RefCell::default(),
-            runnable: Runnable::new(Scheduler::new(choice.uses_glommio), &doorbell),
+            dma: choice.uses_glommio.then(|| Dma::new(&runnable, glommio_rings.len())),
+            runnable,
             doorbell,
             files,
             outbox,
             late: Default::default(),
+            late_count: Cell::new(0),
             turns: Cell::new(0),
             ended: Cell::new(false),
             writer: Helper::start("log-writer")?,
@@ -165,8 +177,7 @@ impl Network {
             clock: Clock::new(),
             timers: Rc::default(),
             alone: RefCell::default(),
-            work: Cell::new(0),
-            handed_over: Cell::new(Instant::now()),
+            rung: RefCell::default(),
         }))
     }
 
@@ -252,7 +263,7 @@ impl Network {
 
     /// Wakes those who wait for what was found; whether there was anything.
     pub(super) fn wake_ready(&self) -> bool {
-        let rung = self.doorbell.answer();
+        let rung = self.doorbell.answer(&mut self.rung.borrow_mut());
         let collected = self.files.collect();
         let entries = self.entries.borrow();
         let mut ready = false;
@@ -263,14 +274,11 @@ impl Network {
                 // It may have been full.
                 self.outbox.list(readiness);
                 ready = true;
+            } else if let (GLOMMIO, Some(dma)) = (event.token(), &self.dma) {
+                dma.request_round();
             }
         }
         self.events.borrow_mut().clear();
-        self.count_work(collected || ready);
         rung || collected || ready
-    }
-
-    pub(super) fn count_work(&self, was_there: bool) {
-        self.work.set(self.work.get() + u64::from(was_there));
     }
 }

@@ -7,10 +7,10 @@
 //! Invariants: an operation owns its memory and its file, and runs to its end even if its future is dropped; at most
 //! [`FILE_OPERATIONS_MAX`] are queued; dropping the pool waits for all of them.
 
-use super::ring::Request;
+use super::ring::{Completion, Request};
 use crate::{
     base::limits::{FILE_OPERATIONS_MAX, FILE_THREADS_MAX},
-    env::{memory::Memory, queue},
+    env::{memory::Memory, wait},
 };
 use std::{
     fs::File,
@@ -23,14 +23,11 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-/// The count or the error, and the memory.
-type Completion = (io::Result<usize>, Option<Memory>);
-
 struct Operation {
     file: Arc<File>,
     request: Request,
     memory: Option<Memory>,
-    completion: queue::Sender<Completion>,
+    completion: wait::Promise<Completion>,
 }
 
 /// One core's threads for file operations.
@@ -64,11 +61,10 @@ impl Pool {
 
     /// Does `request`. Reads and writes need memory.
     pub(super) async fn perform(&self, file: &Arc<File>, request: Request, memory: Option<Memory>) -> Completion {
-        let ((completion, mut completed), mut outcome) = (queue::bounded(1), Vec::new());
-        if self.operations.send_async(Operation { file: file.clone(), request, memory, completion }).await.is_ok() {
-            completed.recv_many(&mut outcome).await;
-        }
-        outcome.pop().unwrap_or_else(|| super::fatal("a thread for file I/O has ended amid a system call"))
+        let (completion, completed) = wait::oneshot();
+        // If the threads are gone, the operation is dropped and no answer comes.
+        drop(self.operations.send_async(Operation { file: file.clone(), request, memory, completion }).await);
+        completed.await.unwrap_or_else(|| super::fatal("a thread for file I/O has ended amid a system call"))
     }
 }
 
@@ -100,8 +96,7 @@ impl Workers {
             // Before the core hears of it: it may close the file at once, which takes the last reference.
             drop(file);
             self.idle.fetch_add(1, Ordering::Relaxed);
-            // The future may have been dropped.
-            let _ = completion.try_send((result, memory));
+            completion.fulfil((result, memory));
         }
     }
 }

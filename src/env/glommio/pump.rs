@@ -12,7 +12,7 @@
 //! Invariants: the core never sleeps while a task could run ([`super::runnable`]), or something is not sent or not handed in. A
 //! turn waits for no long statement, and for short ones only until it is [`LONG`]. Start at [`Network::run`].
 
-use super::network::Network;
+use super::{dma::Dma, network::Network};
 use crate::env::Stage;
 use std::{
     future::poll_fn,
@@ -27,29 +27,34 @@ const LOOKS_PER_TURN_MAX: u32 = 4;
 const LONG: Duration = Duration::from_micros(200);
 /// The same for one that ends with datagrams or a write: these cost as much for one statement as for many.
 const LONG_WITH_STAGES: Duration = Duration::from_millis(1);
-/// Tasks that had nothing to do are through sooner.
-const EMPTY_TURN: Duration = Duration::from_micros(5);
 
 impl Network {
     /// The pump; runs until the core's last task is gone.
     pub(super) async fn run(&self) {
-        while !self.runnable.has_ended() {
-            if self.runnable.any() || self.has_output() {
+        while !self.runnable.has_ended() || self.due_dma().is_some() {
+            if self.runnable.any() || self.has_output() || self.due_dma().is_some() {
                 self.look();
             } else {
                 self.sleep();
-                // The scheduler takes the sleep for work of this class: those woken before it has counted that would come first for long.
-                self.runnable.scheduler.yield_now().await;
                 self.wake_ready();
+            }
+            if let Some(dma) = self.due_dma() {
+                dma.round().await;
             }
             let began = self.clock.read();
             self.timers.fire(began);
             if self.runnable.any_urgent() || self.has_output() {
                 self.turn(began).await;
             } else if self.runnable.any() {
-                self.give_way().await;
+                self.runnable.give_way().await;
             }
         }
+    }
+
+    /// glommio's reactor, if it has something to submit or to collect.
+    #[inline]
+    fn due_dma(&self) -> Option<&Dma> {
+        self.dma.as_deref().filter(|dma| dma.wants_round())
     }
 
     /// Whether anything waits for the end of a turn.
@@ -58,48 +63,64 @@ impl Network {
     }
 
     fn has_stages(&self) -> bool {
-        self.late.iter().any(|late| !late.borrow().is_empty())
+        self.late_count.get() > 0
+    }
+
+    /// Wakes the tasks that wait for a stage; whether there were any.
+    #[inline]
+    fn wake_stage(&self, stage: Stage) -> bool {
+        let mut late = self.late[stage as usize].borrow_mut();
+        if late.is_empty() {
+            return false;
+        }
+        self.late_count.update(|count| count - late.len());
+        late.drain(..).for_each(Waker::wake);
+        true
     }
 
     async fn turn(&self, began: Instant) {
-        let [stages @ .., next] = &self.late;
+        let next = &self.late[Stage::Next as usize];
         // Who puts work off to the next turn has found this one full.
         let has_room = |looks| looks < LOOKS_PER_TURN_MAX && next.borrow().is_empty();
         let mut looks = 0;
-        while self.run_urgent(began).await && has_room(looks) && self.has_output() && self.look() {
+        while self.run_urgent(began).await
+            && has_room(looks)
+            && self.has_output()
+            && !self.is_long(began)
+            && self.look()
+        {
             looks += 1;
         }
         self.files.submit();
-        for late in stages.iter().filter(|late| !late.borrow().is_empty()) {
-            late.borrow_mut().drain(..).for_each(Waker::wake);
-            self.run_urgent(Instant::now() + LONG_WITH_STAGES).await;
+        if self.has_stages() {
+            for stage in [Stage::Replicate, Stage::Send, Stage::Write] {
+                if self.wake_stage(stage) {
+                    self.run_urgent(Instant::now() + LONG_WITH_STAGES).await;
+                }
+            }
+            self.files.submit();
         }
-        self.files.submit();
+        if let Some(dma) = self.due_dma() {
+            dma.round().await;
+        }
         self.outbox.send();
         self.turns.update(|turns| turns + 1);
-        next.borrow_mut().drain(..).for_each(Waker::wake);
+        self.wake_stage(Stage::Next);
     }
 
     /// Lets tasks run until none is left that a client waits for; false if that takes long, counted from `since`.
     async fn run_urgent(&self, since: Instant) -> bool {
         while self.runnable.any_urgent() {
-            let now = self.give_way().await;
-            let long = if self.has_stages() { LONG_WITH_STAGES } else { LONG };
-            if now > since + long || self.runnable.is_long() {
+            self.runnable.give_way().await;
+            if self.runnable.any_urgent() && (self.runnable.is_long() || self.is_long(since)) {
                 return false;
             }
         }
         true
     }
 
-    /// Gives the time afterwards.
-    async fn give_way(&self) -> Instant {
-        let began = Instant::now();
-        self.runnable.give_way().await;
-        let now = Instant::now();
-        // What led to a write is no work beside it.
-        self.count_work(now > began.max(self.handed_over.get()) + EMPTY_TURN);
-        now
+    fn is_long(&self, since: Instant) -> bool {
+        Instant::now() > since + if self.has_stages() { LONG_WITH_STAGES } else { LONG }
     }
 
     /// Waits for a stage at the end of the turn, or until nobody says any more when it ends.
@@ -110,6 +131,7 @@ impl Network {
                 return Poll::Ready(());
             }
             self.late[stage as usize].borrow_mut().push(context.waker().clone());
+            self.late_count.update(|count| count + 1);
             Poll::Pending
         })
         .await;

@@ -37,6 +37,9 @@ pub(super) enum Request {
     Sync,
 }
 
+/// The count or the error, and the memory.
+pub(super) type Completion = (io::Result<usize>, Option<Memory>);
+
 enum State {
     UnderWay(Option<Waker>),
     /// Nobody waits any more.
@@ -83,12 +86,7 @@ impl Ring {
     }
 
     /// Does `request` and gives the count or the error, and the memory back. Reads and writes need memory.
-    pub(super) async fn perform(
-        &self,
-        file: &Arc<File>,
-        request: Request,
-        memory: Option<Memory>,
-    ) -> (io::Result<usize>, Option<Memory>) {
+    pub(super) async fn perform(&self, file: &Arc<File>, request: Request, memory: Option<Memory>) -> Completion {
         poll_fn(|context| self.poll_room(context)).await;
         let key = self.begin(file, request, memory);
         let guard = Waiting { ring: self, key };
@@ -170,6 +168,9 @@ impl Ring {
 
     /// Takes completions and wakes those who wait for them; whether there were any.
     pub(super) fn collect(&self) -> bool {
+        if self.operations.borrow().is_empty() && self.crowded.borrow().is_empty() {
+            return false;
+        }
         let mut collected = false;
         let mut ring = self.ring.borrow_mut();
         let mut operations = self.operations.borrow_mut();

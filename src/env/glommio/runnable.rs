@@ -1,23 +1,26 @@
-//! The tasks of a core, and which of them could run. The scheduler does not tell, and the pump ([`super::pump`]) must know: a turn
-//! is over when nothing is left that a client waits for, and the thread may wait in the kernel only when nothing is left at all.
+//! The tasks of a core, with a run queue for each class.
 //!
-//! So tasks are polled with a waker of ours, a [`Mark`], which counts them and then uses the scheduler's. On another thread it goes
-//! to the core's [`Doorbell`] instead. A task is cancelled by a flag and a wake, and so are all that are left when the core ends.
+//! The pump ([`super::pump`]) polls the tasks of statements and of the log itself, so a core that only serves clients never enters
+//! the [`Scheduler`]. Any other class that can run gets a worker: a task in the scheduler's queue of that class, which polls the
+//! class's tasks until none is ready. The scheduler divides the core between the pump and the workers by their shares.
 //!
-//! Invariants: a task counts once, from its start or a wake until it is polled or dropped. Counts and marks are used by the core's
-//! own thread alone; they are atomics because wakers must be `Sync`. The scheduler's waker is dropped with the task, on the core.
+//! A task's waker is a [`Mark`]. On another thread it goes to the core's [`Doorbell`]. A task is cancelled by a flag and a wake.
+//!
+//! Invariants: a task is queued once, from its start or a wake until it is polled. A class with a worker has a queued task, so the
+//! pump never sleeps beside a worker. Only the core's thread uses a mark's flags; they are atomics because wakers must be `Sync`.
 
 use super::{doorbell::Doorbell, scheduler::Scheduler};
 use crate::env::TaskClass;
+use futures_lite::future::{self, BoxedLocal};
 use slab::Slab;
 use std::{
     cell::{Cell, RefCell},
+    collections::VecDeque,
     future::poll_fn,
-    pin::Pin,
     rc::Rc,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, Wake, Waker},
     time::{Duration, Instant},
@@ -27,59 +30,92 @@ use std::{
 const SLICE: Duration = Duration::from_micros(100);
 /// The same for those that work for many statements at once.
 const REPLICATION_SLICE: Duration = Duration::from_micros(400);
-/// Tasks that run before the scheduler chooses a class anew. It would stay with one whose tasks keep waking each other.
-const STEPS_PER_CHOICE: u64 = 32;
+/// Tasks that run before a class is chosen anew. One whose tasks keep waking each other would otherwise keep the core.
+const STEPS_PER_CHOICE: usize = 32;
+
+/// A set of classes.
+type Classes = u8;
+
+const fn only(class: TaskClass) -> Classes {
+    1 << class as u8
+}
+
+/// The classes that never get a worker.
+const OF_PUMP: Classes = only(TaskClass::Query) | only(TaskClass::Log);
+/// The classes that clients wait for.
+const URGENT: Classes = OF_PUMP | only(TaskClass::Replication);
+
+thread_local! {
+    /// The keys of the tasks that can run. They are here because a waker cannot hold an `Rc`.
+    static QUEUES: RefCell<[VecDeque<usize>; TaskClass::ALL.len()]> =
+        const { RefCell::new([const { VecDeque::new() }; TaskClass::ALL.len()]) };
+    /// The classes whose queue is not empty.
+    static READY: Cell<Classes> = const { Cell::new(0) };
+}
+
+/// `None` while the thread's storage is being dropped.
+#[inline]
+fn with_queue<T>(class: TaskClass, access: impl FnOnce(&mut VecDeque<usize>) -> T) -> Option<T> {
+    let result = QUEUES.try_with(|queues| {
+        let queue = &mut queues.borrow_mut()[class.index()];
+        let result = access(queue);
+        READY.set(if queue.is_empty() { READY.get() & !only(class) } else { READY.get() | only(class) });
+        result
+    });
+    result.ok()
+}
+
+#[inline]
+fn is_ready(classes: Classes) -> bool {
+    READY.get() & classes != 0
+}
 
 /// The tasks of one core.
 pub(super) struct Runnable {
     pub(super) scheduler: Scheduler,
-    /// All that have not been dropped.
-    tasks: RefCell<Slab<Arc<Mark>>>,
+    doorbell: Arc<Doorbell>,
+    tasks: RefCell<Slab<Slot>>,
     /// All tasks are cancelled, also those that are spawned from now on.
     is_ending: Cell<bool>,
-    /// Those that clients wait for.
-    urgent: Arc<Count>,
-    /// Long work beside them.
-    patient: Arc<Count>,
-    /// Goes up whenever a task runs or is dropped.
+    /// The classes that have a worker.
+    workers: Cell<Classes>,
+    /// Workers end without polling a task.
+    is_paused: Cell<bool>,
+    /// Goes up whenever a task is polled.
     steps: Cell<u64>,
-    /// The step after which a class is chosen anew.
-    choice_at: Cell<u64>,
-    /// Who waits for the next step.
+    /// The pump, while it waits for a worker's next step.
     waiter: Cell<Option<Waker>>,
     /// Of the task that runs, and since when it is known to work.
     class: Cell<TaskClass>,
     slice_began: Cell<Option<Instant>>,
+    slice_is_over: Cell<bool>,
     /// A statement has used up a slice since the pump last gave way.
     is_long: Cell<bool>,
 }
 
-struct Count {
-    tasks: AtomicUsize,
-    doorbell: Arc<Doorbell>,
+struct Slot {
+    mark: Arc<Mark>,
+    /// With the mark as a waker. `None` while it is polled.
+    task: Option<(BoxedLocal<()>, Waker)>,
+    is_cancellable: bool,
 }
 
 /// A task's waker, and what it shares with the task.
 struct Mark {
-    count: Arc<Count>,
-    /// It is neither counted nor over.
+    doorbell: Arc<Doorbell>,
+    key: usize,
+    class: TaskClass,
+    /// The task is neither queued nor over.
     waits: AtomicBool,
     is_cancelled: AtomicBool,
-    /// The scheduler's, from the first poll until the task is dropped.
-    waker: Mutex<Option<Waker>>,
 }
 
 impl Mark {
-    fn waker(&self) -> MutexGuard<'_, Option<Waker>> {
-        self.waker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// On the core: counts and queues the task, if it waits.
+    /// On the core: queues the task, if it waits.
     fn end_waiting(&self) {
         if self.waits.load(Relaxed) {
             self.waits.store(false, Relaxed);
-            self.count.tasks.fetch_add(1, Relaxed);
-            self.waker().iter().for_each(Waker::wake_by_ref);
+            with_queue(self.class, |queue| queue.push_back(self.key));
         }
     }
 
@@ -95,8 +131,7 @@ impl Wake for Mark {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let doorbell = &self.count.doorbell;
-        if doorbell.is_of_this_thread() { self.end_waiting() } else { doorbell.wake(self.clone().into()) }
+        if self.doorbell.is_of_this_thread() { self.end_waiting() } else { self.doorbell.wake(self.clone().into()) }
     }
 }
 
@@ -120,43 +155,50 @@ impl Drop for CancelOnDrop {
 
 impl Runnable {
     pub(super) fn new(scheduler: Scheduler, doorbell: &Arc<Doorbell>) -> Rc<Runnable> {
-        let count = || Arc::new(Count { tasks: AtomicUsize::new(0), doorbell: doorbell.clone() });
         Rc::new(Runnable {
             scheduler,
+            doorbell: doorbell.clone(),
             tasks: RefCell::default(),
             is_ending: Cell::new(false),
-            urgent: count(),
-            patient: count(),
+            workers: Cell::new(0),
+            is_paused: Cell::new(false),
             steps: Cell::new(0),
-            choice_at: Cell::new(0),
             waiter: Cell::new(None),
             class: Cell::new(TaskClass::Query),
             slice_began: Cell::new(None),
+            slice_is_over: Cell::new(false),
             is_long: Cell::new(false),
         })
     }
 
-    /// Counts a future, which must be all that a task does from now on. The result is `None` if it is cancelled.
-    pub(super) fn count<F>(self: &Rc<Runnable>, class: TaskClass, future: F) -> Counted<F> {
-        let count = match class {
-            TaskClass::Query | TaskClass::Log | TaskClass::Replication => &self.urgent,
-            TaskClass::Load | TaskClass::Flush | TaskClass::Compaction | TaskClass::Background => &self.patient,
-        };
-        count.tasks.fetch_add(1, Relaxed);
+    /// Queues a task, which must catch its own panics.
+    pub(super) fn spawn(&self, class: TaskClass, future: BoxedLocal<()>) -> CancelOnDrop {
+        CancelOnDrop(Some(self.insert(class, future, true)))
+    }
+
+    /// The same in the class of the running task, for a task that the core waits for when it ends.
+    pub(super) fn spawn_uncancellable(&self, future: BoxedLocal<()>) {
+        self.insert(self.class.get(), future, false);
+    }
+
+    fn insert(&self, class: TaskClass, future: BoxedLocal<()>, is_cancellable: bool) -> Arc<Mark> {
+        let mut tasks = self.tasks.borrow_mut();
         let mark = Arc::new(Mark {
-            count: count.clone(),
-            waits: AtomicBool::new(false),
-            is_cancelled: AtomicBool::new(self.is_ending.get()),
-            waker: Mutex::new(None),
+            doorbell: self.doorbell.clone(),
+            key: tasks.vacant_key(),
+            class,
+            waits: AtomicBool::new(true),
+            is_cancelled: AtomicBool::new(is_cancellable && self.is_ending.get()),
         });
-        let key = self.tasks.borrow_mut().insert(mark.clone());
-        Counted { future, class, runnable: self.clone(), mark, key, waker: None }
+        tasks.insert(Slot { mark: mark.clone(), task: Some((future, mark.clone().into())), is_cancellable });
+        mark.end_waiting();
+        mark
     }
 
     /// Cancels all tasks. Those that wait for each other would otherwise keep their files, sockets and memory after the core's end.
     pub(super) fn cancel_all(&self) {
         self.is_ending.set(true);
-        self.tasks.borrow().iter().for_each(|(_, mark)| mark.cancel());
+        self.tasks.borrow().iter().filter(|(_, slot)| slot.is_cancellable).for_each(|(_, slot)| slot.mark.cancel());
     }
 
     /// Whether the last task has been dropped after [`Runnable::cancel_all`].
@@ -165,13 +207,25 @@ impl Runnable {
     }
 
     /// Whether a task could run that a client may wait for.
+    #[inline]
     pub(super) fn any_urgent(&self) -> bool {
-        self.urgent.tasks.load(Relaxed) > 0
+        is_ready(URGENT)
     }
 
     /// Whether any task could run.
+    #[inline]
     pub(super) fn any(&self) -> bool {
-        self.any_urgent() || self.patient.tasks.load(Relaxed) > 0
+        is_ready(Classes::MAX)
+    }
+
+    /// The class of the task that runs.
+    pub(super) fn class(&self) -> TaskClass {
+        self.class.get()
+    }
+
+    /// How often a task has been polled.
+    pub(super) fn steps(&self) -> u64 {
+        self.steps.get()
     }
 
     /// For a task: lets others run if it has worked for a slice.
@@ -180,7 +234,8 @@ impl Runnable {
         let Some(began) = self.slice_began.get() else { return self.slice_began.set(Some(now)) };
         if now >= began + if self.class.get() == TaskClass::Replication { REPLICATION_SLICE } else { SLICE } {
             self.is_long.update(|is_long| is_long || self.class.get() == TaskClass::Query);
-            self.scheduler.yield_now().await;
+            self.slice_is_over.set(true);
+            future::yield_now().await;
             self.slice_began.set(Some(Instant::now()));
         }
     }
@@ -190,15 +245,37 @@ impl Runnable {
         self.is_long.get()
     }
 
-    /// For the pump: lets others run, at least one if any can.
-    pub(super) async fn give_way(&self) {
+    /// For the pump: runs each statement that is ready now once, and other classes by their shares. At least one task runs if any can.
+    pub(super) async fn give_way(self: &Rc<Runnable>) {
         self.is_long.set(false);
         let before = self.steps.get();
+        let mut left = with_queue(TaskClass::Query, |queue| queue.len()).unwrap_or(0);
+        loop {
+            left -= self.run(TaskClass::Query, left.min(STEPS_PER_CHOICE));
+            self.run(TaskClass::Log, STEPS_PER_CHOICE);
+            if READY.get() == only(TaskClass::Replication) && self.workers.get() == 0 {
+                self.run(TaskClass::Replication, STEPS_PER_CHOICE);
+            } else if is_ready(!OF_PUMP) {
+                self.yield_to_workers(before).await;
+            }
+            if left == 0 {
+                return;
+            }
+        }
+    }
+
+    async fn yield_to_workers(self: &Rc<Runnable>, steps_before: u64) {
+        if self.workers.get() == 0 {
+            // The scheduler charges the pump for all the time since its last yield, sleep included. A worker that is started
+            // before that would have as much credit.
+            self.scheduler.yield_now().await;
+        }
+        self.start_workers();
         // Yielding keeps the account of what the pump's class has had of the core, which the scheduler forgets of one that waits.
         self.scheduler.yield_now().await;
         // But it lets no class run that has had more than its share.
         poll_fn(|context| {
-            if self.steps.get() != before || !self.any() {
+            if self.steps.get() != steps_before {
                 return Poll::Ready(());
             }
             self.waiter.set(Some(context.waker().clone()));
@@ -206,64 +283,70 @@ impl Runnable {
         })
         .await;
     }
-}
 
-/// See [`Runnable::count`].
-pub(super) struct Counted<F> {
-    future: F,
-    class: TaskClass,
-    runnable: Rc<Runnable>,
-    mark: Arc<Mark>,
-    /// Its place in [`Runnable::tasks`].
-    key: usize,
-    /// The mark as a waker, from the first poll on.
-    waker: Option<Waker>,
-}
-
-impl<F> Counted<F> {
-    pub(super) fn cancel_on_drop(&self) -> CancelOnDrop {
-        CancelOnDrop(Some(self.mark.clone()))
+    /// For the pump: waits for `future` while the scheduler has nothing else to run.
+    pub(super) async fn paused(&self, future: impl Future<Output = ()>) {
+        self.is_paused.set(true);
+        future.await;
+        self.is_paused.set(false);
     }
 
-    /// It counts no more; with `waits`, until it is woken.
-    fn step(&self, waits: bool) {
-        if !self.mark.waits.swap(waits, Relaxed) {
-            self.mark.count.tasks.fetch_sub(1, Relaxed);
-        }
-        self.runnable.steps.update(|steps| steps + 1);
-        if let Some(waiter) = self.runnable.waiter.take() {
-            waiter.wake();
+    fn start_workers(self: &Rc<Runnable>) {
+        let missing = READY.get() & !OF_PUMP & !self.workers.get();
+        self.workers.update(|workers| workers | missing);
+        for class in TaskClass::ALL.into_iter().filter(|class| missing & only(*class) != 0) {
+            self.scheduler.spawn(class, self.clone().work(class));
         }
     }
-}
 
-impl<F: Future + Unpin> Future for Counted<F> {
-    type Output = Option<F::Output>;
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<F::Output>> {
-        self.step(true);
-        let Counted { future, class, runnable, mark, waker, .. } = self.get_mut();
-        if mark.is_cancelled.load(Relaxed) {
-            return Poll::Ready(None);
+    async fn work(self: Rc<Runnable>, class: TaskClass) {
+        while !self.is_paused.get() {
+            self.run(class, STEPS_PER_CHOICE);
+            if let Some(pump) = self.waiter.take() {
+                pump.wake();
+            }
+            if !is_ready(only(class)) {
+                break;
+            }
+            self.scheduler.yield_now().await;
         }
-        runnable.class.set(*class);
-        runnable.slice_began.set(None);
-        if runnable.steps.get() >= runnable.choice_at.get() {
-            runnable.choice_at.set(runnable.steps.get() + STEPS_PER_CHOICE);
-            runnable.scheduler.end_turn();
-        }
-        let waker = waker.get_or_insert_with(|| {
-            *mark.waker() = Some(context.waker().clone());
-            mark.clone().into()
-        });
-        Pin::new(future).poll(&mut Context::from_waker(waker)).map(Some)
+        self.workers.update(|workers| workers & !only(class));
     }
-}
 
-impl<F> Drop for Counted<F> {
-    fn drop(&mut self) {
-        self.step(false);
-        *self.mark.waker() = None;
-        self.runnable.tasks.borrow_mut().remove(self.key);
+    /// Polls up to `limit` tasks of a class, until one has used up a slice. Returns how many.
+    #[inline]
+    fn run(&self, class: TaskClass, limit: usize) -> usize {
+        let mut count = 0;
+        while count < limit && is_ready(only(class)) {
+            self.step(class);
+            count += 1;
+            if self.slice_is_over.take() {
+                break;
+            }
+        }
+        count
+    }
+
+    /// Nothing is borrowed while a task is polled or dropped, for both may wake and spawn.
+    fn step(&self, class: TaskClass) {
+        let Some(key) = with_queue(class, VecDeque::pop_front).flatten() else { return };
+        let (task, is_cancelled) = {
+            let slot = &mut self.tasks.borrow_mut()[key];
+            slot.mark.waits.store(true, Relaxed);
+            (slot.task.take(), slot.mark.is_cancelled.load(Relaxed))
+        };
+        let Some((mut future, waker)) = task else { return };
+        self.steps.update(|steps| steps + 1);
+        self.class.set(class);
+        self.slice_began.set(None);
+        if !is_cancelled && future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+            self.tasks.borrow_mut()[key].task = Some((future, waker));
+            return;
+        }
+        let mark = self.tasks.borrow_mut().remove(key).mark;
+        if !mark.waits.swap(false, Relaxed) {
+            // It was woken during its last poll.
+            with_queue(class, |queue| queue.retain(|queued| *queued != key));
+        }
     }
 }

@@ -1,7 +1,7 @@
-//! What polls a core's tasks: glommio, or our own executor ([`super::executor`]).
+//! What divides a core between the classes of tasks: glommio, or our own executor ([`super::executor`]).
 //!
-//! Either one only runs tasks to completion. Results and cancellation are in [`super::runnable`], which is common to both. (glommio
-//! 0.9 never frees a task that it has cancelled while it waited.)
+//! Either one runs the pump and the workers of [`super::runnable`] to completion. (glommio 0.9 never frees a task that it has
+//! cancelled while it waited.)
 
 use super::executor;
 use crate::env::TaskClass;
@@ -67,7 +67,7 @@ impl Scheduler {
     }
 
     /// Has a class chosen anew when the task that runs returns.
-    pub(super) fn end_turn(&self) {
+    fn end_turn(&self) {
         match self {
             Scheduler::Glommio(_) => {
                 // Its first poll marks the class, which is all that is wanted.

@@ -7,18 +7,18 @@ use super::{
         shutdown,
         signal::oneshot,
     },
-    Handle, executor, fatal, kick,
+    Handle, dma, executor, fatal, kick,
 };
+use futures_lite::FutureExt;
 use glommio::{LocalExecutorBuilder, Placement};
-use std::{future::Future, io, pin::pin, thread, time::Duration};
+use std::{future::Future, io, os::fd::RawFd, panic::AssertUnwindSafe, thread, time::Duration};
 
-/// How often glommio does a round of its executor, which costs as much as a few requests. Nothing waits for one: timers and wakes
-/// from other threads are seen by the pump.
+/// How often glommio does a round of its executor unasked. Nothing waits for that: the pump asks for one when it needs it.
 const PREEMPT_TIMER: Duration = Duration::from_millis(250);
 /// Address space of a core's stack; only the pages it touches take memory. The deepest plans that the limits allow are cloned and
 /// dropped on it, by derived code that cannot grow the stack.
 const STACK_BYTES: usize = 64 << 20;
-/// Memory registered with each of glommio's three rings, which do no file operations here. It counts against the
+/// Memory registered with each of glommio's three rings; larger buffers come from the allocator. It counts against the
 /// locked-memory limit.
 const RING_MEMORY_BYTES: usize = 64 << 10;
 
@@ -46,33 +46,38 @@ where
     let choice = backend::current();
     let start = move || {
         let _selection = backend::inherit(choice);
-        let main = run(choice, cpu, body);
-        let output = if choice.uses_glommio { run_on_glommio(main)? } else { executor::run(main).flatten() };
+        let main = move |rings| run(choice, rings, cpu, body);
+        let output =
+            if choice.uses_glommio { run_on_glommio(main)? } else { executor::run(main(Vec::new())).flatten() };
         output.ok_or_else(|| io::Error::other("the core's main task did not complete"))
     };
     Ok(ShardThread(thread::Builder::new().name(name.into()).stack_size(STACK_BYTES).spawn(start)?))
 }
 
-fn run_on_glommio<T>(main: impl Future<Output = T>) -> io::Result<T> {
+/// `main` gets the descriptors of glommio's rings.
+fn run_on_glommio<F: Future>(main: impl FnOnce(Vec<RawFd>) -> F) -> io::Result<F::Output> {
     // Before the runtime runs anything: its first sleep may come before its first task.
     let watched = kick::expect().inspect_err(|error| {
         tracing::warn!("the shard may pause at times: cannot start the kicker thread: {error}");
     });
-    let runtime = LocalExecutorBuilder::new(Placement::Unbound)
-        .preempt_timer(PREEMPT_TIMER)
-        .io_memory(RING_MEMORY_BYTES)
-        .make()
-        .map_err(io::Error::from)?;
-    Ok(runtime.run(async {
+    let builder =
+        LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(PREEMPT_TIMER).io_memory(RING_MEMORY_BYTES);
+    let (runtime, rings) = dma::rings_made_by(|| builder.make().map_err(io::Error::from));
+    Ok(runtime?.run(async {
         watched.iter().for_each(kick::watch);
-        main.await
+        main(rings).await
     }))
 }
 
 /// What a core does, from its first task on.
-async fn run<F: Future>(choice: Choice, cpu: Option<usize>, body: impl FnOnce(Env) -> F) -> Option<F::Output> {
+async fn run<F: Future + 'static>(
+    choice: Choice,
+    rings: Vec<RawFd>,
+    cpu: Option<usize>,
+    body: impl FnOnce(Env) -> F + 'static,
+) -> Option<F::Output> {
     // Before this thread is bound to a CPU, which those it starts would be, too.
-    let handle = Handle::new(choice).unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
+    let handle = Handle::new(choice, &rings).unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
     // glommio reads the CPUs from sysfs and so ignores cgroups; the list in `cpu.rs` does not.
     if let Some(cpu) = cpu
         && let Err(error) = super::super::cpu::pin(cpu)
@@ -81,17 +86,22 @@ async fn run<F: Future>(choice: Choice, cpu: Option<usize>, body: impl FnOnce(En
     }
     let network = handle.0.network.clone();
     let (pump, (ended, pump_end)) = (network.clone(), oneshot());
-    // Not counted: it is not among the tasks that it waits for.
+    let (runnable, (sender, output)) = (network.runnable.clone(), oneshot());
+    let main = async move {
+        let body = AssertUnwindSafe(async move { Box::pin(body(Env::Glommio(handle))).await });
+        // A panic has been reported by its hook.
+        sender.send(body.catch_unwind().await.ok());
+        runnable.cancel_all();
+    };
+    network.runnable.spawn(TaskClass::Query, Box::pin(main)).detach();
     network.runnable.scheduler.spawn(TaskClass::Query, async move {
         pump.run().await;
         ended.send(());
     });
-    let output = network.runnable.count(TaskClass::Query, pin!(body(Env::Glommio(handle)))).await;
-    network.runnable.cancel_all();
     pump_end.await;
     network.end();
     shutdown::forget_thread();
-    output
+    output.await.flatten()
 }
 
 /// Runs a future on a core of its own and waits for it: for tools and tests. A panic inside goes on in the caller.
@@ -102,8 +112,7 @@ where
 {
     let (sender, receiver) = std::sync::mpsc::channel();
     let started = start_shard(None, "block-on", move |env| async move {
-        use futures_lite::FutureExt;
-        let outcome = std::panic::AssertUnwindSafe(body(env)).catch_unwind().await;
+        let outcome = AssertUnwindSafe(body(env)).catch_unwind().await;
         // The receiver waits below.
         let _ = sender.send(outcome);
     });

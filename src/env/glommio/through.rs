@@ -80,12 +80,11 @@ impl Network {
             }
             return (result, memory);
         }
-        let (before, file) = (self.work.get(), file.clone());
+        let (before, file) = (self.runnable.steps(), file.clone());
         let writing = self.writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), memory));
-        // Waking the thread takes a while, and is no work beside the write either.
-        self.handed_over.set(Instant::now());
         let outcome = writing.await;
-        self.alone.borrow_mut().note_idle(self.work.get() == before);
+        // The one step is this task's.
+        self.alone.borrow_mut().note_idle(self.runnable.steps() == before + 1);
         outcome
     }
 }

@@ -96,9 +96,9 @@ impl Appender {
         }
     }
 
-    /// Takes the memory of a batch that was written, for a later one.
-    pub(super) fn give_back(&mut self, memory: Buffer) {
-        self.spare = Some(BufferWriter::reusing(memory));
+    /// Takes the memory of a batch of `used` bytes that was written, for a later one.
+    pub(super) fn give_back(&mut self, memory: Buffer, used: usize) {
+        self.spare = Some(BufferWriter::reusing(memory, used));
     }
 
     /// End of the segment that is being filled.

@@ -2,21 +2,21 @@
 
 use crate::{
     base::sqlstate::SqlState,
+    env::wakers::SortedWakers,
     error::{Error, Result},
 };
 use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
+    cell::Cell,
     future::Future,
     pin::Pin,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll},
 };
 
 /// Whoever waits for a position.
 #[derive(Default)]
 pub struct Waiters {
     /// By position, then by a number that tells waiters of one position apart.
-    wakers: RefCell<BTreeMap<(u64, u64), Waker>>,
+    wakers: SortedWakers<(u64, u64)>,
     next_number: Cell<u64>,
     /// The writer has stopped: what is not durable now never will be.
     ended: Cell<bool>,
@@ -30,17 +30,13 @@ impl Waiters {
 
     /// Wakes all who wait for `durable` or less, in order of their positions.
     pub fn wake(&self, durable: u64) {
-        let mut wakers = self.wakers.borrow_mut();
-        while let Some(waiter) = wakers.first_entry().filter(|first| first.key().0 <= durable) {
-            waiter.remove().wake();
-        }
+        self.wakers.wake_up_to((durable, u64::MAX));
     }
 
     /// Tells everybody that nothing more becomes durable.
     pub fn end(&self) {
         self.ended.set(true);
-        let woken = std::mem::take(&mut *self.wakers.borrow_mut());
-        woken.into_values().for_each(Waker::wake);
+        self.wake(u64::MAX);
     }
 }
 
@@ -70,7 +66,7 @@ impl Future for Wait<'_> {
             waiters.next_number.set(number + 1);
             number
         });
-        waiters.wakers.borrow_mut().insert((self.position, number), context.waker().clone());
+        waiters.wakers.insert((self.position, number), context.waker());
         Poll::Pending
     }
 }
@@ -78,7 +74,7 @@ impl Future for Wait<'_> {
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            self.waiters.wakers.borrow_mut().remove(&(self.position, number));
+            self.waiters.wakers.remove((self.position, number));
         }
     }
 }

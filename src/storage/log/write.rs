@@ -7,6 +7,7 @@ use std::{pin::pin, rc::Rc};
 
 /// Runs until the log is stopped and everything appended is durable.
 pub(super) async fn run(inner: Rc<Inner>) {
+    let mut current: Option<Segment> = None;
     loop {
         let wanted = inner.stopping.get() || inner.wanted.get() > inner.durable.get();
         let halted = inner.halts.get() > 0;
@@ -14,7 +15,15 @@ pub(super) async fn run(inner: Rc<Inner>) {
         match batch {
             Some(batch) => {
                 inner.writing.set(true);
-                inner.write(batch).await;
+                let segment = match &current {
+                    Some(segment) if segment.contains(batch.start) => segment,
+                    _ => {
+                        // A file that is removed keeps its disk space while it is open.
+                        current = None;
+                        &*current.insert(inner.segment_for(batch.start).await)
+                    }
+                };
+                inner.write(segment, batch).await;
                 inner.writing.set(false);
                 inner.progress.set();
             }
@@ -35,8 +44,7 @@ pub(super) async fn run(inner: Rc<Inner>) {
 }
 
 impl Inner {
-    async fn write(&self, batch: Batch) {
-        let segment = self.segment_for(batch.start).await;
+    async fn write(&self, segment: &Segment, batch: Batch) {
         let (start, end) = (batch.start, batch.end());
         let buffer = batch.writer.finish();
         let bytes = buffer.len() as u64;
@@ -52,7 +60,7 @@ impl Inner {
             }
         };
         match written {
-            Ok(memory) => self.appender.borrow_mut().give_back(memory),
+            Ok(memory) => self.appender.borrow_mut().give_back(memory, (end - start) as usize),
             Err(error) => {
                 let doing = format!("cannot write the log segment {}", segment.path.display());
                 self.env.halt(&Error::io(doing, error).to_string()).await;
