@@ -42,6 +42,7 @@ pub use key_value::{
     Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Routes, Sibling, TransactionHandle,
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
+pub(crate) use key_value::{batch as record_batch, key_calls};
 pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
@@ -51,6 +52,7 @@ pub use session::{
     lookahead::{Lookahead, Reach},
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
+    tag::Tag,
 };
 pub use state::{
     activity::TlsInfo,

@@ -191,7 +191,7 @@ async fn run_statement(session: &mut Session, text: &str, parameters: Vec<Value>
 /// Brings what was started to its end; gives the command tag, if it was a statement at all.
 async fn finish(session: &mut Session, started: Started, rows: &mut Rows) -> Result<Option<String>> {
     match started {
-        Started::Command(tag) => Ok(Some(tag)),
+        Started::Command(tag) => Ok(Some(tag.to_string())),
         Started::Empty => Ok(None),
         Started::Rows(fields) => fetch_all(session, &fields, rows).await.map(Some),
         Started::CopyIn { .. } | Started::CopyOut { .. } => {
@@ -213,7 +213,7 @@ async fn fetch_all(session: &mut Session, fields: &[Field], rows: &mut Rows) -> 
                 let shown = |(value, field): (Value, &Field)| for_program(value, field.data_type, &style);
                 rows.extend((0..batch.rows).map(|row| batch.row(row).into_iter().zip(fields).map(shown).collect()));
             }
-            Fetch::Complete(tag) => return Ok(tag),
+            Fetch::Complete(tag) => return Ok(tag.to_string()),
             Fetch::Suspended | Fetch::CopyData(_) => return Err(Error::internal("an unasked part of a result")),
         }
     }

@@ -14,7 +14,7 @@ use crate::{
             Context,
             host::{self, HostCall},
         },
-        plan::Body,
+        plan::Statement,
     },
 };
 use std::{
@@ -39,7 +39,7 @@ pub trait Runtime {
     fn change<'a>(
         &'a self,
         execution: &'a mut Execution<'_>,
-        body: &'a Body,
+        statement: &'a Statement,
         context: &'a Arc<Context>,
     ) -> Served<'a, (u64, Kept)>;
 
@@ -54,6 +54,9 @@ pub trait Runtime {
     /// See [`call_trigger`](super::nested::call_trigger).
     fn trigger<'a>(&'a self, execution: &'a mut Execution<'_>, call: TriggerCall<'a>)
     -> Served<'a, Option<Vec<Value>>>;
+
+    /// Whether functions have left cursors open.
+    fn has_cursors(&self) -> bool;
 
     /// The cursors that functions have left open, by name.
     fn take_cursors(&self) -> BTreeMap<String, Cursor>;

@@ -11,7 +11,7 @@ use crate::{
         expr::{Context, Expr, is_too_much, project_at_once},
     },
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, task::Poll};
 
 /// The session's `work_mem` and `temp_file_limit`.
 pub fn spill_limits(connection: &Connection) -> SpillLimits {
@@ -90,6 +90,15 @@ impl Kept {
             self.push(values).await?;
         }
         Ok(())
+    }
+
+    /// The next rows, unless some may have spilled.
+    #[inline]
+    pub fn try_pop(&mut self) -> Poll<Option<Batch>> {
+        if self.store.is_some() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.first.take().or_else(|| self.others.pop_front()))
     }
 
     /// The next rows.

@@ -1,6 +1,6 @@
 //! Which catalog a plan was bound against.
 
-use crate::{catalog::Catalog, kv::CatalogChange};
+use crate::{catalog::Catalog, coordinator::state::connection::Connection, kv::CatalogChange};
 use std::{
     rc::Rc,
     sync::{Arc, Weak},
@@ -18,6 +18,15 @@ pub enum CatalogStamp {
 }
 
 impl CatalogStamp {
+    /// Whether it is the stamp of the catalog that a session sees now.
+    #[inline]
+    pub fn is_seen_by(&self, connection: &Connection) -> bool {
+        match connection.shared_catalog_version() {
+            Some(version) => matches!(self, CatalogStamp::Committed(own) if *own == version),
+            None => *self == CatalogStamp::of(&connection.catalog(), connection.catalog_change()),
+        }
+    }
+
     /// The stamp of `catalog`, which is what a session with this change of the catalog sees.
     pub fn of(catalog: &Arc<Catalog>, change: Option<Rc<CatalogChange>>) -> CatalogStamp {
         match change {

@@ -36,6 +36,11 @@ struct OpenCursor {
 }
 
 impl Cursors {
+    /// Whether none is open.
+    pub fn is_empty(&self) -> bool {
+        self.open.borrow().is_empty()
+    }
+
     /// Each goes on at the row after the last one that was fetched.
     pub fn take_all(&self) -> BTreeMap<String, Cursor> {
         if self.open.borrow().is_empty() {

@@ -20,7 +20,7 @@ mod values;
 pub use errors::is_raised;
 
 use super::{
-    dml::run_change,
+    dml::run_statement,
     execution::{
         Execution,
         domains::DomainChecks,
@@ -35,7 +35,7 @@ use crate::{
     base::value::Value,
     sql::{
         expr::{Context, host::HostCall},
-        plan::Body,
+        plan::Statement,
     },
 };
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
@@ -80,10 +80,10 @@ impl Runtime for Routines {
     fn change<'a>(
         &'a self,
         execution: &'a mut Execution<'_>,
-        body: &'a Body,
+        statement: &'a Statement,
         context: &'a Arc<Context>,
     ) -> Served<'a, (u64, Kept)> {
-        Box::pin(run_change(execution, body, context))
+        Box::pin(run_statement(execution, statement, context))
     }
 
     fn command<'a>(
@@ -101,6 +101,10 @@ impl Runtime for Routines {
         call: TriggerCall<'a>,
     ) -> Served<'a, Option<Vec<Value>>> {
         Box::pin(call::fire(self, execution, call))
+    }
+
+    fn has_cursors(&self) -> bool {
+        !self.cursors.is_empty()
     }
 
     fn take_cursors(&self) -> BTreeMap<String, Cursor> {

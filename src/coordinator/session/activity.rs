@@ -54,16 +54,30 @@ impl Tracked {
     }
 }
 
+/// The text and the totals of a statement. Sessions that share its plan have the same role, and so share these too.
+fn running_of(connection: &Connection, prepared: &Prepared, statement: &Statement) -> Rc<Running> {
+    let shared = prepared.origin.upgrade().filter(|shared| std::ptr::eq(&*shared.statement, statement));
+    let known = shared.as_ref().and_then(|shared| shared.running.borrow().clone());
+    if let Some(running) = known.filter(|running| !running.entry.is_removed.get()) {
+        return running;
+    }
+    let text = prepared.parsed().text.as_str();
+    let constants = if matches!(statement.body, Body::Define(_)) { Constants::Strings } else { Constants::All };
+    let role = connection.actor(&connection.catalog()).role;
+    let key = StatementKey { role, database: connection.database, query_id: normalize::fingerprint(text, constants) };
+    let entry = connection.core.activity.statements.entry(key, || normalize::normalized(text, constants));
+    let running = Rc::new(Running { text: cut_to_bytes(text, SHOWN_BYTES_MAX).into(), entry });
+    // A portal may be resumed under another role than that of its plan.
+    if let Some(shared) = shared.filter(|_| prepared.plan().cached(connection).is_some()) {
+        shared.running.replace(Some(running.clone()));
+    }
+    running
+}
+
 impl Counters {
-    #[cold]
-    fn new(connection: &Connection, text: &str, statement: &Statement, plan: Weak<Statement>) -> Counters {
-        let is_definition = matches!(statement.body, Body::Define(_));
-        let constants = if is_definition { Constants::Strings } else { Constants::All };
-        let role = connection.actor(&connection.catalog()).role;
-        let key =
-            StatementKey { role, database: connection.database, query_id: normalize::fingerprint(text, constants) };
-        let entry = connection.core.activity.statements.entry(key, || normalize::normalized(text, constants));
-        let running = Rc::new(Running { text: cut_to_bytes(text, SHOWN_BYTES_MAX).into(), entry });
+    #[inline(never)]
+    fn new(connection: &Connection, prepared: &Prepared, statement: &Statement, plan: Weak<Statement>) -> Counters {
+        let running = running_of(connection, prepared, statement);
         let mut counters = Counters { plan, running, scans: Vec::new(), reads_own_objects: false };
         if let Body::PointRead(read) = &statement.body {
             counters
@@ -102,9 +116,8 @@ pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc
     let (connection, tracked) = (&session.connection, &prepared.tracked);
     let mut cached = tracked.counters.borrow_mut();
     cached.take_if(|it| it.plan.as_ptr() != Arc::as_ptr(statement) || it.running.entry.is_removed.get());
-    let counters = cached.get_or_insert_with(|| {
-        Counters::new(connection, &prepared.parsed().text, statement, Arc::downgrade(statement))
-    });
+    let counters =
+        cached.get_or_insert_with(|| Counters::new(connection, prepared, statement, Arc::downgrade(statement)));
     counters.scans.iter().for_each(|scans| scans.update(|count| count + 1));
     tracked.history.runs.update(|runs| runs + 1);
     connection.activity.begin_statement(counters.running.clone(), session.began);
@@ -117,13 +130,13 @@ pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc
 pub(super) fn note_resume(session: &Session, prepared: &Prepared) {
     let (connection, mut cached) = (&session.connection, prepared.tracked.counters.borrow_mut());
     cached.take_if(|it| it.running.entry.is_removed.get());
-    let new = || Counters::new(connection, &prepared.parsed().text, &prepared.plan().last(), Weak::new());
+    let new = || Counters::new(connection, prepared, &prepared.plan().last(), Weak::new());
     connection.activity.begin_statement(cached.get_or_insert_with(new).running.clone(), session.began);
 }
 
-/// It has succeeded with this command tag.
-pub(super) fn note_end(session: &Session, took: Duration, tag: &str) {
-    let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+/// It has succeeded with this many rows returned or changed.
+#[inline]
+pub(super) fn note_end(session: &Session, took: Duration, rows: u64) {
     session.connection.activity.end_statement(took, rows, session.rows_in_run > 0);
     session.connection.activity.note_settings(&session.connection.settings);
 }

@@ -10,6 +10,7 @@ mod cursor;
 pub(crate) mod ending;
 pub mod lookahead;
 mod own_writes;
+mod planning;
 mod portals;
 pub mod prepared;
 mod progress;
@@ -20,6 +21,7 @@ pub(crate) mod returned;
 mod run;
 mod scroll;
 mod statements;
+pub mod tag;
 mod utility;
 
 use super::vacuum;
@@ -48,7 +50,6 @@ use crate::{
             convert::{convert, to_text},
         },
         parse::{Parsed, Script},
-        plan::Field,
     },
 };
 use admit::memory_of_values;
@@ -70,6 +71,8 @@ pub struct Session {
     /// The version of the settings at that time.
     reported_version: u64,
     prepared: BTreeMap<String, Box<statements::Definition>>,
+    /// One of them was too large for the session memory.
+    has_oversized: bool,
     portals: Portals,
     /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
     /// with nothing in between; it is begun ahead only when something else comes first.
@@ -95,8 +98,9 @@ impl Session {
         Session {
             state: StatementState::of_session(Rc::new(Routines::default())),
             reported: connection.settings.reported(),
-            reported_version: connection.settings.version(),
+            reported_version: connection.settings.values_version(),
             prepared: BTreeMap::new(),
+            has_oversized: false,
             portals: Portals::default(),
             deferred_portal: None,
             timed_since_parse: false,
@@ -163,13 +167,25 @@ impl Session {
         self.reported.clone()
     }
 
+    /// Whether [`Session::take_parameter_changes`] may have something.
+    #[inline]
+    pub fn has_parameter_changes(&self) -> bool {
+        self.reported_version != self.connection.settings.values_version()
+    }
+
+    /// Whether [`Session::take_notices`] has something.
+    #[inline]
+    pub fn has_notices(&self) -> bool {
+        !self.connection.notices.is_empty()
+    }
+
     /// Reported settings that changed since the last call.
     pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
-        if self.reported_version == self.connection.settings.version() {
+        if !self.has_parameter_changes() {
             return Vec::new();
         }
         self.connection.show_superuser();
-        self.reported_version = self.connection.settings.version();
+        self.reported_version = self.connection.settings.values_version();
         let now = self.connection.settings.reported();
         let changed = now.iter().zip(&self.reported).filter(|(new, old)| new != old).map(|(new, _)| new.clone());
         let changed: Vec<_> = changed.collect();
@@ -242,7 +258,10 @@ impl Session {
     pub async fn parse_script(&mut self, text: &str) -> Result<Script> {
         self.begin_running()?;
         self.timed_since_parse = true;
-        self.connection.preemptible().run(|| Script::new(text)).await
+        match planning::cached_script(self, text) {
+            Some(script) => Ok(script),
+            None => self.connection.preemptible().run(|| Script::new(text)).await,
+        }
     }
 
     /// The next statement of a simple query. Other tasks get their turn first, since a statement may never have to wait.
@@ -259,8 +278,7 @@ impl Session {
     /// Begins a statement of a simple query with this many statements.
     pub async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {
         self.check_serving()?;
-        self.check_not_failed(parsed)?;
-        parsed.notices().for_each(|notice| self.connection.notice(notice));
+        planning::accept(self, parsed)?;
         if !std::mem::take(&mut self.timed_since_parse) {
             self.begin_running()?;
         }
@@ -269,7 +287,7 @@ impl Session {
         self.begin_deferred_portal("").await?;
         self.state.last_in_batch = statements_in_script == 1;
         self.in_script = !self.state.last_in_batch;
-        let prepared = Rc::new(Prepared::for_one_run(self, parsed.clone()).await?);
+        let prepared = Rc::new(planning::prepare_simple(self, parsed, statements_in_script == 1).await?);
         if !prepared.parameters().is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
                 .with_hint("Use the extended query protocol to pass parameters."));
@@ -329,10 +347,7 @@ impl Session {
             let error = Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many prepared statements");
             return Err(error.with_hint("Close those that are not needed any more (DEALLOCATE)."));
         }
-        let parsed = self.parse_one(text).await?;
-        self.check_not_failed(&parsed)?;
-        parsed.notices().for_each(|notice| self.connection.notice(notice));
-        let prepared = Prepared::with_clock(self, parsed, parameter_oids, !name.is_empty()).await?;
+        let prepared = planning::prepare(self, text, parameter_oids, !name.is_empty()).await?;
         statements::insert(self, name, prepared).map(drop)
     }
 
@@ -363,7 +378,7 @@ impl Session {
     }
 
     /// Makes a portal of a statement and values for its parameters. A query sees what was written before this call.
-    pub async fn bind(&mut self, portal: &str, statement: &str, mut values: Vec<Value>) -> Result<()> {
+    pub async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
         let prepared = self.statement(statement).await?;
         self.check_not_failed(prepared.parsed())?;
         if values.len() != prepared.parameters().len() {
@@ -374,6 +389,12 @@ impl Session {
             );
             return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
         }
+        self.bind_prepared(portal, prepared, values).await
+    }
+
+    /// The same for the result of [`Session::statement`], with one value for each of its parameters.
+    pub async fn bind_prepared(&mut self, portal: &str, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<()> {
+        self.check_not_failed(prepared.parsed())?;
         for (value, &to) in values.iter_mut().zip(prepared.parameters()) {
             // Only the session can tell which object a name means.
             if to.kind.is_object_name() && value.as_text().is_some() {
@@ -399,7 +420,7 @@ impl Session {
         if begins_now {
             return Box::pin(begin_portal(self, portal)).await;
         }
-        self.deferred_portal = Some(portal.to_string());
+        self.deferred_portal = Some(portal_name(portal));
         Ok(())
     }
 
@@ -412,10 +433,10 @@ impl Session {
         }
     }
 
-    /// The columns of the rows that a portal returns, if it returns rows (34000 if there is no such portal).
-    pub fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
-        let prepared = &self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared;
-        Ok(prepared.returns_rows().then(|| prepared.shared_fields()))
+    /// The statement of a portal (34000 if there is no such portal).
+    #[inline]
+    pub fn portal_statement(&self, portal: &str) -> Result<&Prepared> {
+        Ok(&*self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared)
     }
 
     /// Begins a portal, or continues one that was suspended.
@@ -426,9 +447,11 @@ impl Session {
         self.check_not_failed(prepared.parsed())?;
         self.begin_running()?;
         self.in_script = false;
-        let last_in_batch = self.state.last_in_batch;
-        self.begin_deferred_portal(portal).await?;
-        self.state.last_in_batch = last_in_batch;
+        if self.deferred_portal.take_if(|deferred| *deferred == *portal).is_none() {
+            let last_in_batch = self.state.last_in_batch;
+            self.begin_deferred_portal(portal).await?;
+            self.state.last_in_batch = last_in_batch;
+        }
         let found = self.portals.get_mut(portal).ok_or_else(|| no_portal(portal))?;
         if found.failed {
             return Err(cannot_be_run(portal));
@@ -437,7 +460,7 @@ impl Session {
             found.current.iter().for_each(|current| current.lose_position());
             self.run = run;
             self.state.context = found.context.clone();
-            self.running_portal = Some(portal.to_string());
+            self.running_portal = Some(portal_name(portal));
             activity::note_resume(self, &prepared);
             return Ok(Started::Rows(prepared.shared_fields()));
         }
@@ -449,7 +472,7 @@ impl Session {
             self.run = Run::Rows { batches: Kept::default(), tag: prepared.exhausted_tag().into() };
             return Ok(Started::Rows(prepared.shared_fields()));
         };
-        self.running_portal = Some(portal.to_string());
+        self.running_portal = Some(portal_name(portal));
         prepared.note_run();
         let started = run::start(self, prepared, values).await?;
         if matches!(started, Started::Command(_) | Started::Empty) {
@@ -479,6 +502,7 @@ impl Session {
         self.portals.remove(name);
     }
 
+    #[inline]
     fn check_serving(&self) -> Result<()> {
         match self.connection.core.stopping.get() {
             false => Ok(()),
@@ -487,6 +511,7 @@ impl Session {
     }
 
     /// In a failed transaction only its end is taken (25P02).
+    #[inline]
     fn check_not_failed(&self, parsed: &Parsed) -> Result<()> {
         match &self.connection.transaction {
             Some(transaction) if transaction.failed && !parsed.ends_transaction() => Err(Error::new(
@@ -498,6 +523,13 @@ impl Session {
     }
 }
 
+/// Copies the name of a portal, which is nearly always empty.
+#[inline]
+fn portal_name(name: &str) -> String {
+    if name.is_empty() { String::new() } else { name.to_owned() }
+}
+
+#[cold]
 fn no_portal(name: &str) -> Error {
     Error::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }

@@ -54,6 +54,7 @@ impl Portal {
         self.hold.as_ref().is_some_and(|hold| hold.is_lasting)
     }
 
+    #[inline]
     pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Held>) -> Portal {
         let values = Some(values);
         Portal {
@@ -108,6 +109,7 @@ impl Portals {
     }
 
     /// In place of the one of that name, if there is one.
+    #[inline]
     pub fn insert(&mut self, name: &str, mut portal: Portal) {
         portal.number = self.made;
         self.made += 1;
@@ -154,7 +156,9 @@ impl Portals {
     /// A transaction has ended: closes all but the cursors WITH HOLD of committed transactions.
     pub fn clear(&mut self) {
         self.unnamed = None;
-        self.named.retain(|_, portal| portal.is_lasting());
+        if !self.named.is_empty() {
+            self.named.retain(|_, portal| portal.is_lasting());
+        }
     }
 
     pub fn close_all(&mut self) {

@@ -6,7 +6,13 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeCatalog},
     },
-    coordinator::execution::plan::{CachedPlan, check_types},
+    coordinator::{
+        execution::{
+            plan::{CachedPlan, check_types},
+            plan_size::kept_bytes,
+        },
+        state::plan_cache::SharedPlan,
+    },
     error::{Error, Result},
     sql::{
         execute::memory::Held,
@@ -15,13 +21,21 @@ use crate::{
         utility::Utility,
     },
 };
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::{Cell, OnceCell},
+    rc::{Rc, Weak},
+    sync::Arc,
+};
 
 /// A statement ready to run any number of times.
 pub struct Prepared {
     plan: CachedPlan,
     /// Result columns as told to the client.
     fields: Rc<[Field]>,
+    /// The listener's encoding of them.
+    description: Rc<OnceCell<Box<[u8]>>>,
+    /// The entry of the plan cache that its first plan came from.
+    pub(super) origin: Weak<SharedPlan>,
     /// Also true of a query without columns.
     returns_rows: bool,
     /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
@@ -37,26 +51,52 @@ pub struct Prepared {
 impl Prepared {
     /// Binds and plans a statement in a session. Parameter types of oid 0 are left to inference.
     pub(super) async fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
-        Prepared::with_clock(session, parsed, parameter_oids, false).await
+        let plan = CachedPlan::new(&session.connection, parsed, parameter_oids, false).await?;
+        let mut prepared = Prepared::of(session, plan)?;
+        prepared.declare(session, parameter_oids);
+        Ok(prepared)
     }
 
-    /// The same with a choice of [`fixes_clock`](crate::sql::BindContext::fixes_clock).
-    pub(super) async fn with_clock(
-        session: &Session,
-        parsed: Parsed,
-        parameter_oids: &[u32],
-        fixes_clock: bool,
-    ) -> Result<Prepared> {
-        let plan = CachedPlan::new(&session.connection, parsed, parameter_oids, fixes_clock).await?;
-        let mut prepared = Prepared::of(session, plan)?;
-        let connection = &session.connection;
-        let is_user_type = |oid: u32| connection.catalog().database_of_type(oid) == Some(connection.database);
-        prepared.user_types =
-            parameter_oids.iter().copied().enumerate().filter(|(_, oid)| is_user_type(*oid)).collect();
-        if !prepared.forwards {
-            prepared.plan.fix_fields(prepared.fields.clone());
+    /// The client has declared these parameter types, and may learn the columns before the statement runs.
+    pub(super) fn declare(&mut self, session: &Session, parameter_oids: &[u32]) {
+        let (catalog, database) = (session.connection.catalog(), Some(session.connection.database));
+        let is_user_type = |oid: u32| catalog.database_of_type(oid) == database;
+        self.user_types = parameter_oids.iter().copied().enumerate().filter(|(_, oid)| is_user_type(*oid)).collect();
+        if !self.forwards {
+            self.plan.fix_fields(self.fields.clone());
         }
-        Ok(prepared)
+    }
+
+    /// A statement whose plan came from the plan cache.
+    pub(super) fn from_shared(session: &Session, plan: CachedPlan, shared: &Rc<SharedPlan>) -> Prepared {
+        Prepared {
+            plan,
+            fields: shared.fields.clone(),
+            description: shared.description.clone(),
+            origin: Rc::downgrade(shared),
+            returns_rows: is_query(&shared.parsed, &shared.statement) || !shared.fields.is_empty(),
+            forwards: false,
+            _memory: None,
+            was_run: Cell::new(false),
+            user_types: Vec::new(),
+            tracked: super::activity::Tracked::new(session),
+        }
+    }
+
+    /// Its entry for the plan cache, with the result of [`CachedPlan::to_share`].
+    pub(super) fn shared_plan(&self, parsed: Rc<Parsed>, statement: Arc<Statement>) -> SharedPlan {
+        let (fields, description) = (self.fields.clone(), self.description.clone());
+        SharedPlan { parsed, statement, fields, description, running: Default::default(), bytes: self.bytes() }
+    }
+
+    /// About how much memory its tree and plan take. Shared ones count in full, since it may outlast the cache's entry.
+    pub(super) fn bytes(&self) -> usize {
+        self.origin.upgrade().map_or_else(|| kept_bytes(&self.plan), |shared| shared.bytes)
+    }
+
+    /// Where the listener keeps its encoding of [`Prepared::fields`].
+    pub fn description(&self) -> &OnceCell<Box<[u8]>> {
+        &self.description
     }
 
     /// A statement that was prepared before, with a new plan. 0A000 if that has other columns than the client was told.
@@ -71,17 +111,14 @@ impl Prepared {
         Ok(prepared)
     }
 
-    /// A statement of a simple query. The client learns its columns only when it has started, so a new plan may change them.
-    pub(super) async fn for_one_run(session: &Session, parsed: Parsed) -> Result<Prepared> {
-        Prepared::of(session, CachedPlan::new(&session.connection, parsed, &[], false).await?)
-    }
-
     /// Stands for a query with these columns that a function has begun. Its own plan is never run.
     pub(super) async fn of_running_query(session: &Session, fields: Rc<[Field]>) -> Result<Prepared> {
-        Ok(Prepared { fields, ..Prepared::for_one_run(session, session.parse_one("SELECT").await?).await? })
+        let plan = CachedPlan::new(&session.connection, session.parse_one("SELECT").await?, &[], false).await?;
+        Ok(Prepared { fields, ..Prepared::of(session, plan)? })
     }
 
-    fn of(session: &Session, plan: CachedPlan) -> Result<Prepared> {
+    /// A statement whose columns may still change with its plan.
+    pub(super) fn of(session: &Session, plan: CachedPlan) -> Result<Prepared> {
         let statement = plan.last();
         let (fields, returns_rows) = match target_of(session, &statement) {
             Some(target) => target,
@@ -102,6 +139,8 @@ impl Prepared {
         Ok(Prepared {
             plan,
             fields,
+            description: Rc::default(),
+            origin: Weak::new(),
             returns_rows,
             forwards,
             _memory: None,

@@ -2,6 +2,7 @@
 
 use super::{
     Session, after_lock, cursor::next_of_cursor, own_writes, protocol::Fetch, run::Run, statements::evict_unnamed,
+    tag::Tag,
 };
 use crate::{
     base::{batch::Batch, sqlstate::SqlState},
@@ -11,11 +12,27 @@ use crate::{
     },
     error::{Error, Result},
 };
-
-/// The tag of a query that was suspended, which counts only the rows of its last run.
-const RESUMED_TAG: &str = "SELECT";
+use std::task::Poll;
 
 impl Session {
+    /// What [`Session::fetch`] gives without a row limit, if that needs no wait and cannot fail.
+    #[inline]
+    pub fn try_fetch(&mut self) -> Option<Fetch> {
+        let Run::Rows { batches, .. } = &mut self.run else { return None };
+        let Poll::Ready(next) = batches.try_pop() else { return None };
+        if let Some(batch) = next {
+            self.rows_in_run += batch.rows;
+            return Some(Fetch::Batch(batch));
+        }
+        if !self.is_settled() || self.state.last_in_batch && !self.try_end_batch() {
+            return None;
+        }
+        let Run::Rows { tag, .. } = &mut self.run else { return None };
+        let tag = std::mem::take(tag);
+        self.leave_run();
+        Some(self.completed(tag))
+    }
+
     /// The next rows or bytes of the statement just started. With a row limit (`max_rows`, 0 for none, the same in every
     /// call of a run) the answer is `Suspended` once that many rows were given, whether or not there are more.
     pub async fn fetch(&mut self, max_rows: usize) -> Result<Fetch> {
@@ -41,10 +58,7 @@ impl Session {
         match std::mem::replace(&mut self.run, Run::None) {
             Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
             Run::Rows { mut batches, tag } => match batches.pop().await? {
-                None => {
-                    let tag = if tag == RESUMED_TAG { format!("SELECT {}", self.rows_in_run) } else { tag };
-                    self.complete(tag).await
-                }
+                None => self.complete(tag).await,
                 Some(batch) => {
                     let (first, rest) = split(batch, left);
                     if let Some(rest) = rest {
@@ -56,9 +70,8 @@ impl Session {
             },
             Run::Query(mut query) => match self.execution().next_batch(&mut query).await? {
                 None => {
-                    let tag = format!("SELECT {}", self.rows_in_run);
                     drop(query);
-                    self.complete(tag).await
+                    self.complete(Tag::new("SELECT")).await
                 }
                 Some(batch) => {
                     query.check_room(self.connection.core.shard.scratch().budget())?;
@@ -68,16 +81,16 @@ impl Session {
                     Ok(Fetch::Batch(first))
                 }
             },
-            Run::Fetch(mut fetching) => match next_of_cursor(self, &mut fetching, left).await? {
+            Run::Fetch(mut fetching) => match Box::pin(next_of_cursor(self, &mut fetching, left)).await? {
                 None => self.complete(fetching.tag()).await,
                 Some(batch) => {
                     self.run = Run::Fetch(fetching);
                     Ok(Fetch::Batch(batch))
                 }
             },
-            Run::CopyOut(mut copy) => match next_of_copy(&mut self.execution(), &mut copy).await? {
+            Run::CopyOut(mut copy) => match Box::pin(next_of_copy(&mut self.execution(), &mut copy)).await? {
                 None => {
-                    let tag = copy.tag();
+                    let tag = copy.tag().into();
                     self.complete(tag).await
                 }
                 Some(bytes) => {
@@ -100,9 +113,9 @@ impl Session {
             query.note_seen(&self.connection.core).await?;
         }
         if let Run::Rows { tag, .. } = &mut self.run
-            && tag.starts_with(RESUMED_TAG)
+            && tag.command() == "SELECT"
         {
-            tag.truncate(RESUMED_TAG.len());
+            tag.rows = None;
         }
         let context = self.state.context.clone();
         self.state.closed = None;
@@ -117,23 +130,55 @@ impl Session {
         Ok(Fetch::Suspended)
     }
 
-    async fn complete(&mut self, tag: String) -> Result<Fetch> {
-        (self.running_portal, self.state.closed) = (None, None);
+    async fn complete(&mut self, tag: Tag) -> Result<Fetch> {
+        self.leave_run();
         self.finish_command().await?;
+        Ok(self.completed(tag))
+    }
+
+    #[inline]
+    fn leave_run(&mut self) {
+        self.run = Run::None;
+        (self.running_portal, self.state.closed) = (None, None);
+    }
+
+    /// A query that was streamed or suspended has no count yet. It gets that of the rows of its last run.
+    #[inline]
+    fn completed(&self, mut tag: Tag) -> Fetch {
+        if tag.rows.is_none() && tag.command() == "SELECT" {
+            tag.rows = Some(self.rows_in_run as u64);
+        }
         self.count_end(&tag);
-        Ok(Fetch::Complete(tag))
+        Fetch::Complete(tag)
     }
 
     /// Counts a statement that has come to its end.
-    pub(super) fn count_end(&self, tag: &str) {
+    pub(super) fn count_end(&self, tag: &Tag) {
         let took = self.connection.core.shard.env().now().saturating_sub(self.began);
         self.connection.core.metrics.statement.observe_duration(took);
-        super::activity::note_end(self, took, tag);
+        super::activity::note_end(self, took, tag.rows.unwrap_or(0));
     }
 
     /// A statement is done: if it is the last of an implicit transaction, the transaction commits before the client is
     /// told of success.
     pub(super) async fn finish_command(&mut self) -> Result<()> {
+        if !self.is_settled() {
+            Box::pin(self.settle()).await?;
+        }
+        if self.state.last_in_batch { self.end_batch().await } else { Ok(()) }
+    }
+
+    /// Whether the statement has left nothing for [`Session::settle`] to do, as most have.
+    #[inline]
+    fn is_settled(&mut self) -> bool {
+        !self.connection.granted.is_pending()
+            && !self.connection.transaction.as_mut().is_some_and(|open| open.kv.may_have_lost_writes())
+            && !self.state.has_cursors()
+            && self.state.release_context()
+    }
+
+    /// Follows the locks that a statement was granted, applies its effects, checks its reads, and adopts its cursors.
+    async fn settle(&mut self) -> Result<()> {
         after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
         // A commit checks the same.
@@ -143,9 +188,6 @@ impl Session {
         let cursors = self.state.take_cursors();
         if !cursors.is_empty() {
             Box::pin(super::returned::adopt(self, cursors)).await?;
-        }
-        if std::mem::take(&mut self.state.last_in_batch) {
-            return self.end_batch().await;
         }
         Ok(())
     }
@@ -172,11 +214,11 @@ impl Session {
     }
 
     /// The stream has ended; gives the command tag.
-    pub async fn copy_done(&mut self) -> Result<String> {
+    pub async fn copy_done(&mut self) -> Result<Tag> {
         let copy = self.take_copy_in()?;
         let rows = finish_copy(&mut self.execution(), copy).await?;
         self.finish_command().await?;
-        let tag = format!("COPY {rows}");
+        let tag = Tag::counted("COPY", rows);
         self.count_end(&tag);
         Ok(tag)
     }
@@ -203,15 +245,35 @@ impl Session {
 
     /// The end of a simple query or Sync: an implicit transaction commits.
     pub async fn end_batch(&mut self) -> Result<()> {
-        self.state.last_in_batch = false;
-        match &self.connection.transaction {
-            Some(transaction) if !transaction.explicit => self.commit().await?,
-            Some(_) => return Ok(()),
-            None => self.portals.clear(),
+        if !self.try_end_batch() {
+            self.state.last_in_batch = false;
+            self.commit().await?;
+            self.become_idle();
         }
-        self.connection.cancel.end_transaction(true);
-        evict_unnamed(self);
         Ok(())
+    }
+
+    /// Does what [`Session::end_batch`] does, unless there is a transaction to commit.
+    #[inline]
+    pub fn try_end_batch(&mut self) -> bool {
+        match &self.connection.transaction {
+            Some(transaction) if !transaction.explicit => return false,
+            Some(_) => {}
+            None => {
+                self.portals.clear();
+                self.become_idle();
+            }
+        }
+        self.state.last_in_batch = false;
+        true
+    }
+
+    #[inline]
+    fn become_idle(&self) {
+        self.connection.cancel.end_transaction(true);
+        if self.has_oversized {
+            evict_unnamed(self);
+        }
     }
 
     /// The listener met an error: an implicit transaction rolls back, an explicit one waits for its end.

@@ -1,5 +1,6 @@
 //! What a session answers the listener that drives it.
 
+use super::tag::Tag;
 use crate::{
     base::batch::Batch,
     coordinator::{
@@ -22,7 +23,7 @@ pub enum Started {
     /// It returns rows: `fetch` them.
     Rows(Rc<[Field]>),
     /// It is done; the command tag.
-    Command(String),
+    Command(Tag),
     /// There was nothing to do.
     Empty,
     /// It waits for `copy_data`, then `copy_done` or `copy_fail`.
@@ -40,7 +41,7 @@ pub enum Fetch {
     /// The row limit is reached; start the portal again for more.
     Suspended,
     /// All is done; the command tag.
-    Complete(String),
+    Complete(Tag),
 }
 
 /// How long a session may wait for its client, and what it is ended with.

@@ -15,7 +15,7 @@ use crate::{
     coordinator::{
         execution::{
             Execution, READ_TRIES_MAX,
-            catch_up::{before_nested_reads, current_plan, reads_latest},
+            catch_up::{before_nested_reads, current_plan, reads_latest, visible_plan},
         },
         routines::is_raised,
         state::{checkpoint::Checkpoint, connection::Connection},
@@ -50,11 +50,15 @@ pub(super) async fn run_with_retries(
 ) -> Result<Started> {
     let mut retry = if is_read { Retry::of_read(&session.execution()) } else { Retry::of_change(&session.execution()) };
     let notices = session.connection.notices.mark();
+    // The catalog may have changed while the clock caught up.
+    let mut is_checked = session.connection.shared_catalog_version() == Some(session.state.planned_with)
+        && statement.multi_use == MultiUse::None;
     loop {
         let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
         let attempt = match retry.is_read {
             true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
-            false => attempt_change(session, prepared, values_now).await,
+            false if std::mem::take(&mut is_checked) => attempt_change(session, prepared, &statement, values_now).await,
+            false => Box::pin(plan_and_change(session, prepared, values_now)).await,
         };
         let Err(error) = attempt else { return attempt };
         session.state.take_cursors();
@@ -70,6 +74,12 @@ pub(super) async fn run_with_retries(
             statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
         }
     }
+}
+
+/// Attempts a change with the plan that fits the catalog and the snapshot as they are now.
+async fn plan_and_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
+    let statement = visible_plan(&mut session.execution(), prepared.plan()).await?;
+    attempt_change(session, prepared, &statement, values).await
 }
 
 /// The error of an attempt, or the conflict that may have caused it.

@@ -1,6 +1,6 @@
 //! Cursors that functions have left open become cursors of the session, so that a client can fetch from a returned `refcursor`.
 
-use super::{Session, portals::Portal, prepared::Prepared, run::Run};
+use super::{Session, portals::Portal, prepared::Prepared, run::Run, tag::Tag};
 use crate::{
     base::{limits, sqlstate::SqlState},
     coordinator::execution::{nested::Cursor, plan_size::kept_bytes},
@@ -26,7 +26,7 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
                 query.deadline = None;
                 Run::Query(query)
             }
-            None => Run::Rows { batches: cursor.ready, tag: format!("SELECT {}", cursor.rows) },
+            None => Run::Rows { batches: cursor.ready, tag: Tag::counted("SELECT", cursor.rows) },
         });
         session.portals.insert(&name, portal);
     }

@@ -10,6 +10,7 @@ use super::{
     protocol::Started,
     read,
     retry::run_with_retries,
+    tag::Tag,
     utility::{run_utility, text_rows},
 };
 use crate::{
@@ -19,10 +20,9 @@ use crate::{
         dml::{
             copy::{CopyIn, CopyOut, CopyStream, start_copy},
             copy_lock::{hold_tables, holds_tables, is_locking_copy},
-            run_change,
+            run_change, run_statement,
         },
         execution::{
-            catch_up::visible_plan,
             domains::check_parameters,
             explain::run_explain,
             gather::Query,
@@ -49,7 +49,7 @@ pub enum Run {
     /// Rows that are there already, and the tag that follows them.
     Rows {
         batches: Kept,
-        tag: String,
+        tag: Tag,
     },
     /// Rows of a cursor.
     Fetch(Fetching),
@@ -75,8 +75,8 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
     }
     let is_read = match &statement.body {
         Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => false,
-        // Boxed: every statement would have to have room for what these need, also on the stack.
-        Body::Utility(utility) => return Box::pin(run_utility(session, utility, values, &prepared)).await,
+        Body::Utility(utility) => return run_utility(session, utility, values, &prepared).await,
+        // Boxed: every statement would have to have room for it, also on the stack.
         Body::Explain(explain) if !explain.shape.analyze => {
             return Box::pin(start_explain(session, explain, values, &prepared)).await;
         }
@@ -86,15 +86,22 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
 }
 
 fn forget_last_statement(session: &mut Session) {
-    (session.run, session.state.ops) = (Run::None, Default::default());
+    session.run = Run::None;
+    session.state.ops = Default::default();
     session.state.has_ended_transaction = None;
     // Those of deferred triggers.
-    session.state.take_cursors();
+    if session.state.has_cursors() {
+        session.state.take_cursors();
+    }
 }
 
 /// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
-pub(super) async fn attempt_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
-    let statement = &visible_plan(&mut session.execution(), prepared.plan()).await?;
+pub(super) async fn attempt_change(
+    session: &mut Session,
+    prepared: &Prepared,
+    statement: &Statement,
+    values: Vec<Value>,
+) -> Result<Started> {
     if let Body::Explain(explain) = &statement.body {
         let started = Box::pin(start_explain(session, explain, values, prepared)).await?;
         return after_lock::after_statement(session, true).await.map(|()| started);
@@ -103,14 +110,14 @@ pub(super) async fn attempt_change(session: &mut Session, prepared: &Prepared, v
         return Box::pin(begin_copy(session, copy, values)).await;
     }
     let (tag, batches) = if let Body::Define(_) = &statement.body {
-        (Box::pin(run_define_with(&mut session.execution(), prepared.plan(), &values)).await?, None)
+        (Box::pin(run_define_with(&mut session.execution(), prepared.plan(), &values)).await?.into(), None)
     } else if !statement.body.is_change() {
         Box::pin(run_writing_query(session, prepared, statement, values)).await?
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;
-        let (rows, batches) = run_change(&mut session.execution(), &statement.body, &context).await?;
-        let tag = statement.body.tag(rows);
+        let (rows, batches) = run_statement(&mut session.execution(), statement, &context).await?;
+        let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
     };
     after_lock::after_statement(session, !matches!(statement.body, Body::Define(_))).await?;
@@ -129,16 +136,16 @@ async fn run_writing_query(
     prepared: &Prepared,
     statement: &Statement,
     values: Vec<Value>,
-) -> Result<(String, Option<Kept>)> {
+) -> Result<(Tag, Option<Kept>)> {
     if let Tree::Routine(tree) = prepared.parsed().tree() {
         let is_alone =
             session.state.last_in_batch && session.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
         session.state.has_ended_transaction = is_alone.then(Rc::default);
         let outputs = run_call(&mut session.execution(), statement, values).await?;
-        return Ok((tree.tag().to_owned(), prepared.returns_rows().then_some(outputs)));
+        return Ok((tree.tag().into(), prepared.returns_rows().then_some(outputs)));
     }
     let (rows, batches) = run_query(&mut session.execution(), statement, values, ALL_ROWS).await?;
-    Ok((format!("SELECT {rows}"), Some(batches)))
+    Ok((Tag::counted("SELECT", rows), Some(batches)))
 }
 
 async fn start_explain(

@@ -6,10 +6,7 @@
 use super::{Session, activity::History, prepared::Prepared};
 use crate::{
     base::{sqlstate::SqlState, text::Style, types::DataType},
-    coordinator::{
-        execution::{plan::CachedPlan, plan_size::kept_bytes},
-        state::session_memory::Cached,
-    },
+    coordinator::{execution::plan::CachedPlan, state::session_memory::Cached},
     error::{Error, Result},
     sql::{execute::memory::Held, plan::Field},
 };
@@ -52,7 +49,7 @@ pub(super) fn insert(session: &mut Session, name: &str, prepared: Prepared) -> R
     let is_needed = name.is_empty() || session.prepared.contains_key(name);
     let charge =
         |bytes: usize| if is_needed && bytes < SMALL_BYTES { Ok(memory.hold(bytes)) } else { memory.reserve(bytes) };
-    let bytes = kept_bytes(prepared.plan());
+    let bytes = prepared.bytes();
     let (prepared, is_oversized) = (Rc::new(prepared.keeping(charge(bytes)?)), memory.is_oversized(bytes));
     let (parsed, fields) = (prepared.parsed(), prepared.shared_fields());
     let text = match is_oversized {
@@ -79,6 +76,7 @@ pub(super) fn insert(session: &mut Session, name: &str, prepared: Prepared) -> R
         style: prepared.plan().literal_style(),
         is_oversized,
     };
+    session.has_oversized |= is_oversized;
     session.prepared.insert(name.to_owned(), Box::new(definition));
     Ok(prepared)
 }
@@ -111,6 +109,7 @@ pub(super) async fn planned(session: &mut Session, name: &str) -> Result<Rc<Prep
 }
 
 /// Evicts an oversized unnamed statement that has run, since hardly any client runs it again. No transaction may be open.
+#[cold]
 pub(super) fn evict_unnamed(session: &Session) {
     let Some(definition) = session.prepared.get("").filter(|definition| definition.is_oversized) else { return };
     let Some(prepared) = definition.plan.get().filter(|prepared| prepared.was_run()) else { return };

@@ -6,6 +6,7 @@ use super::{
     prepared::Prepared,
     protocol::Started,
     run::{self, Run},
+    tag::Tag,
     vacuum::maintain,
 };
 use crate::{
@@ -31,17 +32,33 @@ use crate::{
 };
 use std::rc::Rc;
 
+/// Runs a utility statement. Only BEGIN and COMMIT are frequent enough to have room in the future of every statement.
 pub(super) async fn run_utility(
     session: &mut Session,
     utility: &Utility,
     values: Vec<Value>,
     prepared: &Prepared,
 ) -> Result<Started> {
-    let done = |tag: &str| Ok(Started::Command(tag.to_string()));
+    match utility {
+        Utility::Begin { modes, tag } => {
+            begin_block(session, *modes)?;
+            session.finish_command().await?;
+            Ok(Started::Command(Tag::new(tag)))
+        }
+        Utility::Commit { chain } => commit_block(session, *chain).await,
+        _ => Box::pin(run_other(session, utility, values, prepared)).await,
+    }
+}
+
+async fn run_other(
+    session: &mut Session,
+    utility: &Utility,
+    values: Vec<Value>,
+    prepared: &Prepared,
+) -> Result<Started> {
     match utility {
         Utility::Empty => return Ok(Started::Empty),
-        Utility::Begin { modes, .. } => begin_block(session, *modes)?,
-        Utility::Commit { chain } => return commit_block(session, *chain).await,
+        Utility::Begin { .. } | Utility::Commit { .. } => return Err(Error::internal("a misrouted BEGIN or COMMIT")),
         Utility::Rollback { chain } => return roll_back_block(session, *chain).await,
         Utility::Savepoint(name) => set_savepoint(session, name)?,
         Utility::ReleaseSavepoint(name) => release_savepoint(session, name)?,
@@ -74,7 +91,7 @@ pub(super) async fn run_utility(
         Utility::Fetch { name, travel, moves: true } => {
             let moved = move_cursor(session, name, *travel).await?;
             session.finish_command().await?;
-            return done(&format!("MOVE {moved}"));
+            return Ok(Started::Command(format!("MOVE {moved}").into()));
         }
         Utility::Close(None) => session.portals.close_all(),
         Utility::Close(Some(name)) => close_cursor(session, name)?,
@@ -97,7 +114,7 @@ pub(super) async fn run_utility(
         }
     }
     session.finish_command().await?;
-    done(tag_of(utility))
+    Ok(Started::Command(Tag::new(tag_of(utility))))
 }
 
 /// The statements that functions can run too. From a client, some belong in a transaction block.
@@ -146,7 +163,7 @@ async fn commit_block(session: &mut Session, chain: bool) -> Result<Started> {
         session.commit().await?;
     }
     begin_chained(session, chain, modes);
-    Ok(Started::Command(if failed { "ROLLBACK" } else { "COMMIT" }.into()))
+    Ok(Started::Command(Tag::new(if failed { "ROLLBACK" } else { "COMMIT" })))
 }
 
 async fn roll_back_block(session: &mut Session, chain: bool) -> Result<Started> {
@@ -161,7 +178,7 @@ async fn roll_back_block(session: &mut Session, chain: bool) -> Result<Started> 
     };
     session.roll_back().await;
     begin_chained(session, chain, modes);
-    Ok(Started::Command("ROLLBACK".into()))
+    Ok(Started::Command(Tag::new("ROLLBACK")))
 }
 
 /// AND CHAIN: the next transaction begins at once.
@@ -294,7 +311,7 @@ pub(super) fn text_rows(session: &mut Session, rows: Vec<Vec<String>>, columns: 
         }
         batch.columns.push(column);
     }
-    let tag = tag.to_string();
+    let tag = Tag::from(tag);
     session.run = Run::Rows { batches: Kept::of(batch), tag };
 }
 
@@ -376,7 +393,7 @@ fn tag_of(utility: &Utility) -> &'static str {
         Utility::SetConstraints { .. } => "SET CONSTRAINTS",
         Utility::Vacuum { .. } => "VACUUM",
         Utility::Analyze { .. } => "ANALYZE",
-        Utility::Begin { tag, .. } | Utility::Accepted(tag) => tag,
+        Utility::Accepted(tag) => tag,
         _ => "",
     }
 }

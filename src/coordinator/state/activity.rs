@@ -150,8 +150,8 @@ impl SessionActivity {
     #[inline]
     pub fn note_settings(&self, settings: &Settings) {
         let mut shown = self.application.borrow_mut();
-        if shown.0 != Some(settings.version()) {
-            *shown = (Some(settings.version()), settings.get("application_name").unwrap_or_default());
+        if shown.0 != Some(settings.values_version()) {
+            *shown = (Some(settings.values_version()), settings.get("application_name").unwrap_or_default());
         }
     }
 

@@ -132,7 +132,7 @@ impl Cancel {
         poll_fn(|context| match self.check() {
             Err(error) => Poll::Ready(error),
             Ok(()) => {
-                *self.waker.borrow_mut() = Some(context.waker().clone());
+                self.wake_later(context.waker());
                 Poll::Pending
             }
         })
@@ -144,11 +144,18 @@ impl Cancel {
         poll_fn(|context| match self.reason.get() {
             Some(reason @ (Reason::Terminated | Reason::TransactionTimeout)) => Poll::Ready(stopped(reason)),
             _ => {
-                *self.waker.borrow_mut() = Some(context.waker().clone());
+                self.wake_later(context.waker());
                 Poll::Pending
             }
         })
         .await
+    }
+
+    fn wake_later(&self, waker: &Waker) {
+        let mut known = self.waker.borrow_mut();
+        if !known.as_ref().is_some_and(|known| known.will_wake(waker)) {
+            *known = Some(waker.clone());
+        }
     }
 
     /// Awaits `future`, unless the statement is to stop: then it is dropped.
@@ -159,6 +166,7 @@ impl Cancel {
     }
 }
 
+#[cold]
 fn stopped(reason: Reason) -> Error {
     match reason {
         Reason::User => Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request"),

@@ -172,6 +172,11 @@ impl Connection {
         }
     }
 
+    /// The role that it logged in as.
+    pub(super) fn login_role(&self) -> RoleId {
+        self.login.role
+    }
+
     /// Enters or leaves a SECURITY DEFINER function; gives the definer so far.
     pub fn set_definer(&mut self, role: Option<RoleId>) -> Option<RoleId> {
         self.facts = None;
@@ -341,6 +346,13 @@ impl Connection {
         }
     }
 
+    /// The same if the session sees just that catalog: it has begun no schema change, and has no temporary objects.
+    #[inline]
+    pub fn shared_catalog_version(&self) -> Option<u64> {
+        let is_shared = self.catalog_change().is_none() && !self.temporary.has_catalog();
+        is_shared.then(|| self.core.shard.transactions().with_catalog(Catalog::version))
+    }
+
     /// What everybody has made by now. The ids of what this transaction makes are issued only by its commit.
     pub fn made_by_now(&self) -> Made {
         match self.catalog_change() {
@@ -351,9 +363,9 @@ impl Connection {
 
     /// What is too new for the transaction's snapshot.
     pub fn newer(&self) -> Newer {
-        let Some(open) = self.transaction.as_ref().filter(|open| open.kv.snapshot().is_some()) else {
-            return Newer::default();
-        };
+        let is_current = |made: &Made| self.shared_catalog_version().is_some_and(|version| made.is_of(version));
+        let older = self.transaction.as_ref().filter(|open| open.kv.snapshot().is_some() && !is_current(&open.made));
+        let Some(open) = older else { return Newer::default() };
         let own = self.catalog_change().map(|change| self.granted.outdated_indexes(&change)).unwrap_or_default();
         Newer::between(&open.made, &self.made_by_now()).with_own_indexes(own)
     }

@@ -29,7 +29,9 @@ impl Connection {
 
     /// Before a statement of the client is planned. Under READ COMMITTED it gets a snapshot of its own.
     pub fn start_statement(&mut self) {
-        self.statement_storages.clear();
+        if !self.statement_storages.is_empty() {
+            self.statement_storages.clear();
+        }
         self.contended = None;
         self.granted.start_statement(self.transaction.as_ref().map(|open| open.kv.mark()));
         let Some(open) = &mut self.transaction else { return };

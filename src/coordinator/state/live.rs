@@ -37,6 +37,7 @@ pub struct Live {
     first_header: RefCell<crate::catalog::Header>,
     /// The version of the catalog when the node started.
     started_with: Cell<u64>,
+    generation: Cell<u64>,
     pub reported: Signal,
 }
 
@@ -54,7 +55,13 @@ impl Live {
             self.unreported.borrow_mut().entry(*storage).or_default().add(*of_storage);
         }
         drop(totals);
+        self.generation.update(|generation| generation + 1);
         self.reported.set();
+    }
+
+    /// Grows whenever counts arrive.
+    pub fn generation(&self) -> u64 {
+        self.generation.get()
     }
 
     /// Forgets the counts of the other storages.

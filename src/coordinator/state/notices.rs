@@ -88,6 +88,12 @@ impl Notices {
         }
     }
 
+    /// Whether none wait.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.queue.borrow().is_empty()
+    }
+
     /// Empties the queue.
     pub fn take(&self) -> Vec<Notice> {
         let notices = self.queue.take();

@@ -42,19 +42,24 @@ impl<T> Cached<T> {
     pub fn is_evicted(&self) -> bool {
         self.value.borrow().is_none()
     }
+
+    /// Evicts the value unless it is in use or was used since the last call. Returns whether it is gone.
+    pub fn evict_if_unused(&self) -> bool {
+        if !self.was_used.replace(false) {
+            self.value.borrow_mut().take_if(|value| Rc::strong_count(value) == 1);
+        }
+        self.is_evicted()
+    }
 }
 
 trait ClockEntry {
-    /// Evicts the value unless it is in use or was used recently. Returns whether it is gone.
+    /// See [`Cached::evict_if_unused`].
     fn try_evict(&self) -> bool;
 }
 
 impl<T> ClockEntry for Cached<T> {
     fn try_evict(&self) -> bool {
-        if !self.was_used.replace(false) {
-            self.value.borrow_mut().take_if(|value| Rc::strong_count(value) == 1);
-        }
-        self.is_evicted()
+        self.evict_if_unused()
     }
 }
 
@@ -88,6 +93,11 @@ impl SessionMemory {
     /// The same for memory that must not be refused.
     pub fn hold(&self, bytes: usize) -> Held {
         self.budget_for(bytes).hold(bytes)
+    }
+
+    /// The same for memory that nobody needs, which never goes to the statement memory.
+    pub fn hold_if_room(&self, bytes: usize) -> Option<Held> {
+        std::ptr::eq(self.budget_for(bytes), &self.budget).then(|| self.budget.hold(bytes))
     }
 
     /// Keeps a value until the core needs its memory.

@@ -7,6 +7,7 @@ use super::{
     cluster_activity,
     live::Live,
     node_access::NodeAccess,
+    plan_cache::PlanCache,
     session_memory::SessionMemory,
 };
 use crate::{
@@ -44,6 +45,8 @@ pub struct Metrics {
     /// Time from the start of a statement to its end, its rows' way to the client included.
     pub(in crate::coordinator) statement: Histogram,
     pub(in crate::coordinator) statement_errors: Counter,
+    pub(in crate::coordinator) plan_hits: Counter,
+    pub(in crate::coordinator) plan_misses: Counter,
     kv_request: Histogram,
     kv_errors: Counter,
     sessions: Gauge,
@@ -56,6 +59,8 @@ impl Metrics {
         Metrics {
             statement: registry.duration_histogram("distdb_statement_seconds", help, &[]),
             statement_errors: registry.counter("distdb_statement_errors", "Statements that failed", &[]),
+            plan_hits: registry.counter("distdb_plan_cache_hits", "Statements whose plan was in the cache", &[]),
+            plan_misses: registry.counter("distdb_plan_cache_misses", "Statements that had to be planned", &[]),
             kv_request: registry.duration_histogram("distdb_kv_request_seconds", "Time of a key-value request", &[]),
             kv_errors: registry.counter("distdb_kv_errors", "Key-value requests that failed", &[]),
             sessions: registry.gauge("distdb_sessions", "Open sessions", &[]),
@@ -97,6 +102,7 @@ pub struct Core {
     sessions: RefCell<BTreeMap<u32, Canceller>>,
     next_session: Cell<u32>,
     pub session_memory: SessionMemory,
+    pub plans: PlanCache,
     /// When the core began to serve, in microseconds since the Unix epoch.
     pub started_micros: i64,
     /// The counters of the statistics views.
@@ -128,6 +134,7 @@ impl Core {
         let first_session = started_micros as u32 & SESSION_MASK;
         let core = Rc::new(Core {
             session_memory: SessionMemory::new(shard.scratch().budget()),
+            plans: PlanCache::default(),
             shard,
             metrics,
             sessions: RefCell::default(),

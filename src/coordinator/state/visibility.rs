@@ -35,6 +35,12 @@ impl Made {
         Made(Some(catalog.clone()))
     }
 
+    /// Whether it is this version of the catalog.
+    #[inline]
+    pub fn is_of(&self, version: u64) -> bool {
+        self.0.as_ref().is_some_and(|catalog| catalog.version() == version)
+    }
+
     /// The version that a table had.
     pub fn version_of(&self, table: TableId) -> Option<u32> {
         self.0.as_ref()?.table(table).map(|table| table.version)

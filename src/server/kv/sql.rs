@@ -153,8 +153,8 @@ impl Run {
             Started::Rows(fields) => fields,
             Started::Empty => return Ok(Rows::default()),
             Started::Command(tag) => {
-                self.may_have_committed |= tag == "COMMIT";
-                return Ok(Rows { tag, ..Rows::default() });
+                self.may_have_committed |= tag.command() == "COMMIT";
+                return Ok(Rows { tag: tag.to_string(), ..Rows::default() });
             }
             Started::CopyIn { .. } | Started::CopyOut { .. } => {
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY is not supported by the driver")
@@ -171,7 +171,11 @@ impl Run {
                     appended?;
                 }
                 Fetch::Complete(tag) => {
-                    return Ok(Rows { columns: fields.iter().map(|field| field.name.clone()).collect(), rows, tag });
+                    return Ok(Rows {
+                        columns: fields.iter().map(|field| field.name.clone()).collect(),
+                        rows,
+                        tag: tag.to_string(),
+                    });
                 }
                 Fetch::Suspended | Fetch::CopyData(_) => return Err(Error::internal("an unexpected part of a result")),
             }

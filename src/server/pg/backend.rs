@@ -14,15 +14,17 @@ use crate::{
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{cell::OnceCell, rc::Rc, sync::Arc, time::Duration};
 
-pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Inbox, Notice, Started, Startup};
+pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Inbox, Notice, Started, Startup, Tag};
 
 /// A prepared statement, as far as the door must know it.
 pub(super) trait Description {
     fn parameters(&self) -> &[DataType];
     /// `None` when it returns no rows; rows may have no columns.
     fn fields(&self) -> Option<&[Field]>;
+    /// Keeps its RowDescription message for results in text format.
+    fn encoded_fields(&self) -> &OnceCell<Box<[u8]>>;
 }
 
 /// Opens sessions. One per core, shared by its connections.
@@ -89,6 +91,14 @@ pub(super) trait Backend {
     }
     /// All settings that are reported at the start.
     fn parameter_statuses(&self) -> Vec<(String, String)>;
+    /// False if [`Backend::take_parameter_changes`] has nothing.
+    fn has_parameter_changes(&self) -> bool {
+        true
+    }
+    /// False if [`Backend::take_notices`] has nothing.
+    fn has_notices(&self) -> bool {
+        true
+    }
     /// Reported settings that changed since the last call.
     fn take_parameter_changes(&mut self) -> Vec<(String, String)>;
     /// How values are read and written as text.
@@ -118,9 +128,9 @@ pub(super) trait Backend {
     async fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
     /// Runs work that may take long, so that other connections are served meanwhile and a timeout or a cancel request stops it.
     async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T>;
-    async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()>;
-    /// `None` when it returns no rows; 34000 when there is none of that name.
-    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>>;
+    async fn bind(&mut self, portal: &str, statement: Rc<Self::Prepared>, values: Vec<Value>) -> Result<()>;
+    /// 34000 when there is no portal of that name.
+    fn portal_statement(&mut self, portal: &str) -> Result<&Self::Prepared>;
     /// Starts a portal or continues a suspended one. `sync_follows`: the client has already sent the Sync that ends the
     /// batch right behind, so nothing else can join this statement's implicit transaction.
     async fn start_portal(&mut self, portal: &str, sync_follows: bool) -> Result<Started>;
@@ -140,14 +150,22 @@ pub(super) trait Backend {
     /// The next part of what was started last. After `rows_max` rows since then (0 = no limit; the same in every call of
     /// a run) it is `Suspended`, whether or not there are more.
     async fn fetch(&mut self, rows_max: usize) -> Result<Fetch>;
+    /// The same without a limit, if it needs no wait.
+    fn try_fetch(&mut self) -> Option<Fetch> {
+        None
+    }
     async fn copy_data(&mut self, bytes: &[u8]) -> Result<()>;
     /// The command tag.
-    async fn copy_done(&mut self) -> Result<String>;
+    async fn copy_done(&mut self) -> Result<Tag>;
     /// The client gave up; the error to answer with.
     async fn copy_fail(&mut self, message: &str) -> Error;
 
     /// Ends the implicit transaction: at the end of a simple query and at Sync.
     async fn end_batch(&mut self) -> Result<()>;
+    /// The same if it needs no wait; false otherwise.
+    fn try_end_batch(&mut self) -> bool {
+        false
+    }
     /// An error was met: rolls back what must be.
     async fn fail(&mut self, error: &Error);
     /// The connection is over: rolls back and forgets everything.

@@ -31,8 +31,10 @@ use std::{
     time::Duration,
 };
 
-/// Messages handled in a row before other connections of the core get their turn.
-const MESSAGES_PER_TURN: u32 = 16;
+/// Messages handled in a row before other connections of the core get their turn: about 40 prepared statements.
+const MESSAGES_PER_TURN: u32 = 128;
+/// What a message with statements or rows to parse counts as.
+const HEAVY_MESSAGE: u32 = 8;
 /// How long a statement may go on for a client that has ended its half of the connection. A client that is gone cannot be
 /// told from one that only has nothing more to say and waits for the answers (a script piped into `nc`).
 const HALF_CLOSED_TIME_MAX: Duration = Duration::from_secs(1);
@@ -244,6 +246,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
+    /// The next message, if [`Connection::next_frame`] would have nothing else to do.
+    #[inline]
+    pub fn ready_frame(&mut self) -> Option<Frame> {
+        if self.turn >= MESSAGES_PER_TURN || self.grace.is_some() || self.output.is_full() || self.shared.is_over(true)
+        {
+            return None;
+        }
+        self.input.take_whole().inspect(|frame| self.turn += weight_of(frame))
+    }
+
     /// The next message, sending what is buffered before waiting for it. `idle`: this is a good moment to end.
     /// `interrupted` ends the wait.
     pub async fn next_frame<W: Watcher>(
@@ -262,12 +274,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if let Some(frame) = self.input.take_frame().map_err(Failure::Fatal)? {
                 // Short messages may ask for long answers.
                 self.make_room().await?;
-                self.give_way().await;
+                self.give_way(&frame).await;
                 return Ok(frame);
             }
             self.flush().await?;
+            if self.input.is_empty() {
+                self.read(idle, interrupted.as_mut()).await?;
+                continue;
+            }
             self.await_room(watcher).await?;
-            let holds_memory = !self.input.is_empty() && self.input.holds_memory();
+            let holds_memory = self.input.holds_memory();
             let budget = self.shared.budget.clone();
             let silent = pin!(async {
                 if !holds_memory {
@@ -281,7 +297,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     }
                 }
             });
-            self.read(idle && self.input.is_empty(), or(interrupted.as_mut(), silent)).await?;
+            self.read(false, or(interrupted.as_mut(), silent)).await?;
         }
     }
 
@@ -313,8 +329,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// A client that sends without end must not keep the core for itself.
-    async fn give_way(&mut self) {
-        self.turn += 1;
+    async fn give_way(&mut self, frame: &Frame) {
+        self.turn += weight_of(frame);
         if self.turn >= MESSAGES_PER_TURN {
             self.turn = 0;
             yield_now().await;
@@ -338,7 +354,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 if let Poll::Ready(failure) = Pin::new(&mut interrupted).poll(context) {
                     return Poll::Ready(Err(failure));
                 }
-                *slot.0.borrow_mut() = Some(context.waker().clone());
+                let mut known = slot.0.borrow_mut();
+                if !known.as_ref().is_some_and(|known| known.will_wake(context.waker())) {
+                    *known = Some(context.waker().clone());
+                }
             }
             poll.map_err(Failure::from)
         })
@@ -415,6 +434,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let over = self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(context).is_ready());
         if over { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
+}
+
+/// How much of a turn a message uses.
+#[inline]
+fn weight_of(frame: &Frame) -> u32 {
+    if matches!(frame.tag, tag::QUERY | tag::PARSE | tag::COPY_DATA) { HEAVY_MESSAGE } else { 1 }
 }
 
 /// What a client is told that stops in the middle of a long message.

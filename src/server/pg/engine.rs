@@ -3,7 +3,7 @@
 //! Only names meet here; whatever needs a thought belongs on one of the two sides. What every statement calls gives the
 //! session's own future on, as another one around it would be filled by copying.
 
-use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Watcher};
+use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Tag, Watcher};
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
     coordinator::{self, Coordinator, Lookahead, Memory, Parsed, Prepared, Principal, Reach, Script, Session},
@@ -11,7 +11,7 @@ use crate::{
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{cell::OnceCell, rc::Rc, sync::Arc, time::Duration};
 
 /// The sessions of a core that serves.
 pub(super) struct Engine {
@@ -61,6 +61,10 @@ impl Description for Prepared {
 
     fn fields(&self) -> Option<&[Field]> {
         self.returns_rows().then(|| Prepared::fields(self))
+    }
+
+    fn encoded_fields(&self) -> &OnceCell<Box<[u8]>> {
+        self.description()
     }
 }
 
@@ -117,6 +121,16 @@ impl Backend for Session {
         Session::parameter_statuses(self)
     }
 
+    #[inline]
+    fn has_parameter_changes(&self) -> bool {
+        Session::has_parameter_changes(self)
+    }
+
+    #[inline]
+    fn has_notices(&self) -> bool {
+        Session::has_notices(self)
+    }
+
     fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
         Session::take_parameter_changes(self)
     }
@@ -163,12 +177,14 @@ impl Backend for Session {
         Session::next_statement(self, script).await
     }
 
-    async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {
-        Session::start_simple(self, parsed, statements_in_script).await
+    #[inline]
+    fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> impl Future<Output = Result<Started>> {
+        Session::start_simple(self, parsed, statements_in_script)
     }
 
-    async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
-        Session::prepare(self, name, text, parameter_oids).await
+    #[inline]
+    fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> impl Future<Output = Result<()>> {
+        Session::prepare(self, name, text, parameter_oids)
     }
 
     #[inline]
@@ -177,16 +193,17 @@ impl Backend for Session {
     }
 
     #[inline]
-    fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> impl Future<Output = Result<()>> {
-        Session::bind(self, portal, statement, values)
+    fn bind(&mut self, portal: &str, statement: Rc<Prepared>, values: Vec<Value>) -> impl Future<Output = Result<()>> {
+        Session::bind_prepared(self, portal, statement, values)
     }
 
     async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         Session::run_long(self, work).await
     }
 
-    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
-        Session::portal_fields(self, portal)
+    #[inline]
+    fn portal_statement(&mut self, portal: &str) -> Result<&Prepared> {
+        Session::portal_statement(self, portal)
     }
 
     #[inline]
@@ -221,11 +238,16 @@ impl Backend for Session {
         Session::fetch(self, rows_max)
     }
 
+    #[inline]
+    fn try_fetch(&mut self) -> Option<Fetch> {
+        Session::try_fetch(self)
+    }
+
     async fn copy_data(&mut self, bytes: &[u8]) -> Result<()> {
         Session::copy_data(self, bytes).await
     }
 
-    async fn copy_done(&mut self) -> Result<String> {
+    async fn copy_done(&mut self) -> Result<Tag> {
         Session::copy_done(self).await
     }
 
@@ -236,6 +258,11 @@ impl Backend for Session {
     #[inline]
     fn end_batch(&mut self) -> impl Future<Output = Result<()>> {
         Session::end_batch(self)
+    }
+
+    #[inline]
+    fn try_end_batch(&mut self) -> bool {
+        Session::try_end_batch(self)
     }
 
     async fn fail(&mut self, error: &Error) {

@@ -7,11 +7,12 @@ use super::{
     connection::Failure,
     input::Frame,
     message::{self, Format, Target, tag},
+    output::Output,
     pipeline,
     session::{Done, Session},
     values::{self, ResultFormats},
 };
-use crate::base::limits;
+use crate::base::{limits, text::Style};
 use futures_lite::{AsyncRead, AsyncWrite};
 use std::pin::pin;
 
@@ -42,14 +43,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
             0 => TEXT, // there is nothing to format, so nothing can be wrong with the formats
             columns => ResultFormats::new(bind.result_formats, columns)?,
         };
-        let style = self.backend.style();
+        let is_plain = prepared.parameters().iter().all(|data_type| values::needs_no_style(*data_type));
+        let style = if is_plain { Style::default() } else { self.backend.style() };
         let decode = || values::parameters(&bind, prepared.parameters(), &style);
         let values =
             if body.len() <= SHORT_BIND_BYTES { decode()? } else { Box::pin(self.backend.run_long(decode)).await? };
-        self.backend.bind(bind.portal, bind.statement, values).await?;
+        self.backend.bind(bind.portal, prepared, values).await?;
         if self.formats.len() > 2 * limits::SESSION_PORTALS_MAX {
             // SQL closes portals too, and a transaction may go on for ever.
-            self.formats.retain(|name, _| self.backend.portal_fields(name).is_ok());
+            self.formats.retain(|name, _| self.backend.portal_statement(name).is_ok());
         }
         match self.formats.get_mut(bind.portal) {
             Some(known) => *known = formats,
@@ -66,18 +68,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
             Target::Statement(name) => {
                 let prepared = self.backend.statement(name).await?;
                 output.parameter_description(prepared.parameters());
-                match prepared.fields() {
-                    None => output.no_data(),
-                    Some(fields) => output.row_description(fields, |_| Format::Text),
-                }
+                describe_rows(output, &*prepared, &TEXT);
             }
             Target::Portal(name) => {
-                let fields = self.backend.portal_fields(name)?;
-                let formats = self.formats.get(name).unwrap_or(&TEXT);
-                match &fields {
-                    None => output.no_data(),
-                    Some(fields) => output.row_description(fields, |column| formats.get(column)),
-                }
+                describe_rows(output, self.backend.portal_statement(name)?, self.formats.get(name).unwrap_or(&TEXT));
             }
         }
         Ok(())
@@ -86,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     pub(super) async fn execute(&mut self, frame: &Frame) -> Result<(), Failure> {
         let sync_follows = self.connection.input.next_tag() == Some(tag::SYNC);
         let message::Execute { portal, rows_max } = message::execute(self.connection.input.body(frame)?)?;
-        let portal = portal.to_string();
+        let portal = if portal.is_empty() { String::new() } else { portal.to_owned() };
         let formats = self.formats.get(&portal).cloned().unwrap_or(TEXT);
         if self.connection.input.waiting().nth(1).is_some() {
             pipeline::announce_reads(&self.connection.input, &mut self.backend, &portal, rows_max);
@@ -127,4 +121,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         }
         self.ready().await
     }
+}
+
+/// RowDescription or NoData. Many drivers ask for it with every Execute, so the statement keeps the usual form.
+#[inline]
+fn describe_rows(output: &mut Output, prepared: &impl Description, formats: &ResultFormats) {
+    let Some(fields) = prepared.fields() else { return output.no_data() };
+    if *formats != TEXT {
+        return output.row_description(fields, |column| formats.get(column));
+    }
+    if let Some(encoded) = prepared.encoded_fields().get() {
+        return output.bytes_mut().extend_from_slice(encoded);
+    }
+    let start = output.bytes_mut().len();
+    output.row_description(fields, |_| Format::Text);
+    prepared.encoded_fields().get_or_init(|| output.bytes_mut()[start..].into());
 }

@@ -155,6 +155,7 @@ impl Input {
     }
 
     /// The body of a frame just taken, or why there is none.
+    #[inline]
     pub fn body(&self, frame: &Frame) -> Result<&[u8]> {
         match &frame.refused {
             Some(error) => Err(error.clone()),
@@ -193,14 +194,29 @@ impl Input {
             let body = self.start..self.start;
             return Ok(passed.map(|Refused { tag, error, .. }| Frame { tag, body, refused: Some(error) }));
         }
-        match self.header()? {
-            Some((tag, bytes)) if self.end - self.start >= bytes => {
-                let body = self.start + HEADER_BYTES..self.start + bytes;
-                self.start += bytes;
-                Ok(Some(Frame { tag, body, refused: None }))
-            }
-            _ => Ok(None),
+        match self.take_whole() {
+            None if !self.is_empty() => self.header().map(|_| None),
+            frame => Ok(frame),
         }
+    }
+
+    /// The same without the errors and the refused messages, which it leaves to [`Input::take_frame`].
+    #[inline]
+    pub fn take_whole(&mut self) -> Option<Frame> {
+        let (tag, bytes) = self.whole()?;
+        let body = self.start + HEADER_BYTES..self.start + bytes;
+        self.start += bytes;
+        Some(Frame { tag, body, refused: None })
+    }
+
+    /// Tag and full size of the next message, if all of it is here and its header is valid.
+    #[inline]
+    fn whole(&self) -> Option<(u8, usize)> {
+        let pending = self.pending();
+        let &[tag, length @ ..] = pending.first_chunk::<HEADER_BYTES>()?;
+        let length = u32::from_be_bytes(length) as usize;
+        let is_whole = (4..pending.len()).contains(&length) && length <= length_max(tag)? && self.refused.is_none();
+        is_whole.then(|| (tag, length + 1))
     }
 
     /// Takes the next message's part of the budget, if it is a long one; `false` if others have it now. One that could never fit
@@ -227,9 +243,9 @@ impl Input {
     }
 
     /// The tag of the next message, if all of it is here.
+    #[inline]
     pub fn next_tag(&self) -> Option<u8> {
-        let (tag, bytes) = self.header().ok()??;
-        (self.end - self.start >= bytes).then_some(tag)
+        self.whole().map(|(tag, _)| tag)
     }
 
     /// The tag and the body of each whole message that is here and not taken yet. Their lengths are checked when they are taken.
@@ -304,6 +320,7 @@ impl Input {
     }
 
     /// Gives the memory of a long message back, unless more is there already. What was taken before is gone.
+    #[inline]
     pub fn trim(&mut self) {
         if self.is_empty() && (self.charged_bytes > 0 || self.buffer.len() > FREE_BYTES) {
             (self.start, self.end) = (0, 0);
@@ -356,13 +373,18 @@ impl Drop for Input {
 
 /// The longest length that a message of a type may have; an unknown type is a fatal error.
 fn message_bytes_max(tag: u8) -> Result<usize> {
+    length_max(tag).ok_or_else(|| violation(format!("invalid frontend message type {tag}")))
+}
+
+#[inline]
+fn length_max(tag: u8) -> Option<usize> {
     match tag {
-        tag::QUERY | tag::PARSE | tag::BIND | tag::COPY_DATA | tag::FUNCTION_CALL => Ok(limits::MESSAGE_BYTES_MAX),
+        tag::QUERY | tag::PARSE | tag::BIND | tag::COPY_DATA | tag::FUNCTION_CALL => Some(limits::MESSAGE_BYTES_MAX),
         tag::DESCRIBE | tag::EXECUTE | tag::CLOSE | tag::FLUSH | tag::SYNC | tag::TERMINATE => {
-            Ok(SHORT_MESSAGE_BYTES_MAX)
+            Some(SHORT_MESSAGE_BYTES_MAX)
         }
-        tag::COPY_DONE | tag::COPY_FAIL => Ok(SHORT_MESSAGE_BYTES_MAX),
-        tag => Err(violation(format!("invalid frontend message type {tag}"))),
+        tag::COPY_DONE | tag::COPY_FAIL => Some(SHORT_MESSAGE_BYTES_MAX),
+        _ => None,
     }
 }
 

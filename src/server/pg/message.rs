@@ -75,6 +75,7 @@ impl<'a> Formats<'a> {
     }
 
     /// The format of a position; 22023 for a code that does not exist.
+    #[inline]
     pub fn get(&self, position: usize) -> Result<Format> {
         let position = if self.count() == 1 { 0 } else { position };
         match self.0.get(position * 2..position * 2 + 2) {
@@ -156,6 +157,7 @@ pub fn parse(body: &[u8]) -> Result<Parse<'_>> {
 }
 
 /// Reads Bind and checks every length in it.
+#[inline]
 pub fn bind(body: &[u8]) -> Result<Bind<'_>> {
     let mut reader = Reader(body);
     let portal = reader.string()?;
@@ -186,6 +188,7 @@ pub fn bind(body: &[u8]) -> Result<Bind<'_>> {
 }
 
 /// Reads Execute.
+#[inline]
 pub fn execute(body: &[u8]) -> Result<Execute<'_>> {
     let mut reader = Reader(body);
     let portal = reader.string()?;
@@ -195,6 +198,7 @@ pub fn execute(body: &[u8]) -> Result<Execute<'_>> {
 }
 
 /// Reads Describe or Close (`what` names which, for the error).
+#[inline]
 pub fn target<'a>(body: &'a [u8], what: &str) -> Result<Target<'a>> {
     let mut reader = Reader(body);
     let kind = reader.byte()?;
@@ -218,11 +222,13 @@ pub fn nothing(body: &[u8]) -> Result<()> {
 }
 
 /// A protocol violation by a client, with what it did.
+#[cold]
 pub fn violation(message: impl Into<String>) -> Error {
     Error::new(SqlState::PROTOCOL_VIOLATION, message)
 }
 
 /// What a body that ends too early or too late is answered with.
+#[cold]
 fn malformed() -> Error {
     violation("invalid message format")
         .with_hint("The lengths or counts inside the message do not add up to its length.")
@@ -252,11 +258,22 @@ pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     /// A NUL-terminated string.
+    #[inline]
     pub fn string(&mut self) -> Result<&'a str> {
+        match self.0 {
+            [0, rest @ ..] => {
+                self.0 = rest;
+                Ok("")
+            }
+            _ => self.nonempty_string(),
+        }
+    }
+
+    fn nonempty_string(&mut self) -> Result<&'a str> {
         let end = memchr::memchr(0, self.0).ok_or_else(|| violation("invalid string in message"))?;
         let (text, rest) = self.0.split_at(end);
         self.0 = &rest[1..];
-        utf8(text)
+        std::str::from_utf8(text).or_else(|_| utf8(text))
     }
 
     /// A number of elements.

@@ -10,7 +10,7 @@
 //! half written, whoever writes its body takes it back when the body cannot be finished.
 
 use super::{
-    backend::{CopyFormat, Field, Notice},
+    backend::{CopyFormat, Field, Notice, Tag},
     message::Format,
 };
 use crate::{
@@ -80,6 +80,7 @@ impl Output {
     }
 
     /// Starts a message; hand the result to [`Output::finish`] or [`Output::undo`].
+    #[inline]
     pub fn start(&mut self, tag: u8) -> usize {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[tag, 0, 0, 0, 0]);
@@ -87,6 +88,7 @@ impl Output {
     }
 
     /// Fills in the length of the message that began at `start`; takes it back when it is too long for the protocol.
+    #[inline]
     pub fn finish(&mut self, start: usize) -> Result<()> {
         match i32::try_from(self.bytes.len() - start - 1) {
             Ok(length) => {
@@ -95,8 +97,7 @@ impl Output {
             }
             Err(_) => {
                 self.undo(start);
-                Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a message to the client would be longer than 2 GiB")
-                    .with_hint("Ask for fewer or shorter columns at a time."))
+                Err(too_long())
             }
         }
     }
@@ -197,8 +198,11 @@ impl Output {
         self.bytes.extend_from_slice(&[b'I', 0, 0, 0, 4]);
     }
 
-    pub fn command_complete(&mut self, tag: &str) {
-        self.message(b'C', |bytes| put_string(bytes, tag));
+    pub fn command_complete(&mut self, tag: &Tag) {
+        self.message(b'C', |bytes| {
+            tag.write(bytes);
+            bytes.push(0);
+        });
     }
 
     pub fn parameter_description(&mut self, types: &[DataType]) {
@@ -288,6 +292,12 @@ impl Output {
             bytes.push(0);
         });
     }
+}
+
+#[cold]
+fn too_long() -> Error {
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a message to the client would be longer than 2 GiB")
+        .with_hint("Ask for fewer or shorter columns at a time.")
 }
 
 /// A format's code in RowDescription.

@@ -8,27 +8,27 @@
 //! the end of that transaction is already known; every error is told to the session exactly once (`Backend::fail`).
 
 use super::{
-    backend::{Backend, Fetch, Field, IdleLimit, Inbox, Started, Watcher},
+    backend::{Backend, Fetch, Field, IdleLimit, Inbox, Started, Tag, Watcher},
     connection::{Connection, Failure},
     input::Frame,
     message::{self, Format, tag},
-    values::{Columns, ResultFormats, write_rows},
+    values::{Columns, ResultFormats, needs_no_style, write_rows},
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState},
+    base::{batch::Batch, sqlstate::SqlState, text::Style},
     error::Error,
 };
 use futures_lite::{
     AsyncRead, AsyncWrite,
     future::{or, pending, poll_once},
 };
-use std::{collections::BTreeMap, pin::pin};
+use std::{collections::BTreeMap, convert::Infallible, pin::pin};
 
 /// How a statement ended, still to be told.
 #[derive(Debug)]
 pub(super) enum Done {
     /// With this command tag.
-    Command(String),
+    Command(Tag),
     Empty,
     /// There are more rows to ask for.
     Suspended,
@@ -44,7 +44,7 @@ pub(super) struct Session<'a, S, B: Backend> {
     /// After an error in the extended protocol: everything up to Sync is passed over.
     pub(super) skipping: bool,
     /// The tag of a statement that ran but of which the transaction may end with the next message.
-    pub(super) unsaid: Option<String>,
+    pub(super) unsaid: Option<Tag>,
     /// The extended protocol is in use and the Sync that ends its implicit transaction is yet to come.
     in_batch: bool,
 }
@@ -69,8 +69,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     /// Serves until the connection is over; gives the reason (never [`Failure::Statement`]).
     pub(super) async fn serve(&mut self) -> Failure {
         loop {
-            let failure = match self.step().await {
-                Ok(()) => continue,
+            let failure = match self.take_messages().await {
                 Err(Failure::Statement(error)) => {
                     self.skipping = true;
                     match self.fail(error).await {
@@ -85,8 +84,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         }
     }
 
-    /// One message.
-    async fn step(&mut self) -> Result<(), Failure> {
+    /// The next message, when it is there and other connections have had their turn.
+    async fn await_frame(&mut self) -> Result<Frame, Failure> {
         if !self.connection.has_frame() {
             self.say();
         }
@@ -104,28 +103,38 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             }
         };
         let terminated = async { Failure::Fatal(self.watcher.terminated().await) };
-        let frame = self.connection.next_frame(idle, &self.watcher, or(terminated, too_long)).await?;
-        if frame.tag != tag::SYNC {
-            self.say();
-        }
-        if self.skipping && !matches!(frame.tag, tag::SYNC | tag::TERMINATE) {
-            return Ok(());
-        }
-        self.in_batch =
-            matches!(frame.tag, tag::PARSE | tag::BIND | tag::DESCRIBE | tag::EXECUTE | tag::CLOSE | tag::FLUSH);
-        match frame.tag {
-            tag::QUERY => self.simple_query(&frame).await,
-            tag::PARSE => self.parse(&frame).await,
-            tag::BIND => self.bind(&frame).await,
-            tag::DESCRIBE => self.describe(&frame).await,
-            tag::EXECUTE => self.execute(&frame).await,
-            tag::CLOSE => self.close(&frame),
-            tag::SYNC => self.sync(&frame).await,
-            tag::FLUSH => self.connection.flush().await,
-            tag::FUNCTION_CALL => self.function_call().await,
-            tag::TERMINATE => Err(Failure::Gone),
-            // Rest of a COPY that failed: the client had not heard of it yet.
-            _ => Ok(()),
+        self.connection.next_frame(idle, &self.watcher, or(terminated, too_long)).await
+    }
+
+    /// Carries out messages until one fails.
+    async fn take_messages(&mut self) -> Result<Infallible, Failure> {
+        loop {
+            let frame = match self.connection.ready_frame() {
+                Some(frame) => frame,
+                None => self.await_frame().await?,
+            };
+            if frame.tag != tag::SYNC {
+                self.say();
+            }
+            if self.skipping && !matches!(frame.tag, tag::SYNC | tag::TERMINATE) {
+                continue;
+            }
+            self.in_batch =
+                matches!(frame.tag, tag::PARSE | tag::BIND | tag::DESCRIBE | tag::EXECUTE | tag::CLOSE | tag::FLUSH);
+            match frame.tag {
+                tag::QUERY => self.simple_query(&frame).await?,
+                tag::PARSE => self.parse(&frame).await?,
+                tag::BIND => self.bind(&frame).await?,
+                tag::DESCRIBE => self.describe(&frame).await?,
+                tag::EXECUTE => self.execute(&frame).await?,
+                tag::CLOSE => self.close(&frame)?,
+                tag::SYNC => self.sync(&frame).await?,
+                tag::FLUSH => self.connection.flush().await?,
+                tag::FUNCTION_CALL => Box::pin(self.function_call()).await?,
+                tag::TERMINATE => return Err(Failure::Gone),
+                // Rest of a COPY that failed: the client had not heard of it yet.
+                _ => {}
+            }
         }
     }
 
@@ -217,23 +226,33 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             }
             Started::Command(tag) => Ok(Done::Command(tag)),
             Started::Empty => Ok(Done::Empty),
-            Started::CopyIn { format, columns } => self.copy_in(format, columns).await,
-            Started::CopyOut { format, columns } => self.copy_out(format, columns).await,
+            Started::CopyIn { format, columns } => Box::pin(self.copy_in(format, columns)).await,
+            Started::CopyOut { format, columns } => Box::pin(self.copy_out(format, columns)).await,
         }
     }
 
     async fn send_rows(&mut self, fields: &[Field], formats: &ResultFormats, rows_max: usize) -> Result<Done, Failure> {
-        let columns = Columns { fields, formats, style: &self.backend.style() };
+        let is_plain = fields.iter().all(|field| needs_no_style(field.data_type));
+        let style = if is_plain { Style::default() } else { self.backend.style() };
+        let columns = Columns { fields, formats, style: &style };
         loop {
-            let fetched = self.connection.attend(&self.watcher, pin!(self.backend.fetch(rows_max))).await??;
+            let ready = if rows_max == 0 { self.backend.try_fetch() } else { None };
+            let fetched = match ready {
+                Some(fetched) => fetched,
+                None => self.connection.attend(&self.watcher, pin!(self.backend.fetch(rows_max))).await??,
+            };
             self.put_notices();
             match fetched {
                 Fetch::Batch(mut batch) => {
-                    self.name_objects(&mut batch, fields, formats);
+                    if !is_plain {
+                        self.name_objects(&mut batch, fields, formats);
+                    }
                     let mut row = 0;
                     while row < batch.rows {
                         row = write_rows(&mut self.connection.output, &batch, row, &columns)?;
-                        self.connection.make_room().await?;
+                        if self.connection.output.is_full() {
+                            self.connection.make_room().await?;
+                        }
                     }
                 }
                 Fetch::Suspended => return Ok(Done::Suspended),
@@ -262,7 +281,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
 
     /// Ends the implicit transaction.
     pub(super) async fn end_batch(&mut self) -> Result<(), Failure> {
-        self.connection.attend(&self.watcher, pin!(self.backend.end_batch())).await??;
+        if !self.backend.try_end_batch() {
+            self.connection.attend(&self.watcher, pin!(self.backend.end_batch())).await??;
+        }
         self.put_notices();
         Ok(())
     }
@@ -283,8 +304,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     /// ReadyForQuery, with what must be told before it.
     pub(super) async fn ready(&mut self) -> Result<(), Failure> {
         self.put_notices();
-        for (name, value) in self.backend.take_parameter_changes() {
-            self.connection.output.parameter_status(&name, &value);
+        if self.backend.has_parameter_changes() {
+            for (name, value) in self.backend.take_parameter_changes() {
+                self.connection.output.parameter_status(&name, &value);
+            }
         }
         let status = self.backend.transaction_status();
         if status == b'I' && !self.formats.is_empty() {
@@ -308,13 +331,22 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     }
 
     /// Says what was held back.
+    #[inline]
     pub(super) fn say(&mut self) {
         if let Some(tag) = self.unsaid.take() {
             self.connection.output.command_complete(&tag);
         }
     }
 
+    #[inline]
     pub(super) fn put_notices(&mut self) {
+        if self.backend.has_notices() {
+            self.write_notices();
+        }
+    }
+
+    #[cold]
+    fn write_notices(&mut self) {
         for notice in self.backend.take_notices() {
             self.connection.output.notice(&notice);
         }

@@ -34,6 +34,7 @@ pub enum ResultFormats {
 
 impl ResultFormats {
     /// Checks the codes of a Bind against the columns of its statement.
+    #[inline]
     pub fn new(formats: Formats<'_>, columns: usize) -> Result<ResultFormats> {
         match formats.count() {
             0 | 1 => Ok(ResultFormats::All(formats.get(0)?)),
@@ -61,11 +62,33 @@ pub fn parameters(bind: &Bind<'_>, types: &[DataType], style: &Style) -> Result<
             "bind message supplies {given} parameters, but prepared statement \"{name}\" requires {required}"
         )));
     }
-    let decode = |(position, (value, data_type)): (usize, (Option<&[u8]>, &DataType))| match value {
-        None => Ok(Value::Null),
-        Some(bytes) => parameter(bytes, bind.parameter_formats.get(position)?, *data_type, style),
-    };
-    bind.parameters().zip(types).enumerate().map(decode).collect()
+    let mut values = Vec::with_capacity(types.len());
+    for (position, (value, data_type)) in bind.parameters().zip(types).enumerate() {
+        values.push(match value {
+            None => Value::Null,
+            Some(bytes) => parameter(bytes, bind.parameter_formats.get(position)?, *data_type, style)?,
+        });
+    }
+    Ok(values)
+}
+
+/// Whether every session reads and writes a type alike. A session's style costs a clock reading and a share of the catalog.
+#[inline]
+pub fn needs_no_style(data_type: DataType) -> bool {
+    use TypeKind::{Bool, Bpchar, Int2, Int4, Int8, Numeric, Text, Uuid, Varchar};
+    !data_type.array && matches!(data_type.kind, Bool | Int2 | Int4 | Int8 | Numeric | Text | Varchar | Bpchar | Uuid)
+}
+
+/// The value of a text that has only digits, if it is an `integer` or a `bigint`, as most keys are.
+#[inline]
+fn plain_integer(bytes: &[u8], data_type: DataType) -> Option<Value> {
+    if data_type.array || !matches!(data_type.kind, TypeKind::Int4 | TypeKind::Int8) || !(1..=18).contains(&bytes.len())
+    {
+        return None;
+    }
+    let add = |number: i64, byte: &u8| byte.is_ascii_digit().then(|| number * 10 + i64::from(byte - b'0'));
+    let number = bytes.iter().try_fold(0, add)?;
+    if data_type.kind == TypeKind::Int8 { Some(Value::Int8(number)) } else { number.try_into().ok().map(Value::Int4) }
 }
 
 fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -> Result<Value> {
@@ -78,7 +101,10 @@ fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -
         {
             Ok(Value::text(utf8(bytes)?))
         }
-        Format::Text => text::parse_with(utf8(bytes)?, data_type, style),
+        Format::Text => match plain_integer(bytes, data_type) {
+            Some(value) => Ok(value),
+            None => text::parse_with(utf8(bytes)?, data_type, style),
+        },
         Format::Binary => binary::decode_with(bytes, data_type, style),
     }
 }

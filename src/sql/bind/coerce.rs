@@ -96,6 +96,9 @@ impl Binder<'_> {
     /// A literal of a type from what was written between the quotes.
     fn literal_of(&mut self, written: &str, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         fiber::charge(READ_UNITS * written.len());
+        if self.context.fixes_clock && may_read_clock(to.kind) {
+            self.context.state.is_private.set(true);
+        }
         let written = &*self.literal_text(written, to);
         let bare = to.bare();
         let literal = |value: Value, data_type: DataType| Expr::Literal { value, data_type };
@@ -264,6 +267,13 @@ impl Binder<'_> {
             _ => Err(wrong_type(self.source, place, "bigint", from, span)),
         }
     }
+}
+
+/// Whether the input of a type may depend on the time. Ranges and composite types can contain dates.
+fn may_read_clock(kind: TypeKind) -> bool {
+    use TypeKind::{Bool, Bytea, Enum, Int2, Int4, Int8, Interval, Json, Jsonb, Numeric, Text, Unknown, Uuid, Varchar};
+    !matches!(kind, Bool | Int2 | Int4 | Int8 | Numeric | Interval | Uuid | Enum(_))
+        && !matches!(kind, Unknown | Text | Varchar | TypeKind::Bpchar | Bytea | Json | Jsonb)
 }
 
 /// The value of a literal in the session's style. `None` if it depends on the clock, or without a style on the session: it is

@@ -59,6 +59,8 @@ impl<'a> BindContext<'a> {
 pub struct BindState {
     needs: RefCell<Vec<Need>>,
     definition_depth: Cell<usize>,
+    /// The plan holds for no other session or time: a literal may contain the clock, or it depends on an unusual setting.
+    pub is_private: Cell<bool>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
     /// See [`count_implied`](super::size::count_implied).

@@ -203,6 +203,28 @@ impl Context {
         }
     }
 
+    /// Whether evaluation has left warnings, setting changes or a sleep for the coordinator.
+    pub(crate) fn has_effects(&self) -> bool {
+        let Effects { setting_changes, warnings, sleep_micros, .. } = &*self.effects;
+        sleep_micros.load(Ordering::Relaxed) > 0
+            || !setting_changes.lock().is_ok_and(|changes| changes.is_empty())
+            || !warnings.lock().is_ok_and(|warnings| warnings.is_empty())
+    }
+
+    /// Readies a context without such effects for another statement, which sets the parameters, times, ids and limits.
+    /// False if it holds anything else of its statement, or has copies.
+    pub(crate) fn clear(&mut self) -> bool {
+        let Some(effects) = Arc::get_mut(&mut self.effects) else { return false };
+        (self.parameters, *effects.draws.get_mut()) = (Vec::new(), 0);
+        effects.subqueries.get_mut().is_ok_and(|values| values.is_empty())
+            && effects.spilled_rows.get_mut().is_ok_and(|rows| rows.is_empty())
+            && self.subplans.is_empty()
+            && self.subplan_errors.is_empty()
+            && self.spilled_rows.is_empty()
+            && self.correlated.is_none()
+            && self.new_keyspaces.is_empty()
+    }
+
     /// The value of a subquery that runs when it is needed, if it has run.
     pub(crate) fn subquery_value(&self, number: usize) -> Option<Value> {
         self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get(&number).cloned()

@@ -139,6 +139,11 @@ impl Parsed {
         roles::redacted(&self.text).map_or(self.text.as_str().into(), Into::into)
     }
 
+    /// The text of its whole script, which the positions of errors refer to.
+    pub fn script_text(&self) -> &str {
+        self.source.text()
+    }
+
     /// The syntax tree.
     pub fn tree(&self) -> &Tree {
         self.tree.as_deref().unwrap_or(&Tree::Empty)

@@ -49,6 +49,11 @@ impl Script {
         Ok(script)
     }
 
+    /// The script of a statement that was the only one in its text.
+    pub fn of_one(parsed: Parsed) -> Script {
+        Script { source: parsed.source.clone(), kept: VecDeque::from([parsed]), rest: 0, statements: 1, taken: 0 }
+    }
+
     /// How many statements it has in all.
     pub fn statements(&self) -> usize {
         self.statements

@@ -4,8 +4,10 @@
 //! The first change of a setting in a transaction, or since a savepoint, saves both, and a rollback restores them.
 
 mod groups;
+mod planner;
 
 pub use groups::{Consistency, Limits, MemoryLimits};
+pub use planner::PlannerSettings;
 
 use crate::{
     base::{
@@ -101,6 +103,7 @@ struct Derived {
     role: Option<String>,
     style: Style,
     consistency: Consistency,
+    planner: Rc<PlannerSettings>,
 }
 
 impl Settings {
@@ -342,6 +345,11 @@ impl Settings {
         &self.derived.search_path
     }
 
+    /// What plans depend on. It keeps its address until one of its values changes.
+    pub fn planner(&self) -> &Rc<PlannerSettings> {
+        &self.derived.planner
+    }
+
     /// How values are read and written as text. It does not say what `now` means.
     pub fn style(&self) -> &Style {
         &self.derived.style
@@ -367,7 +375,9 @@ impl Settings {
         let resolved =
             |name: String| if name == "$user" { role.unwrap_or(session_authorization).to_string() } else { name };
         let is_same_identity = session_authorization == self.session_authorization() && role == self.role();
+        let planner = PlannerSettings::read(text, self.initial_value(SESSION_AUTHORIZATION).unwrap_or_default());
         self.derived = Derived {
+            planner: if planner == *self.derived.planner { self.derived.planner.clone() } else { Rc::new(planner) },
             session_authorization: session_authorization.into(),
             role: role.map(Into::into),
             limits: Limits::read(text),
@@ -424,6 +434,11 @@ impl Settings {
         let Modes { isolation, read_only, deferrable } = self.modes;
         let level = isolation.map_or(0, |level| level as u64 + 1);
         (self.version << 5) | (level << 2) | (u64::from(read_only) << 1) | u64::from(deferrable)
+    }
+
+    /// The same without the modes of the transaction.
+    pub fn values_version(&self) -> u64 {
+        self.version
     }
 
     /// The name of the session's user.

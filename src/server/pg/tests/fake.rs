@@ -110,9 +110,14 @@ pub struct FakePrepared {
     words: Vec<String>,
     parameters: Vec<DataType>,
     fields: Rc<[Field]>,
+    encoded_fields: std::cell::OnceCell<Box<[u8]>>,
 }
 
 impl Description for FakePrepared {
+    fn encoded_fields(&self) -> &std::cell::OnceCell<Box<[u8]>> {
+        &self.encoded_fields
+    }
+
     fn parameters(&self) -> &[DataType] {
         &self.parameters
     }
@@ -202,6 +207,7 @@ impl FakeSession {
             words,
             parameters: parameters.into_iter().map(DataType::of).collect(),
             fields: fields.into(),
+            encoded_fields: Default::default(),
         })
     }
 
@@ -218,7 +224,7 @@ impl FakeSession {
         if self.status == b'E' && !matches!(words.first(), Some(&"rollback" | &"commit")) {
             return self.error(SqlState::IN_FAILED_SQL_TRANSACTION, "current transaction is aborted");
         }
-        let command = |tag: &str| Ok(Started::Command(tag.to_string()));
+        let command = |tag: &str| Ok(Started::Command(tag.into()));
         match words.as_slice() {
             [] => Ok(Started::Empty),
             ["rows" | "echo", ..] => {
@@ -376,8 +382,8 @@ impl Backend for FakeSession {
         }
     }
 
-    async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
-        let prepared = self.statement(statement).await?;
+    async fn bind(&mut self, portal: &str, prepared: Rc<FakePrepared>, values: Vec<Value>) -> Result<()> {
+        self.called();
         assert_eq!(values.len(), prepared.parameters.len());
         if !portal.is_empty() && self.portals.contains_key(portal) {
             return self.error(SqlState::DUPLICATE_CURSOR, format!("cursor \"{portal}\" already exists"));
@@ -390,16 +396,16 @@ impl Backend for FakeSession {
         work()
     }
 
-    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
+    fn portal_statement(&mut self, portal: &str) -> Result<&FakePrepared> {
         self.called();
-        match self.portals.get(portal) {
-            Some(portal) => Ok(portal.prepared.fields().map(Rc::from)),
-            None => self.error(SqlState::INVALID_CURSOR_NAME, format!("portal \"{portal}\" does not exist")),
+        if !self.portals.contains_key(portal) {
+            return self.error(SqlState::INVALID_CURSOR_NAME, format!("portal \"{portal}\" does not exist"));
         }
+        Ok(&*self.portals[portal].prepared)
     }
 
     async fn start_portal(&mut self, portal: &str, sync_follows: bool) -> Result<Started> {
-        self.portal_fields(portal)?;
+        self.portal_statement(portal)?;
         self.note(format!("sync follows: {sync_follows}"));
         let (prepared, values, given) = match self.portals.get(portal) {
             Some(found) => (found.prepared.clone(), found.values.clone(), found.given),
@@ -429,7 +435,7 @@ impl Backend for FakeSession {
                 if count == 0 {
                     let tag = format!("SELECT {rows}");
                     self.running = Running::Nothing;
-                    return Ok(Fetch::Complete(tag));
+                    return Ok(Fetch::Complete(tag.into()));
                 }
                 let batch = if values.is_empty() { numbered(*given, count, *bytes) } else { echoed(values, fields) };
                 *given += count;
@@ -440,7 +446,7 @@ impl Backend for FakeSession {
             }
             Running::CopyOut(0) => {
                 self.running = Running::Nothing;
-                Ok(Fetch::Complete("COPY".to_string()))
+                Ok(Fetch::Complete("COPY".into()))
             }
             Running::CopyOut(rows) => {
                 let count = (*rows).min(100);
@@ -462,10 +468,10 @@ impl Backend for FakeSession {
         Ok(())
     }
 
-    async fn copy_done(&mut self) -> Result<String> {
+    async fn copy_done(&mut self) -> Result<crate::coordinator::Tag> {
         self.called();
         let Running::CopyIn(bytes) = std::mem::take(&mut self.running) else { panic!("copy done for nothing") };
-        Ok(format!("COPY {bytes}"))
+        Ok(format!("COPY {bytes}").into())
     }
 
     async fn copy_fail(&mut self, message: &str) -> Error {

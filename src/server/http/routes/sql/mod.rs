@@ -165,8 +165,8 @@ impl Run<'_> {
             Started::Rows(fields) => fields,
             Started::Empty => return Ok((Rows::new(self.request, &[], &self.session.style()), String::new())),
             Started::Command(tag) => {
-                self.may_have_committed |= tag == "COMMIT";
-                return Ok((Rows::new(self.request, &[], &self.session.style()), tag));
+                self.may_have_committed |= tag.command() == "COMMIT";
+                return Ok((Rows::new(self.request, &[], &self.session.style()), tag.to_string()));
             }
             Started::CopyIn { .. } | Started::CopyOut { .. } => {
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY is not supported over HTTP")
@@ -183,7 +183,7 @@ impl Run<'_> {
                     appended?;
                 }
                 Fetch::Batch(_) => {}
-                Fetch::Complete(tag) => return Ok((rows, tag)),
+                Fetch::Complete(tag) => return Ok((rows, tag.to_string())),
                 Fetch::Suspended | Fetch::CopyData(_) => return Err(Error::internal("an unexpected part of a result")),
             }
             self.request.env().yield_if_needed().await;

@@ -1,0 +1,62 @@
+//! The settings that a plan depends on, in a form that is cheap to compare.
+
+use crate::{base::hash::FixedState, sql::plan::statistics::ExchangeMode};
+use std::hash::{BuildHasher, Hash, Hasher};
+
+/// A prepared statement is planned again when one of these changes.
+const PLAN_SETTINGS: [&str; 5] =
+    ["distdb.exchange", "distdb.row_programs", "search_path", "role", "session_authorization"];
+/// These make up the style in which literals are read. A prepared statement keeps the style of its first plan.
+const STYLE_SETTINGS: [&str; 6] =
+    ["bytea_output", "extra_float_digits", "DateStyle", "IntervalStyle", "array_nulls", "TimeZone"];
+
+/// The values of the settings that the binder and the optimizer read. The parser reads none.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct PlannerSettings {
+    hash: u64,
+    plan: [String; PLAN_SETTINGS.len()],
+    style: [String; STYLE_SETTINGS.len()],
+    /// The user name that the client came with.
+    login: String,
+}
+
+impl PlannerSettings {
+    /// `text` gives the value of a setting.
+    pub(super) fn read<'a>(text: impl Fn(&str) -> &'a str, login: &str) -> PlannerSettings {
+        let plan = PLAN_SETTINGS.map(|name| text(name).to_owned());
+        let style = STYLE_SETTINGS.map(|name| text(name).to_owned());
+        PlannerSettings { hash: FixedState.hash_one((&plan, &style, login)), plan, style, login: login.to_owned() }
+    }
+
+    /// Whether plans follow the changes of a setting.
+    pub fn covers(name: &str) -> bool {
+        PLAN_SETTINGS.contains(&name)
+    }
+
+    /// Whether a statement that was prepared under `other` can keep its plan.
+    pub fn plans_like(&self, other: &PlannerSettings) -> bool {
+        std::ptr::eq(self, other) || self.plan == other.plan
+    }
+
+    /// `distdb.exchange`.
+    pub fn exchange_mode(&self) -> ExchangeMode {
+        let [exchange, ..] = &self.plan;
+        match exchange.as_str() {
+            "off" => ExchangeMode::Off,
+            "repartition" => ExchangeMode::Repartition,
+            "broadcast" => ExchangeMode::Broadcast,
+            _ => ExchangeMode::Auto,
+        }
+    }
+
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>() + self.login.len() + self.plan.iter().chain(&self.style).map(String::len).sum::<usize>()
+    }
+}
+
+impl Hash for PlannerSettings {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.hash);
+    }
+}
