@@ -26,6 +26,7 @@ pub mod numeric;
 pub mod pack;
 pub mod password;
 pub mod position;
+pub mod protobuf;
 pub mod random;
 pub mod row;
 pub(crate) mod saslprep;

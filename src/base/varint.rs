@@ -3,6 +3,7 @@
 use super::time::Timestamp;
 
 /// Appends a number, seven bits to a byte.
+#[inline]
 pub fn put_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

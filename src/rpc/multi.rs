@@ -164,7 +164,7 @@ pub(super) async fn send_to(router: &Router, seat: Seat, tablet: TabletId, reque
     if seat.node == router.node() {
         return Box::pin(router.send_to_core(seat.core, tablet, request)).await;
     }
-    let body = search::encode(tablet, &request, &router.catalog())?;
+    let body = search::encode(router, tablet, &request)?;
     let answer = router.require_network()?.transport.call(seat.node, seat.core, Class::Operations, body, time).await?;
     super::codec::decode::<Result<Response>>(&answer, None)?
 }

@@ -40,7 +40,7 @@ impl Route {
     pub(super) fn address(self, body: Bytes) -> (NodeId, ShardId, Bytes) {
         match self {
             Route::To(seat) => (seat.node, seat.core, body),
-            Route::By(node) => (node, ShardId(0), [&FORWARD[..], &body[..]].concat().into()),
+            Route::By(node) => (node, ShardId(0), super::codec::forwarded(&body)),
         }
     }
 }
@@ -118,14 +118,6 @@ pub enum Origin {
     ThisNode,
     /// This node forwards the request.
     OtherNode,
-}
-
-/// Precedes a request that is to be forwarded, in place of a tablet id.
-const FORWARD: [u8; 4] = u32::MAX.to_le_bytes();
-
-/// The request behind the mark, if it is to be forwarded.
-pub fn strip_forward_mark(body: &Bytes) -> Option<Bytes> {
-    body.starts_with(&FORWARD).then(|| body.slice(FORWARD.len()..))
 }
 
 impl Network {

@@ -12,6 +12,7 @@ use crate::{
     base::{
         features::Feature,
         ids::{ShardId, TabletId},
+        protobuf::Encoding,
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -95,7 +96,7 @@ pub(super) async fn call(
         return Err(super::multi::no_replica(tablet));
     }
     let catalog = router.catalog();
-    let body = encode_with(tablet, &request, &catalog, router.is_enabled(Feature::ObjectLocks))?;
+    let body = encode_with(router, tablet, &request, &catalog, router.is_enabled(Feature::ObjectLocks))?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
     let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
     let first = RefCell::new(Some(request));
@@ -105,7 +106,7 @@ pub(super) async fn call(
             if let Some(core) = route.core_on(network.own()) {
                 let request = match request {
                     Some(request) => request,
-                    None => codec::decode(&body[4..], Some(&catalog))?,
+                    None => decode(&body, &catalog)?,
                 };
                 // Boxed, or every call to another node would pay for its size.
                 return Box::pin(router.send_to_core(core, tablet, request)).await;
@@ -118,7 +119,7 @@ pub(super) async fn call(
                     Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
                     outcome => return outcome,
                 }
-                body = encode(tablet, &codec::decode::<Request>(&body[4..], Some(&catalog))?, &catalog)?;
+                body = encode_with(router, tablet, &decode(&body, &catalog)?, &catalog, false)?;
             }
         }
     };
@@ -134,7 +135,7 @@ pub(super) async fn fragment(
     budget: &Budget,
 ) -> Result<Location> {
     let env = router.env();
-    let body = encode_with(tablet, request, &router.catalog(), router.is_enabled(Feature::ObjectLocks))?;
+    let body = encode_with(router, tablet, request, &router.catalog(), router.is_enabled(Feature::ObjectLocks))?;
     let deadline = env.now().saturating_add(request.time_left.unwrap_or(Duration::MAX));
     let attempt = |route: Route| {
         let (mut body, time) = (body.clone(), deadline.saturating_sub(env.now()));
@@ -150,30 +151,32 @@ pub(super) async fn fragment(
                     Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
                     outcome => return outcome.map(Location::Node),
                 }
-                body = encode(tablet, request, &router.catalog())?;
+                body = encode(router, tablet, request)?;
             }
         }
     };
     search(env, network, (tablet, origin), request.modify.is_some(), attempt).await
 }
 
-/// A request as it travels between nodes; see `shard/server.rs`.
-pub(super) fn encode(tablet: TabletId, request: &impl codec::Message, catalog: &Arc<Catalog>) -> Result<Bytes> {
-    encode_with(tablet, request, catalog, false)
+/// A request as it travels between nodes, in the encoding that all of them read.
+pub(super) fn encode(router: &Router, tablet: TabletId, request: &impl codec::Message) -> Result<Bytes> {
+    encode_with(router, tablet, request, &router.catalog(), false)
 }
 
 fn encode_with(
+    router: &Router,
     tablet: TabletId,
     request: &impl codec::Message,
     catalog: &Arc<Catalog>,
     allows_delta: bool,
 ) -> Result<Bytes> {
-    /// Enough for most that are about one row.
-    const USUAL_BYTES: usize = 256;
-    let mut body = Vec::with_capacity(USUAL_BYTES);
-    body.extend(tablet.0.to_le_bytes());
-    codec::encode_with(request, Some(catalog), allows_delta, &mut body)?;
-    Ok(body.into())
+    let encoding = Encoding::protobuf_if(router.is_enabled(Feature::ProtobufCalls));
+    codec::encode_request(encoding, tablet, request, Some(catalog), allows_delta)
+}
+
+/// Reads a call that this core has encoded.
+fn decode(body: &[u8], catalog: &Arc<Catalog>) -> Result<Request> {
+    codec::decode(codec::split_address(body)?.1, Some(catalog))
 }
 
 /// The end of a search (57P03). Nothing was done, or nothing that makes a difference: it may be tried again.

@@ -117,7 +117,7 @@ impl Shared {
             self.count(buffer.len());
             while let Some(length) = whole_part(&buffer)? {
                 let part = &buffer[4..length];
-                // The second byte of a message says what it is: a batch, or the end.
+                // A part is a batch, or the end.
                 if part.is_empty() {
                     self.wake();
                 } else if let Ok(batch) = codec::decode::<Batch>(part, None) {

@@ -14,6 +14,8 @@ pub(crate) struct Traffic {
     pub core_requests: Counter,
     /// Everything put into a queue of another core: requests, replies, batches, credit and Raft messages.
     pub core_messages: Counter,
+    /// Requests and Raft parcels from other nodes that were not protobuf.
+    pub legacy_messages: Counter,
 }
 
 impl Traffic {
@@ -23,5 +25,6 @@ impl Traffic {
         registry.expose("distdb_oracle_calls", "Requests for an epoch to the timestamp oracle", &self.oracle_calls);
         registry.expose("distdb_core_requests", "Calls and fragments sent to other cores", &self.core_requests);
         registry.expose("distdb_core_messages", "Messages of any kind sent to other cores", &self.core_messages);
+        registry.expose("distdb_legacy_messages", "Messages received in the legacy encoding", &self.legacy_messages);
     }
 }

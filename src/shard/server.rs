@@ -1,22 +1,10 @@
 //! What other nodes ask of this core, or of another one of this node by way of it.
 //!
-//! ```text
-//! request, fragment   tablet u32 · wire form
-//!                     0xFFFFFFFF · one of these, to be passed on to the tablet's leader
-//! answer              wire form
-//! chunks              each part: length u32 · wire form of a batch, or of the end; parts may be cut anywhere;
-//!                     an empty one says that the fragment has begun
-//! message             a message between Raft groups
-//! bulk request        a piece of a snapshot, answered as it is
-//! ```
+//! `docs/node-protocol.md` says what each class of traffic carries. A reply has the encoding of its request.
 
 use super::Shard;
 use crate::{
-    base::{
-        batch::Batch,
-        ids::{ShardId, TabletId},
-        sqlstate::SqlState,
-    },
+    base::{batch::Batch, ids::ShardId, protobuf::Encoding, sqlstate::SqlState},
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Change,
     env::TaskClass,
@@ -24,7 +12,7 @@ use crate::{
     rpc::{
         FragmentRequest, Origin, Request, Response, Summary,
         calls::{self, ControlReply, ControlRequest, CoreReply, CoreRequest},
-        codec, strip_forward_mark,
+        codec::{self, Address},
     },
     transport::{self, Chunks, Class, Handler, Peer, Reply},
 };
@@ -32,22 +20,24 @@ use bytes::Bytes;
 use futures_lite::future;
 
 /// Enough for an answer without rows.
-const SHORT_ANSWER_BYTES: usize = 32;
+const SHORT_ANSWER_BYTES: usize = 64;
 
 /// Takes what comes in.
 pub struct Server(pub Shard);
 
-/// The tablet that is meant, and the rest.
-fn split(body: &Bytes) -> Result<(TabletId, Bytes)> {
-    let (tablet, _) = body.split_first_chunk::<4>().ok_or_else(|| {
-        Error::new(SqlState::PROTOCOL_VIOLATION, "a request between nodes does not say what it is for")
-    })?;
-    Ok((TabletId(u32::from_le_bytes(*tablet)), body.slice(4..)))
+impl Server {
+    fn note_received(&self, from: &Peer, body: &[u8]) {
+        self.0.kv().note_peer(from);
+        // An empty message only opens a connection.
+        if !body.is_empty() && Encoding::of(body) == Encoding::Legacy {
+            self.0.router().traffic().legacy_messages.increment();
+        }
+    }
 }
 
 impl Handler for Server {
     fn request(&self, request: transport::Request, reply: Reply) {
-        self.0.kv().note_peer(&request.from);
+        self.note_received(&request.from, &request.body);
         let shard = self.0.clone();
         if request.class == Class::Bulk {
             return reply.answer_with(TaskClass::Background, async move {
@@ -58,13 +48,14 @@ impl Handler for Server {
         reply.answer_with(TaskClass::Query, async move {
             let answer = answer(&shard, &request).await;
             let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
-            codec::encode(&answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
+            codec::encode_as(Encoding::of(&request.body), &answer, None, &mut bytes)
+                .map_err(|error| error.with_effect(Effect::Unknown))?;
             Ok(Bytes::from(bytes))
         });
     }
 
     fn stream(&self, request: transport::Request, chunks: Chunks) {
-        self.0.kv().note_peer(&request.from);
+        self.note_received(&request.from, &request.body);
         let shard = self.0.clone();
         let env = shard.env().clone();
         env.spawn(TaskClass::Query, async move { stream(&shard, request, chunks).await }).detach();
@@ -75,7 +66,7 @@ impl Handler for Server {
         if check_member(&self.0, from).is_err() {
             return;
         }
-        self.0.kv().note_peer(from);
+        self.note_received(from, &body);
         if matches!(class, Class::Control | Class::Entries) {
             self.0.router().deliver(core, body);
         }
@@ -100,15 +91,14 @@ fn just_started() -> Error {
 async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
     let router = shard.router();
     router.network().ok_or_else(just_started)?;
-    if let Some(body) = strip_forward_mark(&asked.body) {
+    let (Address { tablet, is_forwarded }, rest) = codec::split_address(&asked.body)?;
+    if is_forwarded {
         check_member(shard, &asked.from)?;
-        let (tablet, rest) = split(&body)?;
-        let request: Request = read(shard, &rest)?;
+        let request: Request = read(shard, rest)?;
         shard.sequencer().shared().saw(request.timestamp());
         return Box::pin(router.send(tablet, Origin::OtherNode, request)).await;
     }
-    let (tablet, rest) = split(&asked.body)?;
-    let request: Request = read(shard, &rest)?;
+    let request: Request = read(shard, rest)?;
     let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
     let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
     let is_behind =
@@ -164,27 +154,26 @@ async fn stream(shard: &Shard, request: transport::Request, mut chunks: Chunks) 
     // A fragment may work for long, or wait for a lock, without having anything to send.
     let abandoned = chunks.abandoned();
     let end = future::or(async { Err(abandoned.await) }, run(shard, &request, &mut chunks)).await;
-    let sent = send::<Result<Box<Summary>>>(&mut chunks, &end).await;
+    let sent = send::<Result<Box<Summary>>>(&mut chunks, Encoding::of(&request.body), &end).await;
     chunks.finish(sent);
 }
 
 async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -> Result<Box<Summary>> {
     check_member(shard, &request.from)?;
-    let forwarded = strip_forward_mark(&request.body);
-    let (tablet, rest) = split(forwarded.as_ref().unwrap_or(&request.body))?;
-    let fragment: FragmentRequest = read(shard, &rest)?;
+    let (Address { tablet, is_forwarded }, rest) = codec::split_address(&request.body)?;
+    let fragment: FragmentRequest = read(shard, rest)?;
     shard.sequencer().shared().saw(fragment.time());
     let context = fragment.context.clone();
-    let mut stream = match forwarded {
-        Some(_) => shard.fragments().start_forwarded(tablet, fragment).await?,
-        None => shard.fragments().start_on(request.core, tablet, fragment).await?,
+    let mut stream = match is_forwarded {
+        true => shard.fragments().start_forwarded(tablet, fragment).await?,
+        false => shard.fragments().start_on(request.core, tablet, fragment).await?,
     };
     // The reader has work of its own to begin.
     chunks.send(Bytes::from_static(&[0; 4])).await?;
     while let Some(batch) = stream.next().await? {
         // As a batch and encoded, for as long as the reader takes.
         let _held = shard.scratch().budget().hold_result(2 * batch.bytes());
-        send::<Batch>(chunks, &batch).await?;
+        send::<Batch>(chunks, Encoding::of(&request.body), &batch).await?;
     }
     let mut summary = stream.summary();
     // What another core has said of settings is kept for a reader here, and there is none.
@@ -192,9 +181,9 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     Ok(Box::new(summary))
 }
 
-async fn send<T: codec::Message>(chunks: &mut Chunks, part: &T) -> Result<()> {
+async fn send<T: codec::Message>(chunks: &mut Chunks, encoding: Encoding, part: &T) -> Result<()> {
     let mut bytes = vec![0; 4];
-    codec::encode(part, None, &mut bytes)?;
+    codec::encode_as(encoding, part, None, &mut bytes)?;
     let length = (bytes.len() - 4) as u32;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     chunks.send(Bytes::from(bytes)).await

@@ -8,7 +8,7 @@ use crate::{
     base::{
         batch::Batch,
         ids::{ColumnId, TableId},
-        key, limits, merge,
+        key, limits, merge, protobuf,
         row::{self, RowReader},
         session::SessionToken,
         text::Style,
@@ -389,10 +389,12 @@ pub fn copy(bytes: &[u8]) {
 
 /// Messages between replicas and records of what they keep: what is read can be written, and is the same from then on.
 pub fn raft(bytes: &[u8]) {
-    for message in consensus::decode(bytes.to_vec().into()).into_iter().flatten() {
-        let mut again = Vec::new();
-        message.encode(&mut again);
-        assert_eq!(consensus::Message::decode(again.into()).ok(), Some(message));
+    for encoding in protobuf::Encoding::ALL {
+        for message in consensus::decode(encoding, bytes.to_vec().into()).into_iter().flatten() {
+            let mut again = Vec::new();
+            message.encode(encoding, &mut again);
+            assert_eq!(consensus::decode(encoding, again.into()).ok(), Some(vec![message]));
+        }
     }
     if let Ok(record) = consensus::Write::decode(bytes.to_vec().into()) {
         let mut again = Vec::new();

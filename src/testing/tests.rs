@@ -338,8 +338,11 @@ fn seeds_of_our_formats_are_kept() {
         let row = encode(1, &[value, generator.value(data_type), Value::Null], &[data_type; 3]);
         keep("row", &name, &[&[3, choice, choice, choice], &row[..]].concat());
     }
-    for (name, bytes) in crate::rpc::codec::testing::samples() {
+    for (name, bytes) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Legacy) {
         keep("message", &name, &bytes);
+    }
+    for (name, bytes) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Protobuf) {
+        keep("message", &format!("protobuf-{name}"), &bytes);
     }
     let shape = Shape { block_bytes: 300, restart_interval: 3, filter_bits_per_key: 10, compress: true };
     let mut builder = TableBuilder::new(shape, 7, 99);

@@ -45,13 +45,13 @@ mod read;
 mod refusal;
 mod show;
 mod standing;
+mod wire;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
 pub use appointed::FollowerProgress;
-pub use codec::decode;
 pub use duties::{Duties, Event, HardState, ReadReady, Snapshot, Write, WriteNumber};
 pub use entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};
 pub use group::{Group, RoleName, Status, Stored};
@@ -62,3 +62,4 @@ pub use message::{Body, Message};
 pub use options::Broken;
 pub use options::Options;
 pub use refusal::Refusal;
+pub use wire::decode;

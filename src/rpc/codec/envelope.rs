@@ -1,4 +1,5 @@
-//! What a mailbox would have carried, in bytes: a message with the places it belongs to.
+//! What a mailbox would have carried, in bytes: a message with the places it belongs to. It never leaves a node:
+//! only `encode_all` uses it, to exercise the codec between cores.
 //!
 //! ```text
 //! version u8 · kind u8 · from u16 · number u32 · serial u64 · tablet u32 · rest        (integers little-endian)

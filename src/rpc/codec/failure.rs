@@ -33,7 +33,7 @@ impl Form for SqlState {
 
 /// What caused an error on another node.
 #[derive(Debug)]
-struct Cause(String);
+pub(super) struct Cause(pub String);
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,7 +44,7 @@ impl fmt::Display for Cause {
 impl std::error::Error for Cause {}
 
 /// All causes of an error in one line.
-fn causes(error: &Error) -> Option<String> {
+pub(super) fn causes(error: &Error) -> Option<String> {
     let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let first = causes.next()?.to_string();
     Some(causes.fold(first, |all, cause| format!("{all}: {cause}")))

@@ -105,7 +105,22 @@ macro_rules! parts {
     };
 }
 
-pub(super) use {choice, parts, record};
+/// What is rare, as serde writes it.
+macro_rules! named {
+    ($($type:ty, $what:literal;)*) => {
+        $(impl Form for $type {
+            fn write(&self, to: &mut Writer<'_>) {
+                to.named(self);
+            }
+
+            fn read(from: &mut Reader<'_>) -> Result<$type> {
+                from.named($what)
+            }
+        })*
+    };
+}
+
+pub(super) use {choice, named, parts, record};
 
 impl Form for bool {
     #[inline]

@@ -1,22 +1,21 @@
 //! The wire form of what cores ask of each other: requests, fragments, batches, answers, errors. Bytes from values and
 //! values from bytes; nothing here sends or waits.
 //!
-//! ```text
-//! message    version u8 · kind u8 · form of the value        (encode, decode)
-//! envelope   version u8 · kind u8 · places · message         (envelope.rs: what a mailbox would have carried)
+//! A message is protobuf (`protobuf/`), or during a rolling upgrade has the legacy encoding (`legacy/`). Both embed plans, values
+//! and batches as their [`Form`], which the other files define:
 //!
+//! ```text
 //! whole numbers that tend to be small: LEB128, signed ones in zigzag · u64, floats: 8 bytes little-endian
 //! text, bytes: length · bytes · lists: count · elements · optional: 0 | 1 · value · enums: number of the variant · parts
-//! calls and replies: see calls.rs · protobuf messages: length · bytes
 //! parts that may come twice: see Writer::shared · tables: see tables.rs · batches: see batch.rs
 //! ```
 //!
-//! Why it is written by hand and not by serde: an UPDATE by key is a fragment, so plans are on the short path; a plan
+//! Why forms are written by hand and not by serde: an UPDATE by key is a fragment, so plans are on the short path; a plan
 //! needs the receiver's catalog to be read; and the number of each variant stands where it can be seen. serde serves for
 //! what is rare and long (tables) and for names (functions).
 //!
 //! How nodes of different versions talk: each reads a range of versions ([`ENCODINGS`]), and nodes whose ranges do not overlap
-//! refuse to connect. A new field raises the end of the range, and the new version is written only once the cluster has enabled a
+//! refuse to connect. A new field in a form raises the end of the range, and the new version is written only once the cluster has enabled a
 //! feature for it. A new variant needs no new version, but a feature too: a node that does not know it refuses the message.
 //! What is refused was not done: the sender is told 0A000, or 08P01 if the bytes make no sense, with effect `NotDone`. An
 //! answer that cannot be read leaves it unknown.
@@ -25,20 +24,21 @@
 //! and stops at a depth ([`WIRE_DEPTH_MAX`](crate::base::limits::WIRE_DEPTH_MAX)). That a plan is read does not make it
 //! sound: its sender, a node that has proved who it is, is trusted not to name columns that are not there.
 //!
-//! Start with [`encode`] and `form.rs`.
+//! Start with [`encode_request`] and `protobuf/mod.rs`.
 
 mod batch;
-pub(super) mod calls;
 mod context;
 mod envelope;
 mod expression;
 mod failure;
 mod form;
 mod function;
+pub(super) mod legacy;
+mod measurements;
 mod plan;
+pub(super) mod protobuf;
 mod reader;
-pub(crate) mod reads;
-mod requests;
+mod row_change;
 mod tables;
 mod value;
 pub(crate) mod window;
@@ -54,22 +54,23 @@ pub(super) use context::is_base_missing;
 pub(crate) use envelope::{Place, Refused, decode_answer, decode_ask, encode_answer, encode_ask};
 pub(super) use form::Form;
 pub(super) use reader::Reader;
-use reader::{broken, unknown_tag};
+use reader::broken;
 pub(super) use writer::Writer;
 
 use super::{FragmentRequest, Request, Response, Summary};
 use crate::{
-    base::{batch::Batch, features::ENCODINGS},
+    base::{batch::Batch, features::ENCODINGS, ids::TabletId, protobuf::Encoding},
     catalog::Catalog,
     error::{Effect, Result},
 };
+use bytes::Bytes;
 use std::sync::Arc;
 
-/// The version this code writes.
+/// The version of the forms that this code writes.
 pub const VERSION: u8 = *ENCODINGS.start();
 
 /// What travels by itself.
-pub trait Message: Form {
+pub trait Message: Form + protobuf::Field {
     const KIND: u8;
     /// What is known of the work when the message cannot be read.
     const EFFECT: Effect;
@@ -92,41 +93,94 @@ messages! {
     5 Result<Box<Summary>>, Unknown;
 }
 
-/// Adds a message to a buffer. `catalog` is the sender's own, for requests and fragments; what the buffer holds after an
+/// Implements both encodings for a family's table.
+macro_rules! encode_calls {
+    ($($table:tt)*) => {
+        $crate::rpc::codec::protobuf::calls::protobuf_calls! { $($table)* }
+        $crate::rpc::codec::legacy::calls::legacy_calls! { $($table)* }
+    };
+}
+
+pub(super) use encode_calls;
+
+/// What a request between nodes is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub tablet: TabletId,
+    /// The receiver is to pass it on to the tablet's leader.
+    pub is_forwarded: bool,
+}
+
+/// Adds a message to a buffer, as protobuf. `catalog` is the sender's own, for requests and fragments; what the buffer holds after an
 /// error is of no use.
 pub fn encode<T: Message>(message: &T, catalog: Option<&Arc<Catalog>>, out: &mut Vec<u8>) -> Result<()> {
-    encode_with(message, catalog, false, out)
+    encode_as(Encoding::Protobuf, message, catalog, out)
 }
 
-/// [`encode`] that may write the catalog of an open schema change as a delta. The caller handles [`is_base_missing`].
-pub(super) fn encode_with<T: Message>(
+/// [`encode`] in either encoding.
+pub fn encode_as<T: Message>(
+    encoding: Encoding,
     message: &T,
     catalog: Option<&Arc<Catalog>>,
-    allows_delta: bool,
     out: &mut Vec<u8>,
 ) -> Result<()> {
-    out.extend_from_slice(&[VERSION, T::KIND]);
-    let mut writer = Writer::new(out, catalog);
-    writer.allows_delta = allows_delta;
-    message.write(&mut writer);
-    writer.finish()
+    write_message(encoding, None, message, Writer::new(out, catalog))
 }
 
-/// Reads a message that fills all bytes. `catalog` is the receiver's own, for requests and fragments.
-pub fn decode<T: Message>(bytes: &[u8], catalog: Option<&Arc<Catalog>>) -> Result<T> {
-    let read = || {
-        let mut reader = Reader::new(bytes, catalog);
-        match reader.byte()? {
-            version if ENCODINGS.contains(&version) => {}
-            version => return Err(unknown_tag("version of a message", version)),
-        }
-        match reader.byte()? {
-            kind if kind == T::KIND => {}
-            kind => return Err(unknown_tag("kind of message", kind)),
-        }
-        let message = T::read(&mut reader)?;
-        reader.finish()?;
-        Ok(message)
+/// A call or a fragment for another node. With `allows_delta` it may have the catalog of an open schema change as a delta, and
+/// the caller handles [`is_base_missing`].
+pub(crate) fn encode_request<T: Message>(
+    encoding: Encoding,
+    tablet: TabletId,
+    request: &T,
+    catalog: Option<&Arc<Catalog>>,
+    allows_delta: bool,
+) -> Result<Bytes> {
+    /// Enough for most that are about one row.
+    const USUAL_BYTES: usize = 384;
+    let mut body = Vec::with_capacity(USUAL_BYTES);
+    let mut writer = Writer::new(&mut body, catalog);
+    writer.allows_delta = allows_delta;
+    write_message(encoding, Some(tablet), request, writer)?;
+    Ok(body.into())
+}
+
+fn write_message<T: Message>(
+    encoding: Encoding,
+    tablet: Option<TabletId>,
+    message: &T,
+    mut to: Writer<'_>,
+) -> Result<()> {
+    match encoding {
+        Encoding::Legacy => legacy::encode(tablet, message, &mut to),
+        Encoding::Protobuf => protobuf::encode(tablet, message, &mut to),
+    }
+    to.finish()
+}
+
+/// A copy of an encoded request that its receiver is to forward.
+pub(super) fn forwarded(request: &[u8]) -> Bytes {
+    Bytes::from(match Encoding::of(request) {
+        Encoding::Legacy => legacy::forwarded(request),
+        Encoding::Protobuf => protobuf::forwarded(request),
+    })
+}
+
+/// The address of an encoded request, and the bytes for [`decode`].
+pub(crate) fn split_address(request: &[u8]) -> Result<(Address, &[u8])> {
+    let split = match Encoding::of(request) {
+        Encoding::Legacy => legacy::split_address(request),
+        Encoding::Protobuf => protobuf::address(request).map(|address| (address, request)),
     };
-    read().map_err(|error| error.with_effect(T::EFFECT))
+    split.ok_or_else(|| broken("it does not say what it is for"))
+}
+
+/// Reads a message of either encoding that fills all bytes. `catalog` is the receiver's own, for requests and fragments.
+pub fn decode<T: Message>(bytes: &[u8], catalog: Option<&Arc<Catalog>>) -> Result<T> {
+    let mut reader = Reader::new(bytes, catalog);
+    let message = match Encoding::of(bytes) {
+        Encoding::Legacy => legacy::decode::<T>(reader),
+        Encoding::Protobuf => protobuf::decode::<T>(bytes, &mut reader),
+    };
+    message.map_err(|error| error.with_effect(T::EFFECT))
 }

@@ -309,7 +309,7 @@ fn node_local_calls_have_no_encoding() {
 #[test]
 fn other_versions_and_kinds_are_refused() {
     let mut bytes = Vec::new();
-    encode(&Request::of(calls::Flush), None, &mut bytes).unwrap();
+    encode_as(Encoding::Legacy, &Request::of(calls::Flush), None, &mut bytes).unwrap();
     assert_eq!(bytes, [VERSION, Request::KIND, 18]);
     for place in 0..3 {
         let mut other = bytes.clone();
@@ -377,8 +377,12 @@ fn try_read<T: Message>(bytes: &[u8], catalog: &Arc<Catalog>) -> bool {
 
 /// Every beginning is refused; every changed byte is refused or means something else. Nothing panics.
 fn broken<T: Message>(message: &T, random: &mut Generator) {
+    Encoding::ALL.into_iter().for_each(|encoding| broken_as(encoding, message, random));
+}
+
+fn broken_as<T: Message>(encoding: Encoding, message: &T, random: &mut Generator) {
     let (mut bytes, catalog) = (Vec::new(), Arc::new(Catalog::bootstrap(2)));
-    encode(message, Some(&catalog), &mut bytes).unwrap();
+    encode_as(encoding, message, Some(&catalog), &mut bytes).unwrap();
     for end in 0..bytes.len() {
         assert!(!try_read::<T>(&bytes[..end], &catalog), "cut at {end}");
     }

@@ -1,8 +1,8 @@
-//! The forms of ids, times, writes, and what a transaction tells of itself.
+//! The forms of ids, times, packs of writes, and the placement of rows.
 
 use super::{
-    form::{Form, choice, record},
-    reader::{Reader, broken, unknown_tag},
+    form::{Form, named},
+    reader::{Reader, broken},
     writer::Writer,
 };
 use crate::{
@@ -10,11 +10,12 @@ use crate::{
         ids::{DatabaseId, IndexId, NodeId, PartitionId, ShardId, StorageId, TableId, TabletId, TransactionId},
         pack::Pack,
         time::Timestamp,
-        write::{Write, WriteKind},
     },
+    cluster::{Change, Topology},
     error::Result,
-    txn::{Decision, Expected, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, TableUses, WaitsFor},
+    txn::Ownership,
 };
+use std::sync::Arc;
 
 /// The form of a newtype is that of what it holds.
 macro_rules! newtype {
@@ -35,102 +36,6 @@ macro_rules! newtype {
 
 newtype!(DatabaseId IndexId NodeId PartitionId ShardId TabletId StorageId TableId TransactionId Timestamp);
 
-/// Whether there is a transaction, and what is expected of it, share a byte. Its first two values are those of an option.
-impl Form for ReadView {
-    fn write(&self, to: &mut Writer<'_>) {
-        let ReadView { snapshot, transaction, statement, schema, expected } = self;
-        snapshot.write(to);
-        to.byte(transaction.map_or(0, |_| 1 + u8::from(*expected == Expected::Open)));
-        transaction.iter().for_each(|transaction| transaction.write(to));
-        statement.write(to);
-        schema.write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<ReadView> {
-        let snapshot = Form::read(from)?;
-        let (transaction, expected) = match from.byte()? {
-            0 => (None, Expected::Nothing),
-            1 => (Some(Form::read(from)?), Expected::Nothing),
-            2 => (Some(Form::read(from)?), Expected::Open),
-            other => return Err(unknown_tag("kind of reader", other)),
-        };
-        Ok(ReadView { snapshot, transaction, statement: Form::read(from)?, schema: Form::read(from)?, expected })
-    }
-}
-
-/// Only as the last field of a call, where older builds have nothing.
-impl Form for Expected {
-    const BYTES_MIN: usize = 0;
-
-    fn write(&self, to: &mut Writer<'_>) {
-        if *self == Expected::Open {
-            to.byte(1);
-        }
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Expected> {
-        if from.is_at_end() {
-            return Ok(Expected::Nothing);
-        }
-        match from.byte()? {
-            1 => Ok(Expected::Open),
-            other => Err(unknown_tag("expected state", other)),
-        }
-    }
-}
-
-/// No table has so many versions. The bit is set only with the feature `integrity_checks`.
-const FOLLOWS_LOCKS: u32 = 1 << 31;
-
-/// The flag is a bit of each version, so that without it the bytes are those of a plain list.
-impl Form for TableUses {
-    fn write(&self, to: &mut Writer<'_>) {
-        let flag = if self.follows_locks { FOLLOWS_LOCKS } else { 0 };
-        to.number(self.uses.len() as u64);
-        for used in &self.uses {
-            TableUse::new(used.table, used.version | flag).write(to);
-        }
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<TableUses> {
-        let mut uses: Vec<TableUse> = Form::read(from)?;
-        let follows_locks = uses.iter().any(|used| used.version & FOLLOWS_LOCKS != 0);
-        for used in &mut uses {
-            used.version &= !FOLLOWS_LOCKS;
-        }
-        Ok(TableUses { uses, follows_locks })
-    }
-}
-
-record!(SchemaVersion { catalog, table });
-record!(TableUse { table, version });
-record!(WaitsFor { serial, waiter, holder });
-record!(Write { key, kind });
-
-choice!(WriteKind, "kind of write":
-    1 Put(value),
-    2 Insert(value),
-    3 Delete,
-    4 Lock,
-);
-
-choice!(LoadStep, "step of a load":
-    1 More,
-    2 Ready,
-    3 Keep,
-);
-
-choice!(Decision, "decision":
-    1 Commit(at),
-    2 Abort,
-);
-
-choice!(Outcome, "outcome":
-    1 Prepared(at),
-    2 Committed(at),
-    3 Unknown,
-);
-
 /// As it lies in memory.
 impl Form for Pack {
     fn write(&self, to: &mut Writer<'_>) {
@@ -140,4 +45,21 @@ impl Form for Pack {
     fn read(from: &mut Reader<'_>) -> Result<Pack> {
         Pack::from_bytes(from.bytes()?.to_vec()).ok_or_else(|| broken("a pack holds something that is no write"))
     }
+}
+
+impl Form for crate::base::position::Intervals {
+    fn write(&self, to: &mut Writer<'_>) {
+        self.bounds().to_vec().write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self> {
+        Vec::<Vec<u8>>::read(from)?.try_into().map_err(broken)
+    }
+}
+
+named! {
+    Arc<Topology>, "topology";
+    Change, "change of the topology";
+    Ownership, "list of partitions";
+    Arc<crate::catalog::Keyspace>, "keyspace";
 }

@@ -71,6 +71,12 @@ impl<'a> Writer<'a> {
         &mut self.needs
     }
 
+    /// The buffer, for the protobuf fields around the forms.
+    #[inline]
+    pub(in crate::rpc) fn out(&mut self) -> &mut Vec<u8> {
+        self.out
+    }
+
     #[inline]
     pub(in crate::rpc) fn byte(&mut self, byte: u8) {
         self.out.push(byte);

@@ -11,7 +11,7 @@ use super::{
     part::{self, Part},
 };
 use crate::{
-    base::{ids::TabletId, limits::SNAPSHOT_MANIFEST_BYTES_MAX, sqlstate::SqlState},
+    base::{ids::TabletId, limits::SNAPSHOT_MANIFEST_BYTES_MAX, protobuf::Encoding, sqlstate::SqlState},
     env::TaskClass,
     error::{Error, Result},
     storage::{
@@ -79,7 +79,7 @@ impl Drop for Taking<'_> {
 impl Replicas {
     /// Takes a piece of a snapshot in, and answers it.
     pub async fn take_part(&self, bytes: Bytes) -> Result<Bytes> {
-        let part = Part::decode(bytes)?;
+        let (encoding, part) = (Encoding::of(&bytes), Part::decode(bytes)?);
         let replica = self.replica(part.tablet).filter(|replica| replica.id == part.to);
         let refused = |why| Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {}: {why}", part.tablet));
         let replica = replica.ok_or_else(|| refused("the replica is not here"))?;
@@ -88,12 +88,12 @@ impl Replicas {
         }
         let _taking = replica.begin_receiving();
         let before = replica.arrival.take();
-        let (arrival, answer) = self.take_in(&replica, before, part).await?;
+        let (arrival, missing) = self.take_in(&replica, before, part).await?;
         *replica.arrival.borrow_mut() = Some(arrival);
-        Ok(answer)
+        Ok(part::encode_missing(encoding, &missing))
     }
 
-    async fn take_in(&self, replica: &Replica, before: Option<Arrival>, part: Part) -> Result<(Arrival, Bytes)> {
+    async fn take_in(&self, replica: &Replica, before: Option<Arrival>, part: Part) -> Result<(Arrival, Vec<u64>)> {
         let (tablet, handle) = (part.tablet, part.handle);
         match before {
             // A new one: what there is of another has its use if it is of the same tables.
@@ -107,13 +107,13 @@ impl Replicas {
             }
             Some(Arrival::Tables { handle: known, mut arriving }) if known == handle && part.file != part::END => {
                 arriving.put(part.file, part.offset, &part.bytes).await?;
-                Ok((Arrival::Tables { handle, arriving }, Bytes::new()))
+                Ok((Arrival::Tables { handle, arriving }, Vec::new()))
             }
             Some(Arrival::Tables { handle: known, arriving }) if known == handle => {
                 arriving.finish().await?;
                 let follower =
                     Box::new(self.open_tree(tablet, replica.slot.get().other(), replica.id.incarnation).await?);
-                Ok((Arrival::Ready { handle, follower }, Bytes::new()))
+                Ok((Arrival::Ready { handle, follower }, Vec::new()))
             }
             _ => Err(Error::new(SqlState::PROTOCOL_VIOLATION, "a piece of a snapshot came that does not follow")),
         }
@@ -125,18 +125,18 @@ impl Replicas {
         handle: u64,
         mut bytes: Vec<u8>,
         part: Part,
-    ) -> Result<(Arrival, Bytes)> {
+    ) -> Result<(Arrival, Vec<u64>)> {
         if part.length > SNAPSHOT_MANIFEST_BYTES_MAX {
             let message = format!("the manifest of a snapshot has {} bytes", part.length);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         bytes.extend_from_slice(&part.bytes);
         if !part.is_last() {
-            return Ok((Arrival::Manifest { handle, bytes }, Bytes::new()));
+            return Ok((Arrival::Manifest { handle, bytes }, Vec::new()));
         }
         let options = self.tree_options(part.tablet, replica.slot.get().other());
         let arriving = Box::new(Arriving::begin(&self.0.common.env, &options, &bytes).await?);
-        let missing = part::encode_missing(arriving.missing());
+        let missing = arriving.missing().collect();
         Ok((Arrival::Tables { handle, arriving }, missing))
     }
 

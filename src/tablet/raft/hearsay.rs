@@ -5,24 +5,25 @@
 //! their groups begins with their clock, and with when a table was last fenced. A leader serves a snapshot, or vouches for a fence,
 //! after a round of messages that a majority has answered; one of these is in every majority that follows the next leader.
 //!
-//! ```text
-//! node u32 · clock u64 · epoch u64 · fenced u64 · flags u8 (1 is_whole, 2 is_paused)
-//! ```
-//!
 //! Nothing of it is on disk. A core that has started, or has seen the members of a group change, may lack what others have heard: it
 //! does not count until it has been handed an epoch again. Nor is it of any use where leaders read by lease, without a round.
 
-use super::{Replica, Replicas};
+use super::{Replica, Replicas, legacy};
 use crate::{
     base::{
         ids::{NodeId, TabletId},
+        protobuf::{self, Encoding},
         time::Timestamp,
     },
     env::signal::Signal,
     replication::raft::{Body, Message, ReplicaId, Term},
     txn::Common,
 };
+use bytes::Bytes;
 use std::cell::Cell;
+
+/// The field of a `Parcel` in `proto/raft.proto`.
+const PREFACE: u32 = 3;
 
 /// What a core says before all else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,28 +40,47 @@ pub(super) struct Preface {
 }
 
 impl Preface {
-    pub const BYTES: usize = 29;
-
-    pub fn encode(&self) -> [u8; Preface::BYTES] {
-        let mut bytes = [0; Preface::BYTES];
-        bytes[..4].copy_from_slice(&self.node.0.to_le_bytes());
-        bytes[4..12].copy_from_slice(&self.clock.0.to_le_bytes());
-        bytes[12..20].copy_from_slice(&self.epoch.0.to_le_bytes());
-        bytes[20..28].copy_from_slice(&self.fenced.0.to_le_bytes());
-        bytes[28] = u8::from(self.is_whole) | (u8::from(self.is_paused) << 1);
-        bytes
+    /// What a parcel holds before its first message is appended.
+    pub fn empty_parcel(encoding: Encoding) -> &'static [u8] {
+        match encoding {
+            Encoding::Legacy => &[0; legacy::PREFACE_BYTES],
+            Encoding::Protobuf => protobuf::MAGIC,
+        }
     }
 
-    /// Reads the one that bytes begin with.
-    pub fn decode(bytes: &[u8]) -> Option<Preface> {
-        let (node, rest) = bytes.split_first_chunk()?;
-        let (clock, rest) = rest.split_first_chunk()?;
-        let (epoch, rest) = rest.split_first_chunk()?;
-        let (fenced, rest) = rest.split_first_chunk()?;
-        let [clock, epoch, fenced] = [clock, epoch, fenced].map(|time| Timestamp(u64::from_le_bytes(*time)));
-        let flags = *rest.first().filter(|flags| **flags <= 3)?;
-        let (is_whole, is_paused) = (flags & 1 != 0, flags & 2 != 0);
-        let preface = Preface { node: NodeId(u32::from_le_bytes(*node)), clock, epoch, fenced, is_whole, is_paused };
+    /// Completes a parcel that began as [`Preface::empty_parcel`].
+    pub fn seal(&self, mut parcel: Vec<u8>) -> Bytes {
+        match Encoding::of(&parcel) {
+            Encoding::Legacy => legacy::put_preface(self, &mut parcel),
+            Encoding::Protobuf => {
+                let start = protobuf::begin(PREFACE, &mut parcel);
+                protobuf::put_varints(&[self.node.0.into(), self.is_whole.into(), self.is_paused.into()], &mut parcel);
+                for (number, time) in [(4, self.clock), (5, self.epoch), (6, self.fenced)] {
+                    protobuf::put_fixed64(number, time.0, &mut parcel);
+                }
+                protobuf::end(start, &mut parcel);
+            }
+        }
+        parcel.into()
+    }
+
+    /// A parcel without messages.
+    pub fn sign_of_life(&self, encoding: Encoding) -> Bytes {
+        self.seal(Preface::empty_parcel(encoding).to_vec())
+    }
+
+    /// Reads the preface of a parcel, and leaves the bytes from which its messages are decoded.
+    pub fn take(parcel: &mut Bytes) -> Option<Preface> {
+        let preface = match Encoding::of(parcel) {
+            Encoding::Legacy => legacy::take_preface(parcel)?,
+            Encoding::Protobuf => {
+                let bytes = protobuf::read_integers_and::<0>(parcel, PREFACE)?.1?;
+                let [node, whole, paused, times @ ..] = protobuf::read_integers::<6>(bytes, |_, _| Some(()))?;
+                let (node, [clock, epoch, fenced]) = (NodeId(node.try_into().ok()?), times.map(Timestamp));
+                Preface { node, clock, epoch, fenced, is_whole: whole != 0, is_paused: paused != 0 }
+            }
+        };
+        let Preface { clock, epoch, fenced, .. } = preface;
         // A clock never goes back, and after such a time there would soon be none left.
         (epoch.max(fenced) <= clock && clock.millis() < Timestamp::MAX.millis()).then_some(preface)
     }
@@ -189,16 +209,28 @@ mod tests {
     fn a_preface_comes_back_and_a_senseless_one_is_refused() {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp::from_millis);
         let preface = Preface { node: NodeId(70_000), clock, epoch, fenced, is_whole: true, is_paused: true };
-        let bytes = preface.encode();
-        assert_eq!(Preface::decode(&bytes), Some(preface));
-        assert!((0..bytes.len()).all(|end| Preface::decode(&bytes[..end]).is_none()));
-        let later = clock.next();
-        for senseless in [
-            Preface { epoch: later, ..preface },
-            Preface { fenced: later, ..preface },
-            Preface { clock: Timestamp::MAX, ..preface },
-        ] {
-            assert_eq!(Preface::decode(&senseless.encode()), None);
+        for encoding in Encoding::ALL {
+            let bytes = preface.sign_of_life(encoding);
+            assert_eq!(Preface::take(&mut bytes.clone()), Some(preface));
+            assert!((0..bytes.len()).all(|end| Preface::take(&mut bytes.slice(..end)).is_none()));
+            let later = clock.next();
+            for senseless in [
+                Preface { epoch: later, ..preface },
+                Preface { fenced: later, ..preface },
+                Preface { clock: Timestamp::MAX, ..preface },
+            ] {
+                assert_eq!(Preface::take(&mut senseless.sign_of_life(encoding)), None);
+            }
         }
+    }
+
+    #[test]
+    fn a_preface_has_the_fields_of_the_proto_file() {
+        let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp);
+        let preface = Preface { node: NodeId(3), clock, epoch, fenced, is_whole: true, is_paused: false };
+        let parcel = protobuf::testing::Declared::new("raft", "Parcel");
+        let (text, again) = parcel.read(&preface.sign_of_life(Encoding::Protobuf));
+        assert_eq!(text, "preface=(node=3 is_whole=true clock=9 epoch=8 fenced=7)");
+        assert_eq!(Preface::take(&mut Bytes::from(again)), Some(preface));
     }
 }

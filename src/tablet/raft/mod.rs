@@ -26,6 +26,7 @@ mod due;
 mod hearsay;
 mod integrity;
 mod keep;
+mod legacy;
 mod part;
 mod post;
 mod private;
@@ -60,6 +61,7 @@ use crate::{
     base::{
         features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
+        protobuf::Encoding,
         sqlstate::SqlState,
     },
     cluster::detector::Detector,
@@ -133,6 +135,11 @@ pub trait Link {
     /// Whether all nodes support a feature.
     fn is_enabled(&self, _feature: Feature) -> bool {
         false
+    }
+
+    /// How messages and snapshots are to be sent.
+    fn encoding(&self) -> Encoding {
+        Encoding::protobuf_if(self.is_enabled(Feature::ProtobufCalls))
     }
 
     /// Where the replicas of a tablet are, as far as that is known.

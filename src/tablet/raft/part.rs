@@ -1,20 +1,14 @@
-//! What the sender of a snapshot asks of the receiver, piece by piece.
+//! What the sender of a snapshot asks of the receiver, piece by piece: `SnapshotPart` in `proto/raft.proto`.
 //!
-//! ```text
-//! +------------+----------+-----------------+------------+----------+------------+------------+--------------+-------+
-//! | tablet u32 | node u32 | incarnation u32 | handle u64 | file u64 | length u64 | offset u64 | checksum u64 | bytes |
-//! +------------+----------+-----------------+------------+----------+------------+------------+--------------+-------+
-//!               the replica that it is for    names the   of the whole file       of the bytes
-//!                                             snapshot
-//! ```
-//!
-//! File 0 is the manifest; its last piece is answered with the numbers (u64 each) of the tables that are missing there.
+//! File 0 is the manifest; its last piece is answered with the numbers of the tables that are missing there.
 //! These follow, each in order. The last part has no bytes and [`END`] for its file: what has arrived becomes a tree.
-//! Everything else is answered with nothing. Integers are little-endian.
+//! The other answers name no tables.
 
+use super::legacy;
 use crate::{
     base::{
         ids::{NodeId, TabletId},
+        protobuf::{self, Encoding, Fields, Wire},
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -27,7 +21,13 @@ pub const MANIFEST: u64 = 0;
 /// Nothing else follows.
 pub const END: u64 = u64::MAX;
 
-const HEAD_BYTES: usize = 52;
+/// Enough for all of a part but its data.
+const HEAD_BYTES: usize = 96;
+
+// Fields of `SnapshotPart` and `SnapshotReply`.
+const CHECKSUM: u32 = 9;
+const DATA: u32 = 10;
+const MISSING_FILES: u32 = 2;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,35 +43,35 @@ pub struct Part {
 
 impl Part {
     /// To bytes.
-    pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(HEAD_BYTES + self.bytes.len());
-        for short in [self.tablet.0, self.to.node.0, self.to.incarnation] {
-            out.extend_from_slice(&short.to_le_bytes());
+    pub fn encode(&self, encoding: Encoding) -> Bytes {
+        let (mut out, checksum) = (Vec::with_capacity(HEAD_BYTES + self.bytes.len()), check(&self.bytes));
+        match encoding {
+            Encoding::Legacy => legacy::put_part(self, checksum, &mut out),
+            Encoding::Protobuf => {
+                let [tablet, node, incarnation] = [self.tablet.0, self.to.node.0, self.to.incarnation].map(u64::from);
+                out.extend_from_slice(protobuf::MAGIC);
+                protobuf::put_varints(
+                    &[0, tablet, node, incarnation, self.handle, self.file, self.length, self.offset],
+                    &mut out,
+                );
+                protobuf::put_fixed64(CHECKSUM, checksum, &mut out);
+                protobuf::put_bytes(DATA, &self.bytes, &mut out);
+            }
         }
-        for long in [self.handle, self.file, self.length, self.offset, check(&self.bytes)] {
-            out.extend_from_slice(&long.to_le_bytes());
-        }
-        out.extend_from_slice(&self.bytes);
         out.into()
     }
 
     /// From bytes that came from another node.
     pub fn decode(bytes: Bytes) -> Result<Part> {
-        let refused = |what: &str| Error::new(SqlState::PROTOCOL_VIOLATION, format!("a piece of a snapshot {what}"));
-        let short = |at: usize| bytes.get(at..at + 4).and_then(|part| part.try_into().ok()).map(u32::from_le_bytes);
-        let long = |at: usize| bytes.get(at..at + 8).and_then(|part| part.try_into().ok()).map(u64::from_le_bytes);
-        let head = || {
-            let to = ReplicaId { node: NodeId(short(4)?), incarnation: short(8)? };
-            Some((TabletId(short(0)?), to, [long(12)?, long(20)?, long(28)?, long(36)?, long(44)?]))
+        let read = match Encoding::of(&bytes) {
+            Encoding::Legacy => legacy::read_part(bytes),
+            Encoding::Protobuf => read_part(&bytes),
         };
-        let Some((tablet, to, [handle, file, length, offset, checksum])) = head() else {
-            return Err(refused("ends early"));
-        };
-        let bytes = bytes.slice(HEAD_BYTES..);
-        if check(&bytes) != checksum {
+        let (part, checksum) = read.ok_or_else(|| refused("is malformed"))?;
+        if check(&part.bytes) != checksum {
             return Err(refused("was damaged on its way"));
         }
-        Ok(Part { tablet, to, handle, file, length, offset, bytes })
+        Ok(part)
     }
 
     /// Whether it ends its file.
@@ -80,14 +80,40 @@ impl Part {
     }
 }
 
-/// The answer to the end of a manifest.
-pub fn encode_missing(missing: impl Iterator<Item = u64>) -> Bytes {
-    missing.flat_map(u64::to_le_bytes).collect::<Vec<u8>>().into()
+/// A part, and the checksum that came with it.
+fn read_part(message: &Bytes) -> Option<(Part, u64)> {
+    let (integers, data) = protobuf::read_integers_and::<9>(message, DATA)?;
+    let [_magic, tablet, node, incarnation, handle, file, length, offset, checksum] = integers;
+    let to = ReplicaId { node: NodeId(node.try_into().ok()?), incarnation: incarnation.try_into().ok()? };
+    let (tablet, bytes) = (TabletId(tablet.try_into().ok()?), message.slice_ref(data.unwrap_or_default()));
+    Some((Part { tablet, to, handle, file, length, offset, bytes }, checksum))
+}
+
+/// The answer to a part.
+pub fn encode_missing(encoding: Encoding, missing: &[u64]) -> Bytes {
+    if encoding == Encoding::Legacy {
+        return legacy::encode_missing(missing);
+    }
+    let mut out = protobuf::MAGIC.to_vec();
+    missing.iter().for_each(|file| protobuf::put_varint(MISSING_FILES, *file, &mut out));
+    out.into()
 }
 
 /// The way back.
-pub fn decode_missing(bytes: &[u8]) -> impl Iterator<Item = u64> {
-    bytes.as_chunks::<8>().0.iter().map(|number| u64::from_le_bytes(*number))
+pub fn decode_missing(bytes: &[u8]) -> Result<Vec<u64>> {
+    if Encoding::of(bytes) == Encoding::Legacy {
+        return Ok(legacy::decode_missing(bytes));
+    }
+    let files = Fields(bytes).filter_map(|field| match field {
+        Some((MISSING_FILES, Wire::Varint(file))) => Some(Ok(file)),
+        Some((MISSING_FILES, _)) | None => Some(Err(refused("got a malformed answer"))),
+        Some(_) => None,
+    });
+    files.collect()
+}
+
+fn refused(what: &str) -> Error {
+    Error::new(SqlState::PROTOCOL_VIOLATION, format!("a piece of a snapshot {what}"))
 }
 
 fn check(bytes: &[u8]) -> u64 {
@@ -104,14 +130,21 @@ mod tests {
         let to = ReplicaId { node: NodeId(3), incarnation: 9 };
         let part = Part { tablet: TabletId(70_000), to, handle: 5, file: 8, length: 17, offset: 10, bytes };
         assert!(part.is_last());
-        let encoded = part.encode();
-        assert_eq!(Part::decode(encoded.clone()).unwrap(), part);
-        for end in 0..encoded.len() {
-            assert!(Part::decode(encoded.slice(..end)).is_err(), "cut at {end}");
+        for encoding in Encoding::ALL {
+            let encoded = part.encode(encoding);
+            assert_eq!(Part::decode(encoded.clone()).unwrap(), part);
+            for end in 0..encoded.len() {
+                assert!(Part::decode(encoded.slice(..end)).is_err(), "cut at {end}");
+            }
+            let mut damaged = encoded.to_vec();
+            damaged[encoded.len() - 2] ^= 1;
+            assert!(Part::decode(damaged.into()).is_err());
+            assert_eq!(decode_missing(&encode_missing(encoding, &[1, u64::MAX])).unwrap(), [1, u64::MAX]);
         }
-        let mut damaged = encoded.to_vec();
-        damaged[HEAD_BYTES + 2] ^= 1;
-        assert!(Part::decode(damaged.into()).is_err());
-        assert_eq!(decode_missing(&encode_missing([1, u64::MAX].into_iter())).collect::<Vec<_>>(), [1, u64::MAX]);
+        let declared = |name: &str, bytes: Bytes| protobuf::testing::Declared::new("raft", name).read(&bytes).0;
+        let head = "tablet=70000 to_node=3 to_incarnation=9 handle=5 file=8 length=17 offset=10";
+        let expected = format!("{head} checksum={} data=a piece", check(&part.bytes));
+        assert_eq!(declared("SnapshotPart", part.encode(Encoding::Protobuf)), expected);
+        assert_eq!(declared("SnapshotReply", encode_missing(Encoding::Protobuf, &[4, 7])), "missing_files=4,7");
     }
 }

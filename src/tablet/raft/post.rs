@@ -1,14 +1,15 @@
 //! What the groups of a core say to those of another one in one turn travels together: there are many groups, and each says little.
 //!
-//! ```text
-//! parcel   preface (`hearsay.rs`) · messages of groups, none in a sign of life
-//! ```
+//! A `Parcel` (`proto/raft.proto`) has a preface (`hearsay.rs`) and messages of groups, none in a sign of life.
 //!
-//! Invariant: the preface is written when a parcel leaves, so it is never older than a message behind it.
+//! Invariant: the preface is written when a parcel leaves, so it is never older than a message in it.
 
 use super::{Kind, Replica, Replicas, hearsay::Preface};
 use crate::{
-    base::ids::{NodeId, ShardId, TabletId},
+    base::{
+        ids::{NodeId, ShardId, TabletId},
+        protobuf::Encoding,
+    },
     replication::raft::{self, Body, Coalescer, Entry, Message},
 };
 use bytes::Bytes;
@@ -56,19 +57,31 @@ impl Replicas {
             Body::Append { entries, .. } => (Kind::Entries, entries.iter().map(Entry::size).sum()),
             _ => (Kind::Signal, 0),
         };
-        message.encode(self.room(parcels, (message.to.node, core, kind), size));
+        let encoding = self.encoding();
+        message.encode(encoding, self.room(parcels, encoding, (message.to.node, core, kind), size));
+    }
+
+    fn encoding(&self) -> Encoding {
+        self.0.link.borrow().as_ref().map_or(Encoding::Protobuf, |link| link.encoding())
     }
 
     /// The parcel into which about so many more bytes go.
-    fn room<'p>(&self, parcels: &'p mut BTreeMap<Address, Parcel>, to: Address, bytes: usize) -> &'p mut Vec<u8> {
+    fn room<'p>(
+        &self,
+        parcels: &'p mut BTreeMap<Address, Parcel>,
+        encoding: Encoding,
+        to: Address,
+        bytes: usize,
+    ) -> &'p mut Vec<u8> {
         let parcel = parcels.entry(to).or_default();
-        if parcel.bytes.len() + bytes > PARCEL_BYTES_MAX {
+        // The cluster may have enabled protobuf since the parcel was begun.
+        if parcel.bytes.len() + bytes > PARCEL_BYTES_MAX || Encoding::of(&parcel.bytes) != encoding {
             self.send_parcel(to, parcel);
         }
         if parcel.bytes.is_empty() {
             let usual = parcel.sent_bytes.next_power_of_two().clamp(PARCEL_BYTES_MIN, PARCEL_BYTES_MAX);
             parcel.bytes.reserve(usual.max(bytes + PARCEL_BYTES_MIN));
-            parcel.bytes.resize(Preface::BYTES, 0);
+            parcel.bytes.extend_from_slice(Preface::empty_parcel(encoding));
         }
         &mut parcel.bytes
     }
@@ -76,32 +89,38 @@ impl Replicas {
     /// Sends all that was posted.
     pub(super) fn send_parcels(&self) {
         let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
+        let encoding = self.encoding();
         for (core, beats) in beats {
-            beats.flush(|node, bytes| self.room(parcels, (node, *core, Kind::Signal), bytes.len()).extend(bytes));
+            beats.flush(encoding, |node, bytes| {
+                self.room(parcels, encoding, (node, *core, Kind::Signal), bytes.len()).extend(bytes)
+            });
         }
         parcels.iter_mut().for_each(|(to, parcel)| self.send_parcel(*to, parcel));
     }
 
     fn send_parcel(&self, (node, core, kind): Address, parcel: &mut Parcel) {
-        let mut bytes = mem::take(&mut parcel.bytes);
-        if let (Some(preface), Some(link)) = (bytes.first_chunk_mut(), &*self.0.link.borrow()) {
-            *preface = self.preface().encode();
-            parcel.sent_bytes = bytes.len();
-            link.send(node, core, kind, bytes.into());
+        let bytes = mem::take(&mut parcel.bytes);
+        if !bytes.is_empty()
+            && let Some(link) = &*self.0.link.borrow()
+        {
+            let sealed = self.preface().seal(bytes);
+            parcel.sent_bytes = sealed.len();
+            link.send(node, core, kind, sealed);
         }
     }
 
     /// Takes a parcel of another node.
-    pub fn receive(&self, parcel: Bytes) {
-        let Some(preface) = Preface::decode(&parcel) else {
+    pub fn receive(&self, mut parcel: Bytes) {
+        let encoding = Encoding::of(&parcel);
+        let Some(preface) = Preface::take(&mut parcel) else {
             return tracing::warn!("a message between replicas was dropped: it does not say whose it is");
         };
         self.hear(preface);
-        if parcel.len() == Preface::BYTES {
-            self.note_paused(preface.node, preface.is_paused);
-            return self.0.detector.borrow_mut().hear(preface.node, self.0.common.env.now());
-        }
-        match raft::decode(parcel.slice(Preface::BYTES..)) {
+        match raft::decode(encoding, parcel) {
+            Ok(messages) if messages.is_empty() => {
+                self.note_paused(preface.node, preface.is_paused);
+                self.0.detector.borrow_mut().hear(preface.node, self.0.common.env.now());
+            }
             Ok(messages) => messages.into_iter().for_each(|message| self.step(message, preface.is_whole)),
             Err(error) => tracing::warn!(%error, "a message between replicas was dropped"),
         }

@@ -145,7 +145,7 @@ impl Transfer<'_> {
     pub async fn send_image(&self, lsm: &Lsm, imaging: &Imaging) -> Result<()> {
         let image = lsm.imaged(imaging).await?;
         let missing = self.send_manifest(image.manifest().into()).await?;
-        for number in part::decode_missing(&missing) {
+        for number in part::decode_missing(&missing)? {
             if let Err(error) = self.send_table(&image, number).await {
                 // Only the receiver checks the blocks, and the damage may be here.
                 if error.state() == SqlState::DATA_CORRUPTED {
@@ -189,6 +189,6 @@ impl Transfer<'_> {
         let (tablet, to) = (self.replica.tablet, self.to);
         let part = Part { tablet, to, handle: self.handle, file, length, offset, bytes };
         let core = link.core_of(to, tablet).ok_or_else(over)?;
-        link.ask(to.node, core, part.encode()).await
+        link.ask(to.node, core, part.encode(link.encoding())).await
     }
 }

@@ -9,7 +9,6 @@ use crate::{
     cluster::detector,
     env::TaskClass,
 };
-use bytes::Bytes;
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 /// How nodes are watched: whoever is silent for a second is missed, as in a group that is awake.
@@ -41,7 +40,7 @@ impl Replicas {
                 self.0.detector.borrow_mut().keep(&others.iter().map(|(node, _)| *node).collect());
             }
             signs += 1;
-            let sign = Bytes::copy_from_slice(&self.preface().encode());
+            let sign = self.preface().sign_of_life(link.encoding());
             for (node, core) in &others {
                 link.send(*node, *core, Kind::Signal, sign.clone());
             }
@@ -68,7 +67,7 @@ impl Replicas {
         self.note_paused(self.0.options.node, is_paused);
         let Some(link) = self.0.link.borrow().clone() else { return };
         for (node, core) in self.cores_of_others(&*link, self.all()).await {
-            link.send(node, core, Kind::Signal, Bytes::copy_from_slice(&self.preface().encode()));
+            link.send(node, core, Kind::Signal, self.preface().sign_of_life(link.encoding()));
         }
     }
 

@@ -5,7 +5,12 @@ use super::super::{
     Body, Entry, EntryId, GroupId, HardState, Index, Membership, Message, Payload, ReplicaId, Snapshot,
 };
 use super::super::{Term, Write, WriteNumber, decode};
-use crate::base::ids::NodeId;
+use crate::base::{
+    golden::hexadecimal,
+    ids::NodeId,
+    limits,
+    protobuf::{Encoding, testing::Declared},
+};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -112,20 +117,125 @@ fn damage(random: &mut Random, bytes: &[u8], read: impl Fn(Bytes)) {
     }
 }
 
+fn encoded(encoding: Encoding, message: &Message) -> Bytes {
+    let mut bytes = Vec::new();
+    message.encode(encoding, &mut bytes);
+    bytes.into()
+}
+
 #[test]
 fn messages_come_back() {
     let mut random = Random::new(1);
-    for _ in 0..3000 {
+    for encoding in Encoding::ALL.repeat(2000) {
         let message = message(&mut random);
-        let mut bytes = Vec::new();
-        message.encode(&mut bytes);
-        assert_eq!(Message::decode(bytes.clone().into()).unwrap(), message);
-        assert_eq!(decode(bytes.clone().into()).unwrap(), std::slice::from_ref(&message));
-        assert_eq!(decode(bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
-        let short = Bytes::from(bytes.clone()).slice(..bytes.len() - 1);
-        assert!(Message::decode(short).is_err());
-        damage(&mut random, &bytes, |bytes| drop(decode(bytes)));
+        let bytes = encoded(encoding, &message);
+        assert_eq!(decode(encoding, bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
+        assert!(decode(encoding, bytes.slice(..bytes.len() - 1)).is_err());
+        damage(&mut random, &bytes, |bytes| crate::testing::any_bytes::raft(&bytes));
     }
+}
+
+#[test]
+fn messages_pass_through_another_protobuf_implementation() {
+    let (mut random, parcel) = (Random::new(4), Declared::new("raft", "Parcel"));
+    for _ in 0..500 {
+        let message = message(&mut random);
+        let (_, again) = parcel.read(&encoded(Encoding::Protobuf, &message));
+        assert_eq!(decode(Encoding::Protobuf, again.into()).unwrap(), [message]);
+    }
+}
+
+fn with_body(body: Body) -> Message {
+    let [from, to] = [2, 4].map(|node| ReplicaId { node: NodeId(node), incarnation: node + 1 });
+    Message { group: GroupId(1), from, to, term: Term(6), body }
+}
+
+fn append(payloads: Vec<Payload>) -> Body {
+    let entries = (3..).zip(payloads).map(|(index, payload)| Entry { id: EntryId::new(1, index), payload }).collect();
+    Body::Append { previous: EntryId::new(1, 2), commit: Index(3), everywhere: Index(4), entries }
+}
+
+#[test]
+fn each_value_has_the_field_that_the_proto_file_names() {
+    let (last, parcel) = (EntryId::new(1, 2), Declared::new("raft", "Parcel"));
+    let [voters, outgoing, learners] = [1, 2, 3].map(|node| vec![ReplicaId::first(node)]);
+    let membership = Arc::new(Membership { voters, outgoing, learners });
+    for (body, expected) in [
+        (
+            append(vec![Payload::Noop, Payload::Command("row".into())]),
+            "append=(previous_term=1 previous_index=2 commit=3 everywhere=4 \
+             entries=(term=1 index=3 noop=()),(term=1 index=4 command=row))",
+        ),
+        (Body::AppendAccepted { last: Index(1) }, "append_accepted=(last_index=1)"),
+        (
+            Body::AppendRefused { previous: Index(3), hint: last },
+            "append_refused=(hint_term=1 hint_index=2 previous_index=3)",
+        ),
+        (Body::Heartbeat { commit: Index(1), round: 2 }, "heartbeat=(commit=1 round=2)"),
+        (Body::HeartbeatAnswer { round: 2 }, "heartbeat_answer=(round=2)"),
+        (Body::Sleep { last }, "sleep=(term=1 index=2)"),
+        (Body::Awake, "awake=()"),
+        (Body::ReadIndex { context: 1 }, "read_index=(context=1)"),
+        (
+            Body::ReadIndexAnswer { context: 1, index: Some(Index(2)) },
+            "read_index_answer=(context=1 index=2 has_index=true)",
+        ),
+        (Body::PreVote { last }, "pre_vote=(term=1 index=2)"),
+        (Body::PreVoteAnswer { granted: true }, "pre_vote_answer=(granted=true)"),
+        (Body::Vote { last, transfer: true }, "vote=(last_term=1 last_index=2 transfer=true)"),
+        (Body::VoteAnswer { granted: true }, "vote_answer=(granted=true)"),
+        (
+            Body::Install(Box::new(Snapshot { id: last, membership, handle: 3 })),
+            "install=(last_term=1 last_index=2 handle=3 \
+             membership=(voters=(node=1) outgoing=(node=2) learners=(node=3)))",
+        ),
+        (Body::TimeoutNow, "timeout_now=()"),
+    ] {
+        let head = "group=1 from_node=2 from_incarnation=3 to_node=4 to_incarnation=5 term=6";
+        assert_eq!(
+            parcel.read(&encoded(Encoding::Protobuf, &with_body(body))).0,
+            format!("messages=({head} {expected})")
+        );
+    }
+}
+
+#[test]
+fn an_append_keeps_its_bytes_and_its_command_is_not_copied() {
+    let message = with_body(append(vec![Payload::Command("row".into())]));
+    for (encoding, expected) in [
+        (Encoding::Legacy, "0105010203040506010203040101030103726f77"),
+        (Encoding::Protobuf, "12210801100218032004280530063a1308011002180320042a09080110031a03726f77"),
+    ] {
+        let bytes = encoded(encoding, &message);
+        assert_eq!(hexadecimal(&bytes), expected);
+        let Body::Append { entries, .. } = decode(encoding, bytes.clone()).unwrap().remove(0).body else {
+            panic!("no append")
+        };
+        assert!(matches!(&entries[0].payload, Payload::Command(row) if bytes.as_ptr_range().contains(&row.as_ptr())));
+    }
+}
+
+#[test]
+fn entries_and_messages_are_bounded() {
+    let is_read = |bytes: Bytes| decode(Encoding::Protobuf, bytes).is_ok();
+    for excess in [0, 1] {
+        let long = with_body(append(vec![Payload::Noop; limits::RAFT_APPEND_ENTRIES_MAX + excess]));
+        assert_eq!(is_read(encoded(Encoding::Protobuf, &long)), excess == 0);
+        let short = encoded(Encoding::Protobuf, &with_body(Body::Awake));
+        assert_eq!(is_read(short.repeat(limits::RAFT_HEARTBEATS_PER_FRAME_MAX + excess).into()), excess == 0);
+    }
+}
+
+/// The limits of appends and frames count entries by [`Entry::size`].
+#[test]
+fn a_command_takes_no_more_bytes_than_it_counts_for() {
+    let entry = Entry { id: EntryId::new(u64::MAX, u64::MAX), payload: Payload::Command(vec![0_u8; 3 << 20].into()) };
+    let [one, two] = [1, 2].map(|count| {
+        let entries = vec![entry.clone(); count];
+        let body = Body::Append { previous: entry.id, commit: Index(1), everywhere: Index(1), entries };
+        encoded(Encoding::Protobuf, &with_body(body)).len()
+    });
+    assert!(two - one <= entry.size());
 }
 
 #[test]
@@ -156,10 +266,8 @@ fn arbitrary_bytes_are_refused_or_read() {
         }
         let bytes = Bytes::from(bytes);
         // What can be read is written and read again as the same.
-        for message in decode(bytes.clone()).into_iter().flatten() {
-            let mut again = Vec::new();
-            message.encode(&mut again);
-            assert_eq!(Message::decode(again.into()).unwrap(), message);
+        for message in decode(Encoding::Legacy, bytes.clone()).into_iter().flatten() {
+            assert_eq!(decode(Encoding::Legacy, encoded(Encoding::Legacy, &message)).unwrap(), [message]);
             read += 1;
         }
         drop(Write::decode(bytes));
@@ -169,7 +277,7 @@ fn arbitrary_bytes_are_refused_or_read() {
 
 #[test]
 fn later_versions_say_so() {
-    let error = Message::decode(Bytes::from_static(&[2, 9, 9])).unwrap_err();
+    let error = decode(Encoding::Legacy, Bytes::from_static(&[2, 9, 9])).unwrap_err();
     assert!(format!("{error:?}").contains("version 2"), "{error:?}");
 }
 

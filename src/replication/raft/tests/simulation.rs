@@ -4,9 +4,10 @@
 //! durable. So any order is possible, and the same seed gives the same run.
 
 use super::super::random::Random;
-use super::super::{Body, Change, Membership, Message, Options, ReplicaId, RoleName};
+use super::super::{Body, Change, Membership, Options, ReplicaId, RoleName};
 use super::checks::Checks;
 use super::node::{Node, State};
+use crate::{base::protobuf::Encoding, replication::raft::decode};
 use std::sync::Arc;
 
 /// What a run does.
@@ -148,7 +149,7 @@ impl Simulation {
         node.work(&mut self.checks)?;
         for message in std::mem::take(&mut node.outbox) {
             let mut bytes = Vec::new();
-            message.encode(&mut bytes);
+            message.encode(Encoding::Protobuf, &mut bytes);
             let to = message.to.node.0 as usize - 1;
             self.network.push((at, to, bytes));
         }
@@ -204,7 +205,7 @@ impl Simulation {
         if chance >= self.plan.lost && chance < self.plan.lost + self.plan.repeated && !lost {
             self.network.push((from, to, bytes.clone()));
         }
-        let message = Message::decode(bytes.into()).map_err(|error| format!("{error:?}"))?;
+        let message = decode(Encoding::Protobuf, bytes.into()).map_err(|error| format!("{error:?}"))?.remove(0);
         // The bytes of a snapshot go along with it; whoever sends them sees whether they arrive.
         if let Body::Install(_) = message.body {
             let (sender, receiver) = (&mut self.nodes[from], message.to);

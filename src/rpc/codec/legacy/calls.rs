@@ -1,6 +1,6 @@
-//! The encoding of calls and replies: the call's number, then its fields or its reply.
+//! The legacy encoding of calls and replies: the call's number, then its fields or its reply.
 
-use super::{
+use crate::rpc::codec::{
     form::{Form, choice, record},
     reader::{Reader, broken, unknown_tag},
     writer::Writer,
@@ -26,7 +26,7 @@ pub(crate) trait Numbered: Sized {
 }
 
 /// Implements [`Numbered`] for the two enums of a family's table.
-macro_rules! encode_calls {
+macro_rules! legacy_calls {
     (
         $request:ident => $replies:ident;
         $(
@@ -36,7 +36,7 @@ macro_rules! encode_calls {
         )*
     ) => {
         const _: () = {
-            use $crate::rpc::codec::{Form, Reader, Writer, calls::Numbered};
+            use $crate::rpc::codec::{Form, Reader, Writer, legacy::calls::Numbered};
 
             impl Numbered for $request {
                 #[cfg(test)]
@@ -83,7 +83,7 @@ macro_rules! encode_calls {
     };
 }
 
-pub(crate) use encode_calls;
+pub(crate) use legacy_calls;
 
 macro_rules! any_family {
     ($name:ident, $what:literal: $($family:ident)*) => {

@@ -1,21 +1,18 @@
-//! The encoding of fragments, and of the values in calls and replies.
+//! The legacy encoding of fragments, and of the values in calls and replies.
 
-use super::{
-    form::{Form, choice, record},
+use crate::rpc::codec::{
+    form::{Form, choice, named, record},
     reader::Reader,
     writer::Writer,
 };
 use crate::{
     base::lock_mode::LockMode,
-    cluster::{Change, Topology},
     error::Result,
     rpc::{FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop, Summary},
-    sql::execute::{Measured, Measurements, Sent, TabletMeasured, spill::Usage},
     storage,
     tablet::raft::{Ailing, Ailment},
-    txn::{self, KeyState, LockRequest, MigrationToken, Ownership, Page, Span, Wanted},
+    txn::{self, KeyState, LockRequest, MigrationToken, Page, Span, Wanted},
 };
-use std::sync::Arc;
 
 record!(Stop { secret, ends });
 record!(LockRequest { mode, waits, skips_changed, is_covered });
@@ -37,51 +34,22 @@ choice!(KeyState, "state of a key":
     3 Skipped,
 );
 
-// The plan stands before the context: see [`super::context`].
+// The plan stands before the context: see `context.rs`.
 choice!(Reread, "read":
     1 Key(key),
     2 Scans { plan, context },
 );
 
-/// What is rare, as serde writes it.
-macro_rules! named {
-    ($($type:ty, $what:literal;)*) => {
-        $(impl Form for $type {
-            fn write(&self, to: &mut Writer<'_>) {
-                to.named(self);
-            }
-
-            fn read(from: &mut Reader<'_>) -> Result<$type> {
-                from.named($what)
-            }
-        })*
-    };
-}
-
 named! {
-    Arc<Topology>, "topology";
-    Change, "change of the topology";
     Heartbeat, "heartbeat";
     crate::rpc::calls::LockReport, "list of locks";
     crate::rpc::calls::Notification, "notification";
-    Ownership, "list of partitions";
     MigrationToken, "courier";
     Wanted, "part of a partition";
     Span, "span of positions";
-    Arc<crate::catalog::Keyspace>, "keyspace";
 }
 
-impl Form for crate::base::position::Intervals {
-    fn write(&self, to: &mut Writer<'_>) {
-        self.bounds().to_vec().write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self> {
-        Vec::<Vec<u8>>::read(from)?.try_into().map_err(super::reader::broken)
-    }
-}
-
-// The context stands last: see [`super::context`].
+// The context stands last: see `context.rs`.
 record!(FragmentRequest { plan, view, positions, modify, watched, in_background, time_left, context });
 
 record!(Modify { table, kind, transaction, statement, tables, patience, may_move, returning });
@@ -93,29 +61,6 @@ choice!(ModifyKind, "kind of change":
 
 record!(Page { writes, next, at });
 record!(Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes });
-record!(Measured { rows, busy_nanos, runs, usage });
-record!(Usage { memory_bytes, disk_bytes, parts });
-record!(Sent { node, shard, fragments, rows, bytes, busy_nanos });
-record!(TabletMeasured { tablet, sent, operators });
-
-impl Form for Measurements {
-    const BYTES_MIN: usize = 3;
-
-    fn write(&self, to: &mut Writer<'_>) {
-        to.nested(|to| {
-            self.operators.write(to);
-            self.sources.write(to);
-            self.tablets.write(to);
-        });
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Measurements> {
-        from.nested(|from| {
-            Ok(Measurements { operators: Form::read(from)?, sources: Form::read(from)?, tablets: Form::read(from)? })
-        })
-    }
-}
-
 record!(Status {
     shard,
     catalog_version,

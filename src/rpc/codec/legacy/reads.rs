@@ -1,6 +1,6 @@
-//! The encoding of batched reads.
+//! The legacy encoding of batched reads.
 
-use super::form::record;
+use crate::rpc::codec::form::record;
 use crate::{
     tablet::{
         raft::FollowerTerm,

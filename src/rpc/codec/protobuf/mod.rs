@@ -1,0 +1,60 @@
+//! Calls, fragments and their replies as the `Envelope` of `proto/tablet.proto`.
+//!
+//! Values are encoded and decoded directly, without generated types in between. `field.rs` maps Rust's types to protobuf's,
+//! `types.rs` numbers the fields of each struct, and `calls.rs` does so for the call tables. A test derives the schema from these
+//! and compares it with the `.proto` file.
+//!
+//! Invariant: no message contains itself, so the schema bounds the depth. What nests freely is embedded, and bounded by [`Reader`].
+
+pub(in crate::rpc) mod calls;
+mod converted;
+mod field;
+mod macros;
+mod types;
+
+#[cfg(test)]
+pub(in crate::rpc) mod schema;
+#[cfg(test)]
+mod tests;
+
+pub(in crate::rpc) use field::{Field, malformed, members_of, or_absent};
+pub(in crate::rpc) use macros::{members, message};
+
+use super::{Address, Message, Reader, Writer, reader::unknown};
+use crate::{
+    base::{
+        ids::TabletId,
+        protobuf::{self, MAGIC, Wire},
+    },
+    error::Result,
+};
+
+const TABLET: u32 = 2;
+const FORWARD: u32 = 3;
+
+/// The field of `Envelope.body` that holds a kind of message.
+fn body_number<T: Message>() -> u32 {
+    FORWARD + u32::from(T::KIND)
+}
+
+pub(super) fn encode<T: Message>(tablet: Option<TabletId>, message: &T, to: &mut Writer<'_>) {
+    to.raw(MAGIC);
+    tablet.put_member(TABLET, to);
+    message.put(body_number::<T>(), to);
+}
+
+pub(super) fn decode<'a, T: Message>(envelope: &'a [u8], from: &mut Reader<'a>) -> Result<T> {
+    let (_, body) = protobuf::read_integers_and::<0>(envelope, body_number::<T>()).ok_or_else(malformed)?;
+    T::take(Wire::Bytes(body.ok_or_else(|| unknown("kind of message"))?), from)
+}
+
+pub(super) fn address(envelope: &[u8]) -> Option<Address> {
+    let [_magic, tablet, forward] = protobuf::read_integers::<3>(envelope, |_, _| Some(()))?;
+    Some(Address { tablet: TabletId(tablet.try_into().ok()?), is_forwarded: forward != 0 })
+}
+
+pub(super) fn forwarded(envelope: &[u8]) -> Vec<u8> {
+    let mut mark = Vec::new();
+    protobuf::put_varint(FORWARD, 1, &mut mark);
+    [envelope, mark.as_slice()].concat()
+}
