@@ -54,6 +54,12 @@ features! {
     BoundDefinitions = 7, "bound_definitions";
     /// Schema changes lock the objects that they change, and travel between nodes as differences.
     ObjectLocks = 8, "object_locks";
+    /// Calls that run row programs and batches of record operations where the rows are.
+    RowPrograms = 9, "row_programs";
+    /// Raft messages, snapshots and tablet calls are encoded as protobuf.
+    ProtobufCalls = 10, "protobuf_calls";
+    /// Multi-leader replicas push the changes of a CRDT instead of its whole state.
+    CrdtDeltas = 11, "crdt_deltas";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -164,11 +164,6 @@ impl Catalog {
         Catalog::spread(TabletId(0), tablets, usize::from(SQL_PARTITIONS_PER_SHARD) * usize::from(shards))
     }
 
-    /// The tablets of a new cluster: the system's, then so many of SQL tables.
-    pub fn tablets_of_cluster(tablets: u32) -> impl Iterator<Item = TabletId> {
-        (0..=tablets).map(|number| TabletId(CLUSTER_SYSTEM_TABLET.0 + number))
-    }
-
     /// The catalog of a new cluster with these tablets.
     pub fn bootstrap_cluster(tablets: impl IntoIterator<Item = TabletId>) -> Catalog {
         let tablets: Vec<TabletId> = tablets.into_iter().filter(|tablet| *tablet != CLUSTER_SYSTEM_TABLET).collect();

@@ -48,7 +48,9 @@ impl Topology {
             _ => format!("{} cores", cores.join(", ")),
         };
         let reads = if self.settings.reads == Reads::Lease { ", read by lease" } else { "" };
-        format!("{} with {cores} and {} copies{reads}", self.list(), self.copies)
+        // An older release would begin with other tablets, and so must not agree.
+        let tablets = if self.settings.starts_compact { ", one partition per core" } else { "" };
+        format!("{} with {cores} and {} copies{reads}{tablets}", self.list(), self.copies)
     }
 
     /// Those whose data folders a new cluster does not know.
@@ -157,6 +159,15 @@ mod tests {
 
     fn begun() -> Topology {
         alone(0, FOLDERS[0]).begin(&met([(2, waiting(200)), (3, waiting(300))])).unwrap().expect("all are there")
+    }
+
+    #[test]
+    fn nodes_that_would_begin_with_other_tablets_do_not_agree() {
+        let mut compact = alone(0, FOLDERS[0]);
+        compact.settings.starts_compact = true;
+        assert_ne!(compact.terms(), alone(1, FOLDERS[1]).terms());
+        let others = met([(2, member_of(begun().id, 200)), (3, member_of(begun().id, 300))]);
+        compact.begin(&others).unwrap_err();
     }
 
     #[test]

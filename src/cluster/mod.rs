@@ -28,6 +28,7 @@ mod resize;
 mod settings;
 mod single;
 mod step;
+pub mod tablet_count;
 #[cfg(test)]
 mod tests;
 mod upgrade;

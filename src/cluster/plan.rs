@@ -7,7 +7,7 @@
 //! out, and then who leads. A replica moves only if that makes things better for good, so nothing moves for ever; a node that
 //! joins n others thus gets one of n + 1 replicas.
 
-use super::{Change, Place, Pool, Seat, Tablet, Topology};
+use super::{Change, Place, Pool, Seat, Tablet, Topology, tablet_count};
 use crate::base::{
     ids::{NodeId, TabletId},
     limits::REPLICAS_PER_CORE_MAX,
@@ -139,14 +139,10 @@ impl Load {
     fn reshape(&self, topology: &Topology) -> Option<Change> {
         let with_tables =
             topology.tablets.iter().filter(|(_, tablet)| tablet.partitions > 0 && tablet.pool == Pool::default());
-        // Those that are silent for a moment will have work, too.
-        let staying = topology.members.values().filter(|member| !member.is_leaving);
-        let cores: usize = staying.map(|member| usize::from(member.cores.saturating_sub(member.draining))).sum();
+        let cores = tablet_count::staying_cores(topology);
         let count = with_tables.clone().count();
         let is_too_many = count > TOO_MANY * topology.settings.tablets_per_core * cores;
-        // Spare tablets only serve to balance nodes, so a node that grew into a cluster of one keeps its rows where they are.
-        let per_core = if topology.members.len() == 1 { 1 } else { topology.settings.tablets_per_core };
-        let is_enough = count >= per_core * self.cores.len();
+        let is_enough = count >= tablet_count::wanted_per_core(topology) * self.cores.len();
         if topology.is_reshaping() || (is_enough && !is_too_many) {
             return None;
         }
@@ -206,7 +202,10 @@ impl Load {
 /// both, a node's divided by its cores, so there is an end to them.
 fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
     let mut leads = Load { cores: load.cores.keys().map(|seat| (*seat, 0)).collect() };
-    let settled = || topology.tablets.iter().filter(|(id, tablet)| !tablet.is_moving() && !topology.is_multi(**id));
+    // With one tablet for each core, a core that led only the system tablet would have no rows to serve.
+    let ignored = tablet_count::is_compact(topology).then(|| topology.system_tablet());
+    let counts = |id: TabletId| !topology.is_multi(id) && Some(id) != ignored;
+    let settled = || topology.tablets.iter().filter(|(id, tablet)| !tablet.is_moving() && counts(**id));
     for first in settled().filter_map(|(_, tablet)| tablet.wanted.first()) {
         leads.cores.entry(first.seat).and_modify(|led| *led += 1);
     }

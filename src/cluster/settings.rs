@@ -56,6 +56,9 @@ pub struct Settings {
     pub reads: Reads,
     /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
     pub tablets_per_core: usize,
+    /// The cluster began with one tablet for each core, and needs no more while it has as many cores as then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub starts_compact: bool,
 }
 
 impl Default for Settings {
@@ -71,6 +74,7 @@ impl Default for Settings {
             scrub_interval: None,
             reads: Reads::default(),
             tablets_per_core: TABLETS_PER_CORE,
+            starts_compact: false,
         }
     }
 }

@@ -286,3 +286,28 @@ fn a_node_that_grew_into_a_cluster_of_one_moves_no_rows() {
     topology.members.insert(NodeId(2), member("b", 2, 2));
     assert!(next(&topology).is_some());
 }
+
+fn compact_cluster(cores: [u16; 3]) -> Script {
+    let members = (1..).zip(cores).map(|(number, cores)| member(&format!("n{number}"), cores, number)).collect();
+    let settings = Settings { starts_compact: true, ..Settings::default() };
+    Script { topology: tablet_count::first_topology(members, 3, settings), ..Script::default() }
+}
+
+#[test]
+fn equal_nodes_keep_one_tablet_per_core_until_another_joins() {
+    let mut script = compact_cluster([2, 2, 2]);
+    assert!(script.even_out().starts_with("0 replicas added, 0 splits, 0 merges, 0 replicas moved, 0 leaders"));
+    let leaders = BTreeSet::from_iter(script.topology.tablets.values().skip(1).map(|tablet| tablet.wanted[0].seat));
+    assert_eq!((script.topology.tablets.len(), leaders.len()), (1 + 6, 6));
+
+    script.run("invite t 10");
+    script.run("join x 2 t 7");
+    script.even_out();
+    let weights = Vec::from_iter(script.topology.tablets.values().skip(1).map(|tablet| tablet.partitions));
+    assert!(weights.len() == 4 * 8 && weights.iter().all(|weight| [2, 4].contains(weight)), "{weights:?}");
+}
+
+#[test]
+fn unequal_nodes_begin_with_tablets_to_balance() {
+    assert_eq!(compact_cluster([2, 2, 1]).topology.tablets.len(), 1 + 4 * 5);
+}

@@ -112,7 +112,7 @@ async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settin
         Some(stored) => {
             Settings { reads: settings.reads, tablets_per_core: settings.tablets_per_core, ..stored.settings }
         }
-        None => settings,
+        None => Settings { starts_compact: false, ..settings },
     };
     let catalog = grow_multi::place(&mut single, &mut topology)?;
     for shard in &shards {

@@ -13,8 +13,7 @@
 use super::{Cluster, Identity, names};
 use crate::{
     base::{ids::ShardId, join::join_all, limits::SHARDS_MAX, sqlstate::SqlState},
-    catalog::Catalog,
-    cluster::{Member, Newcomer, Seat, Settings, Topology},
+    cluster::{Member, Newcomer, Seat, Settings, Topology, tablet_count},
     config::{NodeAddress, NodeConfig},
     control::{
         join::{self, Contact, Discovery, Nobody},
@@ -65,7 +64,7 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result
 
 /// The settings of a cluster that this node begins.
 pub fn settings(config: &NodeConfig) -> Settings {
-    Settings { reads: config.reads, ..Settings::default() }
+    Settings { reads: config.reads, starts_compact: true, ..Settings::default() }
 }
 
 /// What a new cluster shall begin with by `cluster_nodes`, for a node that has this data folder.
@@ -228,9 +227,5 @@ fn plan(config: &NodeConfig, mut members: Vec<Member>, settings: Settings) -> Re
         )
         .with_hint("Bootstrap a cluster with the same version of distdb on all of its nodes."));
     }
-    let cores: usize = members.iter().map(|member| usize::from(member.cores)).sum();
-    let tablets = Catalog::tablets_of_cluster((settings.tablets_per_core * cores) as u32);
-    let mut topology = Topology::first(members, tablets, usize::from(config.replication_factor));
-    topology.settings = settings;
-    Ok(topology)
+    Ok(tablet_count::first_topology(members, usize::from(config.replication_factor), settings))
 }

@@ -1,7 +1,10 @@
 //! Budgets of hops, messages and syncs for the statements that `benches/throughput` measures. A change that makes one of them
 //! dearer fails here, without any timing. Lower a budget when a change makes room for it.
 
-use super::cost::{Cost, Meter, Shape, with_meter};
+use super::{
+    cost::{Cost, Meter, Shape, with_meter, with_meter_of},
+    tests::plan,
+};
 
 const ROWS: u64 = 200;
 const STATEMENTS: u64 = 60;
@@ -57,7 +60,10 @@ async fn warm_cost(meter: &Meter, script: Script) -> Cost {
 }
 
 fn assert_budgets(shape: Shape, budgets: [Budget; 5]) {
-    with_meter(shape, move |meter| async move {
+    // As a cluster of real nodes begins.
+    let mut plan = plan(1);
+    plan.settings.starts_compact = true;
+    with_meter_of(plan, shape, move |meter| async move {
         meter.setup(&SETUP).await;
         let mut exceeded = Vec::new();
         for ((name, script), budget) in WORKLOADS.into_iter().zip(budgets) {

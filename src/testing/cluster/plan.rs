@@ -36,6 +36,8 @@ pub struct Plan {
     pub serializable_clients: u64,
     /// Further clients, which keep transactions open for seconds.
     pub ledger_clients: u64,
+    /// Further clients, which increment hot rows.
+    pub counter_clients: u64,
     /// Further clients, which change the schema concurrently.
     pub migration_clients: u64,
     /// If set, further clients delete parents and insert their children.
@@ -83,7 +85,8 @@ impl Plan {
         let (clients, kinds, log, adjust): (_, _, _, Adjust) = (5, Fault::ALL, Level::INFO, |_| {});
         let errands = Plan::errands(seed);
         let reads = if random.one_in(4) { Reads::Lease } else { Reads::Quorum };
-        let (settings, haste) = (Settings { reads, ..Settings::default() }, 1);
+        let starts_compact = seed >= 1000 && Random::new(seed, 142).one_in(3);
+        let (settings, haste) = (Settings { reads, starts_compact, ..Settings::default() }, 1);
         let plan = Plan {
             seed,
             nodes,
@@ -100,6 +103,7 @@ impl Plan {
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             leader_tables: seed >= 1000 && Random::new(seed, 72).one_in(5),
             ledger_clients: 0,
+            counter_clients: if seed >= 1000 && Random::new(seed, 84).one_in(6) { 4 } else { 0 },
             migration_clients: if seed >= 1000 && Random::new(seed, 81).one_in(8) { 3 } else { 0 },
             sync_latency,
             drift_micros: 10_000,

@@ -12,21 +12,21 @@ const NULL: &str = "\\N";
 pub struct Table {
     pub name: &'static str,
     columns: &'static str,
-    /// The columns that distdb places rows by, so that those of a district lie together. Empty: the primary key.
-    district: &'static str,
+    /// The column that distdb places rows by, so that those of a warehouse lie together. Empty: the primary key.
+    warehouse: &'static str,
 }
 
 pub const TABLES: [Table; 9] = [
     Table {
         name: "tpcc_item",
         columns: "i_id int PRIMARY KEY, i_im_id int, i_name varchar(24), i_price bigint, i_data varchar(50)",
-        district: "",
+        warehouse: "",
     },
     Table {
         name: "tpcc_warehouse",
         columns: "w_id int PRIMARY KEY, w_name varchar(10), w_street_1 varchar(20), w_street_2 varchar(20), \
                   w_city varchar(20), w_state char(2), w_zip char(9), w_tax numeric(4, 4), w_ytd bigint",
-        district: "",
+        warehouse: "",
     },
     Table {
         name: "tpcc_stock",
@@ -34,14 +34,14 @@ pub const TABLES: [Table; 9] = [
                   s_dist_04 char(24), s_dist_05 char(24), s_dist_06 char(24), s_dist_07 char(24), s_dist_08 char(24), \
                   s_dist_09 char(24), s_dist_10 char(24), s_ytd int, s_order_cnt int, s_remote_cnt int, \
                   s_data varchar(50), PRIMARY KEY (s_w_id, s_i_id)",
-        district: "",
+        warehouse: "s_w_id",
     },
     Table {
         name: "tpcc_district",
         columns: "d_w_id int, d_id int, d_name varchar(10), d_street_1 varchar(20), d_street_2 varchar(20), \
                   d_city varchar(20), d_state char(2), d_zip char(9), d_tax numeric(4, 4), d_ytd bigint, d_next_o_id int, \
                   PRIMARY KEY (d_w_id, d_id)",
-        district: "d_w_id, d_id",
+        warehouse: "d_w_id",
     },
     Table {
         name: "tpcc_customer",
@@ -50,31 +50,31 @@ pub const TABLES: [Table; 9] = [
                   c_phone char(16), c_since timestamp, c_credit char(2), c_credit_lim bigint, c_discount numeric(4, 4), \
                   c_balance bigint, c_ytd_payment bigint, c_payment_cnt int, c_delivery_cnt int, c_data varchar(500), \
                   PRIMARY KEY (c_w_id, c_d_id, c_id)",
-        district: "c_w_id, c_d_id",
+        warehouse: "c_w_id",
     },
     Table {
         name: "tpcc_history",
         columns: "h_c_w_id int, h_c_d_id int, h_c_id int, h_w_id int, h_d_id int, h_date timestamp, h_amount bigint, \
                   h_data varchar(24)",
-        district: "",
+        warehouse: "",
     },
     Table {
         name: "tpcc_order",
         columns: "o_w_id int, o_d_id int, o_id int, o_c_id int, o_entry_d timestamp, o_carrier_id int, o_ol_cnt int, \
                   o_all_local int, PRIMARY KEY (o_w_id, o_d_id, o_id)",
-        district: "o_w_id, o_d_id",
+        warehouse: "o_w_id",
     },
     Table {
         name: "tpcc_new_order",
         columns: "no_w_id int, no_d_id int, no_o_id int, PRIMARY KEY (no_w_id, no_d_id, no_o_id)",
-        district: "no_w_id, no_d_id",
+        warehouse: "no_w_id",
     },
     Table {
         name: "tpcc_order_line",
         columns: "ol_w_id int, ol_d_id int, ol_o_id int, ol_number int, ol_i_id int, ol_supply_w_id int, \
                   ol_delivery_d timestamp, ol_quantity int, ol_amount bigint, ol_dist_info char(24), \
                   PRIMARY KEY (ol_w_id, ol_d_id, ol_o_id, ol_number)",
-        district: "ol_w_id, ol_d_id",
+        warehouse: "ol_w_id",
     },
 ];
 
@@ -85,9 +85,12 @@ pub const INDEXES: [&str; 2] = [
 
 impl Table {
     pub fn creation(&self, is_distdb: bool) -> String {
-        let Table { name, columns, district } = self;
-        let placement =
-            if is_distdb && !district.is_empty() { format!(" PARTITION BY HASH ({district})") } else { String::new() };
+        let Table { name, columns, warehouse } = self;
+        let placement = if is_distdb && !warehouse.is_empty() {
+            format!(" PARTITION BY HASH ({warehouse})")
+        } else {
+            String::new()
+        };
         format!("CREATE TABLE {name} ({columns}){placement}")
     }
 }
