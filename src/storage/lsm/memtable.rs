@@ -23,8 +23,8 @@ use std::rc::Rc;
 /// Bytes in front of each entry: key length, value length plus one (0 is a tombstone), timestamp.
 const HEADER_BYTES: usize = 16;
 
-/// Fewer entries are found so fast that a filter is not worth its memory.
-const FILTERED_ENTRIES_MIN: usize = 512;
+/// Fewer entries have a small filter, of a byte for each: a core may have thousands of nearly empty memtables.
+const SMALL_FILTER_ENTRIES: usize = 512;
 /// A filter's part of a memtable: more than ten bits a key where a row takes a hundred bytes.
 const FILTER_SHARE: usize = 64;
 
@@ -96,10 +96,14 @@ impl Memtable {
 
     fn add_to_filter(&self, key: &[u8]) {
         let mut bytes = self.filter.borrow_mut();
-        if !bytes.is_empty() {
+        let wanted = match self.entries.get() < SMALL_FILTER_ENTRIES {
+            true => self.filter_bytes.min(SMALL_FILTER_ENTRIES),
+            false => self.filter_bytes,
+        };
+        if bytes.len() == wanted {
             filter::add(&mut bytes, filter::hash(key));
-        } else if self.filter_bytes > 0 && self.entries.get() >= FILTERED_ENTRIES_MIN {
-            *bytes = vec![0; self.filter_bytes];
+        } else {
+            *bytes = vec![0; wanted];
             self.since(Mark::default()).for_each(|entry| filter::add(&mut bytes, filter::hash(entry.key)));
         }
     }

@@ -7,19 +7,19 @@
 use super::compaction::keep::{Keeper, Verdict};
 use super::conflicts::WrittenCommits;
 use super::file::{Store, Table};
+use super::head::head_of;
 use super::ingest::Sstable;
 use super::manifest::edit::TableMeta;
 use super::memtable::{MemoryCursor, Memtable};
 use super::merge::Merge;
 use super::run::Walk;
 use super::table::builder::{Shape, TableBuilder};
-use super::table::properties::Properties;
 use super::writer::TableWriter;
 use crate::base::ids::StorageId;
 use crate::base::key::PREFIX_BYTES;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 /// Where tables are cut.
 #[derive(Clone, Copy, Debug)]
@@ -51,13 +51,22 @@ pub struct Output<'a> {
     /// See [`Output::avoid`].
     avoided: Option<Vec<u8>>,
     /// See [`Output::spare`].
-    below: Vec<Rc<Properties>>,
+    below: Vec<Rc<Table>>,
+    /// See [`Output::separate_indexes_of`].
+    large_prefixes: BTreeMap<u64, u64>,
     next_number: &'a dyn Fn() -> u64,
     /// Numbers of all tables so far.
     begun: Vec<u64>,
     current: Option<TableWriter>,
     finished: Vec<TableMeta>,
     commits: WrittenCommits,
+}
+
+/// The bounds of each part of a table, and about its uncompressed bytes.
+fn parts_of(table: &Table) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+    let ends = table.metadata.parts.iter().map(|part| &part.last_key[..]);
+    let bytes = table.meta.properties.raw_bytes / ends.len().max(1) as u64;
+    std::iter::once(table.meta.smallest()).chain(ends.clone()).zip(ends).map(move |(start, end)| (start, end, bytes))
 }
 
 /// Entries handled between two chances for others.
@@ -72,6 +81,7 @@ impl<'a> Output<'a> {
             cuts,
             avoided: None,
             below: Vec::new(),
+            large_prefixes: BTreeMap::new(),
             next_number,
             begun: Vec::new(),
             current: None,
@@ -85,16 +95,29 @@ impl<'a> Output<'a> {
         self.avoided = key;
     }
 
-    /// Ends a table between two indexes if much of these older tables lies wholly between its keys. A flush with a system row and
+    /// Ends a table between two indexes if much of these older tables lies between its keys. A flush with a system row and
     /// the newest rows of a table would otherwise span all the older rows, and have compaction rewrite them.
     pub fn spare<'t>(&mut self, below: impl Iterator<Item = &'t Rc<Table>>) {
-        self.below = below.map(|table| table.meta.properties.clone()).collect();
+        self.below = below.cloned().collect();
     }
 
-    fn spans_older_tables(&self, last: &[u8], key: &[u8]) -> bool {
-        let between = self.below.iter().filter(|table| last < &table.smallest[..] && &table.largest[..] < key);
-        last.first_chunk::<PREFIX_BYTES>() != key.first_chunk::<PREFIX_BYTES>()
-            && between.map(|table| table.raw_bytes).sum::<u64>() > self.cuts.prefix_bytes
+    /// Begins a table with each index that is large in these inputs. Else every write to a small table before it would have its
+    /// first rows rewritten.
+    pub fn separate_indexes_of<'t>(&mut self, inputs: impl Iterator<Item = &'t Rc<Table>>) {
+        for (_, end, bytes) in inputs.flat_map(|table| parts_of(table)) {
+            *self.large_prefixes.entry(head_of(end, 0)).or_default() += bytes;
+        }
+        self.large_prefixes.retain(|_, bytes| *bytes > self.cuts.prefix_bytes);
+    }
+
+    fn saves_rewriting(&self, last: &[u8], key: &[u8]) -> bool {
+        // A head is a key's prefix.
+        if head_of(last, 0) == head_of(key, 0) {
+            return false;
+        }
+        let parts = self.below.iter().filter(|table| table.meta.overlaps(last, key)).flat_map(|table| parts_of(table));
+        let between = parts.filter(|(start, end, _)| last < *start && *end < key).map(|(.., bytes)| bytes);
+        self.large_prefixes.contains_key(&head_of(key, 0)) || between.sum::<u64>() > self.cuts.prefix_bytes
     }
 
     /// Writes what the keeper keeps of a merge.
@@ -187,7 +210,7 @@ impl<'a> Output<'a> {
 
     fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
         self.cuts.is_before(&writer.builder, key)
-            || self.spans_older_tables(writer.builder.last_key(), key)
+            || self.saves_rewriting(writer.builder.last_key(), key)
             || self.avoided.as_deref().is_some_and(|avoided| writer.builder.last_key() < avoided && avoided < key)
     }
 

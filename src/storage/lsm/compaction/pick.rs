@@ -232,7 +232,11 @@ fn largest_need(state: &State, situation: &Situation, options: &Options) -> Opti
         (1..LEVELS - 1).map(|level| (percent(level), level)).max_by_key(|&(p, level)| (p, LEVELS - level))?;
     match (zero_percent >= 100, worst > 100) {
         (true, true) if worst > 2 * zero_percent => one_table_down(state, level, situation, options),
-        (true, _) => level_zero(state, &zero),
+        // A move costs nothing, and leaves less for the merge to rewrite.
+        (true, true) => one_table_down(state, level, situation, options)
+            .filter(|choice| choice.is_move)
+            .or_else(|| level_zero(state, &zero)),
+        (true, false) => level_zero(state, &zero),
         (false, true) => one_table_down(state, level, situation, options),
         (false, false) => None,
     }

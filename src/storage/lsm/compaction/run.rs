@@ -233,11 +233,12 @@ async fn merge(
     let horizon = options.retention.horizon.get();
     let deleted = Deleted::new(version.deleted.iter().filter(|range| range.at <= horizon).cloned());
     let mut keeper = Keeper::new(horizon, provisional, engine.gone()).without(deleted.clone());
-    let mut merge = Merge::new(sources(inputs, options.read_ahead_bytes), true);
     let next_number = || engine.next_number();
     let cuts = Cuts { table_bytes: options.table_bytes, prefix_bytes: options.table_bytes / 4 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
     output.spare(version.levels.iter().skip(target + 1).flatten());
+    output.separate_indexes_of(inputs.iter().map(|(_, table)| table));
+    let mut merge = Merge::new(sources(inputs, options.read_ahead_bytes), true);
     let may_be_deeper = |key: &[u8]| {
         version.levels.iter().take(LEVELS).skip(target + 1).any(|tables| {
             let at = tables.partition_point(|table| table.meta.largest() < key);

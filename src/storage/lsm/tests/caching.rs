@@ -115,3 +115,19 @@ fn writes_on_both_sides_of_a_load_do_not_have_it_rewritten() {
         assert!((1..1 << 20).contains(&written), "{written}");
     });
 }
+
+#[test]
+fn appended_rows_are_not_rewritten_for_the_counter_before_them() {
+    simulated(|env| async move {
+        let lsm =
+            open(&env, &Options { compression: Compression::None, table_bytes: 1 << 20, ..options("/lsm") }).await;
+        for step in 0..40 {
+            write_rows(&lsm, 1, 0..1, Some(b"counter"), 2 + step);
+            write_rows(&lsm, 100, step * 100..(step + 1) * 100, VALUE, 2 + step);
+            lsm.flush().await.unwrap();
+            lsm.settle().await.unwrap();
+        }
+        let written = lsm.statistics().compaction_bytes_written;
+        assert!(written < 2_000_000, "compaction wrote {written} bytes for 4 MB of rows");
+    });
+}
