@@ -240,3 +240,18 @@ fn a_read_of_the_latest_version_ends_although_a_commit_is_always_pending() {
         assert_eq!(read.await.unwrap(), Some(vec![1]));
     });
 }
+
+#[test]
+fn a_confirmation_repeats_a_lost_decision_and_waits_until_it_is_durable() {
+    simulate(async |env: Env| {
+        for broken in [None, Some(Broken::AcknowledgesBeforeSync)] {
+            let leader = Leader::open(&env, &format!("/{}", broken.is_some()), broken).await;
+            keep_all(&env, &leader.journal, &leader.entries);
+            let (transactions, id) = (&leader.transactions, leader.write(&["row".into()], 7).await);
+            let at = transactions.prepare(id, vec![TabletId(0), TabletId(1)]).await.unwrap();
+            transactions.confirm_commits(&[(id, at)]).await.unwrap();
+            assert_eq!(transactions.journal().durable_end() == transactions.journal().end(), broken.is_none());
+            assert_eq!(transactions.get(&leader.now(), &user_key("row")).await.unwrap(), Some(vec![7]));
+        }
+    });
+}

@@ -62,11 +62,15 @@ mod outage_tests;
 mod outcome_tests;
 #[cfg(test)]
 mod page_tests;
+#[cfg(test)]
+mod pending_tests;
 mod plan;
 #[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
 mod read_tests;
+#[cfg(test)]
+mod record_batch_tests;
 #[cfg(test)]
 mod repair_tests;
 mod repartition;
@@ -98,6 +102,8 @@ mod verify;
 #[cfg(test)]
 mod verify_tests;
 mod workload;
+#[cfg(test)]
+mod write_program_tests;
 
 pub use faults::Fault;
 pub use limits::Limits;
@@ -285,6 +291,9 @@ impl Scenario {
         if self.plan.serializable_clients > 0 {
             workload::shifts::check(client, &self.trace).await;
         }
+        if self.plan.counter_clients > 0 {
+            workload.check_counters(client).await;
+        }
         if self.plan.ledger_clients > 0 {
             workload.check_ledgers(client).await;
         }
@@ -311,6 +320,9 @@ impl Scenario {
         }
         if self.plan.serializable_clients > 0 {
             setup.extend(workload::shifts::setup(tables));
+        }
+        if self.plan.counter_clients > 0 {
+            setup.extend(workload::counters::setup(tables));
         }
         if self.plan.ledger_clients > 0 {
             setup.extend(workload::ledgers::setup(tables));
@@ -346,6 +358,8 @@ impl Scenario {
         tasks.extend((0..self.plan.ledger_clients).map(ledger));
         let migrate = |number| self.env.spawn(TaskClass::Query, workload.clone().migrate(self.client(500 + number)));
         tasks.extend((0..self.plan.migration_clients).map(migrate));
+        let count = |number| self.env.spawn(TaskClass::Query, workload.clone().count(self.client(620 + number)));
+        tasks.extend((0..self.plan.counter_clients).map(count));
         Some(tasks)
     }
 
