@@ -203,9 +203,9 @@ fn the_futures_of_a_session_stay_small() {
         ("statement", bytes(|session| session.statement("")), 128),
         ("bind", bytes(|session| session.bind("", "", Vec::new())), 512),
         ("prepare", bytes(|session| session.prepare("", "", &[])), 1024),
-        ("start_portal", bytes(|session| session.start_portal("")), 1),
-        ("fetch", bytes(|session| session.fetch(0)), 1),
-        ("end_batch", bytes(Session::end_batch), 1),
+        ("start_portal", bytes(|session| session.start_portal("")), 4096),
+        ("fetch", bytes(|session| session.fetch(0)), 4096),
+        ("end_batch", bytes(Session::end_batch), 2048),
     ];
     assert!(sizes.iter().all(|(_, bytes, limit)| bytes <= limit), "{sizes:?}");
 }

@@ -73,6 +73,24 @@ pub async fn current_plan(
     Err(catalog_keeps_changing())
 }
 
+/// What [`current_plan`] gives, if no other node is involved and the catalog is still that of the session's last statement and of
+/// its snapshot. After `None` the caller asks [`current_plan`].
+#[inline]
+pub fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Option<Arc<Statement>> {
+    let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
+    if shard.router().has_other_nodes() || shard.control().clock_may_lag() {
+        return None;
+    }
+    let version = connection.shared_catalog_version().filter(|version| execution.state.made.is_of(*version))?;
+    if connection.transaction.as_ref().is_some_and(|open| open.kv.snapshot().is_some() && !open.made.is_of(version)) {
+        return None;
+    }
+    let statement = plan.cached_at(connection, version).filter(|statement| statement.multi_use == MultiUse::None)?;
+    (execution.state.planned_with, execution.state.closed, execution.state.reads_followers) = (version, None, false);
+    note_plan(execution, &statement);
+    (!needs_clock(execution, &statement)).then_some(statement)
+}
+
 /// Makes the statement's snapshot include all that was acknowledged before it.
 async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     execution.state.closed = None;
@@ -82,6 +100,20 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         (execution.state.has_old_clock, execution.connection.lags) = (false, false);
         return Ok(());
     }
+    if !needs_clock(execution, statement) {
+        return Ok(());
+    }
+    let cancel = execution.connection.cancel.clone();
+    // Boxed, here and below: every statement would have to have room for them.
+    if execution.connection.kv().is_some_and(|open| open.snapshot().is_some()) {
+        return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
+    }
+    Box::pin(advance_clock(execution, statement, values)).await
+}
+
+/// Whether a statement must ask other nodes for the time. If not, this records how current its clock is.
+#[inline]
+fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
     let has_snapshot = execution.connection.kv().is_some_and(|open| open.snapshot().is_some());
     let needs_none = match &statement.body {
         _ if statement.multi_use == MultiUse::Only => true,
@@ -99,20 +131,15 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     };
     execution.state.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;
     if has_snapshot && !execution.connection.lags || needs_none {
-        return Ok(());
+        return false;
     }
     let (control, is_definition) =
         (execution.connection.core.shard.control(), matches!(statement.body, Body::Define(_)));
     if !control.clock_may_lag() || !has_snapshot && !is_definition && control.is_clock_current() {
         execution.connection.lags = false;
-        return Ok(());
+        return false;
     }
-    let cancel = execution.connection.cancel.clone();
-    // Boxed, here and below: every statement would have to have room for them.
-    if has_snapshot {
-        return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
-    }
-    Box::pin(advance_clock(execution, statement, values)).await
+    true
 }
 
 /// Whether a change was expected to commit in one call, and so has not brought the clock up to date.
@@ -330,14 +357,9 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
             // After a conflict the transaction's catalog stays behind, and may lack a REVOKE.
             execution.connection.catalog_change().map_or(Ok(()), |change| change.check())?;
         }
-        execution.connection.note_plan(&statement);
-        super::tables_in_use::note(execution.state, &statement);
-        execution.state.multi_use = statement.multi_use;
+        note_plan(execution, &statement);
         if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
             continue;
-        }
-        if statement.dependencies.is_empty() && may_show_settings(&statement.body) {
-            execution.connection.settings.publish_token();
         }
         let Some(name) = too_new(execution.connection, &statement) else { return Ok(statement) };
         let mark = execution.connection.mark();
@@ -349,6 +371,17 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
             // The statement around it may hold the snapshot, and can run again at a later one.
             return Err(if execution.state.depth > 0 { error.with_stale_snapshot() } else { error });
         }
+    }
+}
+
+/// Records what the statement that is about to run uses.
+#[inline]
+fn note_plan(execution: &mut Execution<'_>, statement: &Statement) {
+    execution.connection.note_plan(statement);
+    super::tables_in_use::note(execution.state, statement);
+    execution.state.multi_use = statement.multi_use;
+    if statement.dependencies.is_empty() && may_show_settings(&statement.body) {
+        execution.connection.settings.publish_token();
     }
 }
 

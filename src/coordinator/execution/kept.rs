@@ -55,11 +55,17 @@ impl Kept {
     }
 
     /// Rows that go to a client next; 53200 if they are long and too many results wait.
+    #[inline]
     pub fn for_client(batch: Batch, budget: &Budget) -> Result<Kept> {
         // They are there a second time in the form that they are sent in.
         let sending = budget.hold_result(2 * batch.bytes());
         budget.check_results(sending.bytes())?;
-        Ok(Kept { _sending: Some(sending), ..Kept::of(batch) })
+        Ok(Kept {
+            first: (batch.rows > 0).then_some(batch),
+            others: VecDeque::new(),
+            store: None,
+            _sending: Some(sending),
+        })
     }
 
     /// Adds a few batches to a few rows.

@@ -186,12 +186,18 @@ impl CachedPlan {
     /// The newest plan, if it is current and the session may run it.
     pub fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
-        let is_valid = plan.catalog.is_seen_by(connection)
-            && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
-            && plan.newer == connection.newer()
-            && plan.followed.iter().all(|(table, was)| is_followed(connection, *table) == *was)
-            && plan.settings.plans_like(connection.settings.planner());
+        let is_valid =
+            plan.catalog.is_seen_by(connection) && plan.newer == connection.newer() && plan.suits(connection);
         is_valid.then(|| plan.statement.clone())
+    }
+
+    /// The same for a session that sees this version of the shared catalog, and whose snapshot is not older.
+    #[inline]
+    pub fn cached_at(&self, connection: &Connection, version: u64) -> Option<Arc<Statement>> {
+        let plan = self.plan.borrow();
+        let is_current =
+            matches!(plan.catalog, CatalogStamp::Committed(own) if own == version) && plan.newer.is_empty();
+        (is_current && plan.suits(connection)).then(|| plan.statement.clone())
     }
 
     async fn replan(&self, connection: &Connection) -> Result<Arc<Statement>> {
@@ -234,6 +240,14 @@ impl Plan {
             is_private: false,
             is_short: OnceCell::new(),
         }
+    }
+
+    /// Whether the session still has the role, the settings and the cursors that it was made for.
+    #[inline]
+    fn suits(&self, connection: &Connection) -> bool {
+        self.allowed_for == Some((connection.settings.identity_version(), connection.definer))
+            && self.settings.plans_like(connection.settings.planner())
+            && self.followed.iter().all(|(table, was)| is_followed(connection, *table) == *was)
     }
 
     fn is_shareable(&self) -> bool {

@@ -96,8 +96,8 @@ pub(super) async fn declare_cursor(
     portal.scroll = scroll.then(|| Box::new(Scroll::new(&session.connection)));
     let sees_own_writes =
         session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
-    portal.hold =
-        is_held.then(|| Hold { ahead: Kept::spilling(&session.connection), sees_own_writes, is_lasting: false });
+    portal.hold = is_held
+        .then(|| Box::new(Hold { ahead: Kept::spilling(&session.connection), sees_own_writes, is_lasting: false }));
     let fields = portal.prepared.shared_fields();
     let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
     portal.current = Some(current.clone());

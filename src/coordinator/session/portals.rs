@@ -30,7 +30,7 @@ pub(super) struct Portal {
     /// Of a cursor that a function has opened.
     pub _usage: Option<Rc<CursorUse>>,
     /// Of a cursor WITH HOLD.
-    pub hold: Option<Hold>,
+    pub hold: Option<Box<Hold>>,
     /// It met an error, so the rest of its rows are lost.
     pub failed: bool,
     /// Portals are numbered in the order in which they are made.

@@ -155,6 +155,7 @@ impl Prepared {
     }
 
     /// The columns of the rows that `statement`, a plan of this statement, returns.
+    #[inline]
     pub(super) fn fields_of(&self, statement: &Statement) -> Rc<[Field]> {
         if self.plan.has_fixed_fields() || self.check_fields(&statement.fields).is_ok() {
             return self.shared_fields();
@@ -202,6 +203,7 @@ impl Prepared {
     }
 
     /// Whether its columns are out of date: it is an EXECUTE or FETCH, and the name now means something else.
+    #[inline]
     pub(super) fn has_other_target(&self, session: &Session) -> bool {
         self.forwards && {
             let (fields, returns_rows) = target_of(session, &self.plan.last()).unwrap_or_default();

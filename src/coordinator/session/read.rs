@@ -5,7 +5,7 @@ use super::{Session, activity, lookahead, prepared::Prepared, protocol::Started,
 use crate::{
     base::{batch::Batch, value::Value},
     coordinator::execution::{
-        catch_up::{current_plan, visible_plan},
+        catch_up::{current_plan, unchanged_plan, visible_plan},
         kept::Kept,
         nested::{locks_rows, may_write},
         read::{self, ReadRows, is_read, may_skip_oracle, start_read, try_read},
@@ -41,7 +41,10 @@ pub(super) async fn answer_or_plan(
         }
         is_noted = true;
     }
-    let statement = current_plan(&mut session.execution(), prepared.plan(), values).await?;
+    let statement = match unchanged_plan(&mut session.execution(), prepared.plan()) {
+        Some(statement) => statement,
+        None => current_plan(&mut session.execution(), prepared.plan(), values).await?,
+    };
     if !is_noted {
         activity::note_start(session, prepared, &statement);
     }
@@ -73,6 +76,7 @@ async fn read_without_oracle(session: &mut Session, prepared: &Prepared, values:
 }
 
 /// The result of a query that has one batch at most.
+#[inline]
 fn few_rows(session: &Session, row: Option<Batch>) -> Result<Run> {
     let Some(row) = row.filter(|row| row.rows > 0) else {
         return Ok(Run::Rows { batches: Kept::default(), tag: Tag::counted("SELECT", 0) });

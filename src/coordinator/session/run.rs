@@ -86,7 +86,9 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
 }
 
 fn forget_last_statement(session: &mut Session) {
-    session.run = Run::None;
+    if !matches!(session.run, Run::None) {
+        session.run = Run::None;
+    }
     session.state.ops = Default::default();
     session.state.has_ended_transaction = None;
     // Those of deferred triggers.

@@ -9,7 +9,6 @@
 
 use super::{
     activity::Running, connection::Connection, session_memory::Cached, settings::PlannerSettings, shared::Core,
-    visibility::Newer,
 };
 use crate::{
     base::{
@@ -76,7 +75,7 @@ impl<'a> PlanKey<'a> {
     pub fn of(connection: &Connection, text: &'a str, parameter_oids: &'a [u32], fixes_clock: bool) -> Option<Self> {
         let catalog = connection.shared_catalog_version()?;
         let is_long = text.len() + size_of_val(parameter_oids) > TEXT_BYTES_MAX;
-        if is_long || connection.definer.is_some() || connection.newer() != Newer::default() {
+        if is_long || connection.definer.is_some() || !connection.newer().is_empty() {
             return None;
         }
         let scope = Scope {

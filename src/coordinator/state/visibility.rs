@@ -134,6 +134,11 @@ impl Newer {
         Newer((ids != NewerIds::default()).then(|| Box::new(ids)))
     }
 
+    /// Whether the snapshot shows everything.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Adds indexes of the transaction itself.
     pub(super) fn with_own_indexes(mut self, own_indexes: Vec<u32>) -> Newer {
         own_indexes.into_iter().for_each(|oid| self.0.get_or_insert_default().oids.push(oid..oid + 1));

@@ -215,6 +215,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Gives the socket these TCP timers.
+    #[inline]
     pub fn set_keepalive(&mut self, keepalive: Keepalive) {
         if let Err(error) = self.keepalive.set(keepalive) {
             tracing::warn!(%error, "cannot apply the tcp_* settings of a session");

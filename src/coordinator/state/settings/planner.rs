@@ -34,6 +34,7 @@ impl PlannerSettings {
     }
 
     /// Whether a statement that was prepared under `other` can keep its plan.
+    #[inline]
     pub fn plans_like(&self, other: &PlannerSettings) -> bool {
         std::ptr::eq(self, other) || self.plan == other.plan
     }
