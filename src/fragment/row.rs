@@ -1,4 +1,4 @@
-//! The short path of UPDATE and DELETE: a row by its whole primary key. No operators and no stream: one key, one answer.
+//! UPDATE and DELETE of a row by its whole primary key, where no row program runs: the call brings the plan and the context.
 
 use super::{driver::nothing_sent, modify::Modifier, output, owner::TabletContext};
 use crate::{

@@ -14,7 +14,8 @@ use crate::{
     txn::ReadView,
 };
 
-fn follower(kv: &Kv, tablet: TabletId) -> Option<FollowerTerm> {
+/// This core's follower of a tablet, if it may vouch for the leader.
+pub fn follower(kv: &Kv, tablet: TabletId) -> Option<FollowerTerm> {
     follower_term(kv.router(), tablet).filter(|_| is_available(kv))
 }
 

@@ -22,12 +22,14 @@
 
 mod columns;
 mod decode;
+mod edit;
 mod encode;
 mod marker;
 mod packed;
 
 pub use columns::{decode_columns, decode_rows};
 pub use decode::RowReader;
+pub(crate) use edit::{read_columns, replace_columns};
 pub(crate) use encode::string_bytes;
 pub use encode::{RowEncoder, encode, encode_batch_row};
 pub use packed::PackedColumn;

@@ -1,4 +1,4 @@
-//! INSERT. A single row of constants takes a short path; many rows go on as a bulk load (`kv/transaction/load.rs`) once a batch is full.
+//! INSERT. Many rows go on as a bulk load (`kv/transaction/load.rs`) once a batch is full.
 
 use crate::{
     base::{batch::Batch, types::DataType, value::Value, write::Write},
@@ -25,42 +25,6 @@ const NEARBY_STATEMENTS_MAX: u32 = 16;
 /// Row numbers that are tried for that.
 const NEARBY_TRIES_MAX: usize = 8;
 
-/// Runs an INSERT; gives the number of rows, and the rows for RETURNING.
-pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
-    if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
-        && let [row] = &rows[..]
-    {
-        let values = execution.evaluate_for(row, || constant_row(&insert.table, row, context)).await?;
-        let mut pending = route_row(execution, &insert.table, &values)?;
-        return deliver_writes(execution, &mut pending).await.map(|()| (1, Kept::default()));
-    }
-    // Boxed: a single row needs none of it.
-    Box::pin(insert_many(execution, insert, context)).await
-}
-
-/// A row of constant expressions, by stored position.
-fn constant_row(table: &Table, row: &[Expr], context: &Context) -> Result<Vec<Value>> {
-    let (mut live, mut values) = (row.iter(), Vec::with_capacity(table.columns.len()));
-    for column in &table.columns {
-        let expression = if column.dropped { None } else { live.next() };
-        values.push(expression.map_or(Ok(Value::Null), |expression| sql::expr::constant(expression, context))?);
-    }
-    Ok(values)
-}
-
-/// The short path: the writes of one row.
-fn route_row(execution: &mut Execution<'_>, table: &Table, values: &[Value]) -> Result<WriteBatch> {
-    execution.connection.begin_statement();
-    let mut pending = batch_for(execution.connection, table);
-    let layout = layout(pending.catalog(), table)?;
-    let writes = layout.insert(values, row_id_nearby(execution, table, &layout, pending.catalog())?)?;
-    count_row(execution, pending.catalog(), table, &writes);
-    for write in writes {
-        pending.push(write)?;
-    }
-    Ok(pending)
-}
-
 /// Counts the insertion of a row, whose own write is the first.
 pub fn count_row(execution: &Execution<'_>, catalog: &Catalog, table: &Table, writes: &[Write]) {
     if let Some(row) = writes.first() {
@@ -68,7 +32,8 @@ pub fn count_row(execution: &Execution<'_>, catalog: &Catalog, table: &Table, wr
     }
 }
 
-async fn insert_many(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
+/// Runs an INSERT; gives the number of rows, and the rows for RETURNING.
+pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
     // Before the statement is numbered: it does not read what it writes.
     let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
     execution.connection.begin_statement();

@@ -1,8 +1,10 @@
 //! INSERT, UPDATE, DELETE, MERGE and COPY, as functions of an [`Execution`].
 //!
 //! [`pipeline`] can make any change of a transactional table. `insert`, `modify` and `copy` are shorter paths for changes
-//! that involve no stored SQL and no other table, and `multi` writes multi-leader tables.
+//! that involve no stored SQL and no other table, and `multi` writes multi-leader tables. `one_row` and `by_key` run the row
+//! programs of statements that change a single row.
 
+mod by_key;
 pub mod copy;
 pub mod copy_lock;
 mod copy_rows;
@@ -10,6 +12,7 @@ mod insert;
 mod lock_order;
 mod modify;
 mod multi;
+mod one_row;
 mod pipeline;
 
 pub use pipeline::{
@@ -26,20 +29,50 @@ use self::{
 use crate::{
     base::sqlstate::SqlState,
     catalog::Table,
-    coordinator::execution::{Execution, kept::Kept},
+    coordinator::execution::{
+        Execution,
+        catch_up::{catch_up_late, has_skipped_clock},
+        kept::Kept,
+    },
     error::{Error, Result},
-    sql::{expr::Context, plan::Body},
+    sql::{
+        expr::Context,
+        plan::{Body, Statement},
+        program::{Program, change::Applied},
+    },
 };
 use std::sync::Arc;
 
-/// How many rows were changed, and what RETURNING asks for.
+/// Runs a change by its row program, or else by its plan. Gives the number of changed rows, and what RETURNING asks for.
+pub async fn run_statement(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
+    match &statement.program {
+        Some(Program::Insert(program)) => return one_row::insert_row(execution, (statement, program), context).await,
+        Some(Program::Change(program)) => match by_key::run_by_key(execution, (statement, program), context).await? {
+            Applied::Changed(returned) => return Ok(one_row::changed_one(statement, returned)),
+            Applied::Unchanged => return Ok((0, Kept::default())),
+            Applied::GaveUp => {}
+        },
+        _ => {}
+    }
+    if has_skipped_clock(execution, statement) {
+        Box::pin(catch_up_late(execution, statement, &context.parameters)).await?;
+    }
+    // Boxed: it is much larger than a program.
+    Box::pin(run_change(execution, &statement.body, context)).await
+}
+
+/// The same by the plan.
 pub async fn run_change(execution: &mut Execution<'_>, body: &Body, context: &Arc<Context>) -> Result<(u64, Kept)> {
     let (table, changed) = match body {
         Body::Insert(insert) if insert.table.is_multi() => {
             (&insert.table, Box::pin(multi::run_insert(execution, insert, context)).await)
         }
         Body::ChangeFound(change) => (&change.table, Box::pin(multi::run_modify(execution, change, context)).await),
-        Body::Insert(insert) => (&insert.table, run_insert(execution, insert, context).await),
+        Body::Insert(insert) => (&insert.table, Box::pin(run_insert(execution, insert, context)).await),
         Body::Update(update) => (&update.table, run_update(execution, update, context).await),
         Body::Delete(delete) => (&delete.table, run_delete(execution, delete, context).await),
         // Boxed: it is much larger than the rest.

@@ -34,6 +34,7 @@ pub async fn run(env: Env, machines: Rc<Machines>, plan: super::Plan) {
         let ((table, keys), pid) = (TABLES[random.below(TABLES.len() as u64) as usize], random.below(PIDS) as usize);
 
         let table = if has_bookings && random.one_in(4) { "kv.bookings" } else { table };
+        let table = if plan.counter_clients > 0 && random.one_in(3) { "counters" } else { table };
         let table = match plan.serializable_clients > 0 && random.one_in(2) {
             true => ["doctors", "nights"][random.below(2) as usize],
             false => table,

@@ -32,6 +32,7 @@ mod tests;
 mod text;
 
 pub(crate) use arithmetic::{check_float, float_overflow, float_underflow, out_of_range, whole_values};
+pub(crate) use fold::own_volatility;
 pub use fold::{constant, fold, volatility};
 pub(crate) use meter::is_too_much;
 pub(crate) use operand::Operand;

@@ -7,6 +7,7 @@
 //!   are there, and an index knows the same rows as the table.
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
+//! - `counters`, in some runs: hot rows; no increment is lost or applied twice, and no reply tells of a value that is lost.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
 //! - `migrations`, in some runs: concurrent schema changes; no name or oid is used twice, and no dependency dangles.
@@ -20,6 +21,7 @@
 
 mod accounts;
 mod bookings;
+pub(super) mod counters;
 mod events;
 pub(super) mod failovers;
 mod families;
@@ -100,6 +102,7 @@ pub struct Workload {
     lists: lists::Lists,
     accounts: accounts::Accounts,
     bookings: bookings::Bookings,
+    counters: counters::Counters,
     events: events::Events,
     failovers: failovers::Failovers,
     families: families::Families,
@@ -122,6 +125,7 @@ impl Workload {
             lists: Default::default(),
             accounts: Default::default(),
             bookings: Default::default(),
+            counters: Default::default(),
             events: Default::default(),
             failovers: Default::default(),
             families: Default::default(),
@@ -253,6 +257,18 @@ impl Workload {
     /// Compares the tables of those transactions with what their clients were told.
     pub async fn check_ledgers(&self, client: &mut Client) {
         self.ledgers.check(client, &self.trace).await;
+    }
+
+    /// The life of a client that increments hot rows.
+    pub async fn count(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.counters.step(&mut client, &self.trace).await;
+        }
+    }
+
+    /// Compares those rows with what their clients were told.
+    pub async fn check_counters(&self, client: &mut Client) {
+        self.counters.check(client, &self.trace).await;
     }
 
     /// The life of a client that runs migrations.

@@ -1,0 +1,155 @@
+//! Runs the program of a single-row INSERT. The coordinator encodes the row and its index entries, and if all belong to one tablet, one
+//! call buffers or commits them.
+
+use super::{
+    insert::{count_row, row_id_nearby},
+    run_change, with_schema,
+};
+use crate::{
+    base::{batch::Batch, ids::TabletId, value::Value, write::Write},
+    catalog::{Catalog, Table},
+    coordinator::execution::{
+        Execution,
+        kept::Kept,
+        write::{batch_for, deliver_writes, layout},
+    },
+    error::{Error, Result},
+    kv::outcome_unknown,
+    rpc::calls::{BufferWrites, CommitOne, CommitResult},
+    sql::{
+        expr::{Context, Expr, constant},
+        plan::{Body, Node, Statement},
+        program::InsertProgram,
+    },
+    txn::{Expected, TableUse},
+};
+use std::sync::Arc;
+
+/// Whether the statement is a whole transaction whose commit concerns nothing but its rows. It then need not open one.
+pub fn commits_alone(execution: &Execution<'_>) -> bool {
+    let connection = &*execution.connection;
+    execution.is_autocommit() && !connection.advisory.is_in_use() && !connection.temporary.acts_on_commit()
+}
+
+/// The result of a statement that has changed one row, from the values of RETURNING.
+pub fn changed_one(statement: &Statement, returned: Vec<Value>) -> (u64, Kept) {
+    if returned.is_empty() {
+        return (1, Kept::default());
+    }
+    let mut batch = Batch::new(statement.fields.iter().map(|field| field.data_type));
+    batch.push_row(returned);
+    (1, Kept::of(batch))
+}
+
+/// Runs a statement's program.
+pub async fn insert_row(
+    execution: &mut Execution<'_>,
+    (statement, program): (&Statement, &InsertProgram),
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
+    let table = &*program.table;
+    let evaluate = || program.values.iter().map(|value| constant(value, context)).collect::<Result<Vec<_>>>();
+    let row = match program.plain_row(context) {
+        Some(row) => row,
+        None => Box::pin(execution.evaluate(evaluate)).await?,
+    };
+    let Some(returned) = program.results(&row, context) else {
+        return Box::pin(insert_by_plan(execution, (statement, table), row, context)).await;
+    };
+    let (tablet, writes) = writes_of(execution, &context.session.catalog, table, &row)
+        .map_err(|error| with_schema(execution, table, error))?;
+    let may_commit =
+        execution.state.last_in_batch && execution.connection.transaction.as_ref().is_none_or(|it| !it.explicit);
+    let unsent = match tablet {
+        Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
+        Some(tablet) if !may_commit => buffer(execution, table, tablet, writes).await.map(|()| None),
+        _ => Ok(Some(writes)),
+    };
+    if let Some(writes) = unsent.map_err(|error| execution.connection.named(error))? {
+        Box::pin(deliver(execution, table, writes)).await?;
+    }
+    Ok(changed_one(statement, returned))
+}
+
+/// The writes of a row, and their tablet if all have the same. Those of a temporary table get none.
+fn writes_of(
+    execution: &Execution<'_>,
+    catalog: &Catalog,
+    table: &Table,
+    row: &[Value],
+) -> Result<(Option<TabletId>, Vec<Write>)> {
+    let layout = layout(catalog, table)?;
+    let keyspace = catalog.keyspace(table.keyspace).filter(|_| !table.id.is_temporary());
+    let only = keyspace.and_then(|keyspace| keyspace.only_tablet());
+    let row_id = match only {
+        Some(_) => execution.connection.core.row_id(table),
+        None => row_id_nearby(execution, table, &layout, catalog)?,
+    };
+    let writes = layout.insert(row, row_id)?;
+    count_row(execution, catalog, table, &writes);
+    let mut tablets = writes.iter().map(|write| keyspace?.tablet_of_key(table, &write.key));
+    let tablet = only.or_else(|| tablets.next()?.filter(|first| tablets.all(|other| other == Some(*first))));
+    Ok((tablet, writes))
+}
+
+/// Commits writes without a transaction. Gives them back if they must wait for one.
+async fn commit(
+    execution: &Execution<'_>,
+    table: &Table,
+    tablet: TabletId,
+    writes: Vec<Write>,
+) -> Result<Option<Vec<Write>>> {
+    let router = execution.connection.core.shard.router();
+    let snapshot = router.tablets().own().begin_snapshot();
+    let call = CommitOne { snapshot: snapshot.timestamp(), writes, tables: vec![TableUse::of(table)].into() };
+    // Not raced against a cancel: once it is sent its outcome must be known.
+    Ok(match router.call(tablet, call).await.map_err(outcome_unknown)? {
+        CommitResult::Committed(_) => None,
+        CommitResult::Locked(writes) => Some(writes),
+    })
+}
+
+/// Adds writes to the session's transaction.
+async fn buffer(execution: &mut Execution<'_>, table: &Table, tablet: TabletId, writes: Vec<Write>) -> Result<()> {
+    let lock_timeout = execution.connection.lock_timeout();
+    let open = execution.transaction();
+    open.begin_statement();
+    open.add_contacted([tablet]);
+    let uses = Vec::from_iter(open.table_use(table));
+    let tables = if open.has_read_nothing() { uses.into() } else { open.reading_tables(uses) };
+    let (transaction, snapshot, statement) = (open.id(), open.view().snapshot, open.statement());
+    let call =
+        BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected: Expected::Nothing };
+    {
+        let buffering = std::pin::pin!(execution.connection.core.shard.router().call(tablet, call));
+        execution.connection.cancel.race(buffering).await?;
+    }
+    execution.transaction().add_participants([tablet]);
+    Ok(())
+}
+
+async fn deliver(execution: &mut Execution<'_>, table: &Table, writes: Vec<Write>) -> Result<()> {
+    execution.connection.begin_statement();
+    let mut pending = batch_for(execution.connection, table);
+    writes.into_iter().try_for_each(|write| pending.push(write).map(drop))?;
+    deliver_writes(execution, &mut pending).await
+}
+
+/// Runs the general plan with a row that is computed already, so that no sequence advances twice.
+async fn insert_by_plan(
+    execution: &mut Execution<'_>,
+    (statement, table): (&Statement, &Table),
+    row: Vec<Value>,
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
+    let live = row.into_iter().zip(&table.columns).filter(|(_, column)| !column.dropped);
+    let row = Vec::from_iter(live.map(|(value, column)| Expr::Literal { value, data_type: column.data_type }));
+    let input = Node::Values { types: row.iter().map(Expr::data_type).collect(), rows: vec![row] };
+    let mut body = execution.connection.preemptible().run(|| Ok(statement.body.clone())).await?;
+    match &mut body {
+        Body::Insert(plan) => plan.input = input,
+        Body::Write(plan) => plan.input = input,
+        _ => return Err(Error::internal("the program of an INSERT belongs to another statement")),
+    }
+    run_change(execution, &body, context).await
+}

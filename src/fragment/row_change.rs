@@ -1,0 +1,118 @@
+//! Runs write programs at the tablets of their rows.
+
+use crate::{
+    base::{hash::HashMap, value::Value, write::Write},
+    error::Result,
+    rpc::{
+        Handling, Response,
+        calls::{ChangeByProgram, CommitByProgram, FragmentReply},
+        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
+    },
+    sql::program::change::{Applied, CompiledChange},
+    tablet::{LockedRow, Tablet, confirm::Vouch},
+    txn::{ReadView, TableUse, Writer},
+};
+use std::{cell::RefCell, sync::Arc};
+
+/// Programs of other nodes that a core keeps.
+const KNOWN_MAX: usize = 256;
+
+/// The programs that other nodes have sent to this core, by id.
+#[derive(Default)]
+pub(super) struct KnownChanges(RefCell<HashMap<[u8; 16], Arc<CompiledChange>>>);
+
+/// A step whose program has been found.
+struct Run {
+    tablet: Tablet,
+    change: Arc<CompiledChange>,
+    key: Vec<u8>,
+    arguments: Vec<Value>,
+}
+
+impl KnownChanges {
+    /// Starts [`ChangeByProgram`]. It registers the transaction at once, so that calls take effect in their order.
+    pub fn change(&self, tablet: Tablet, call: ChangeByProgram) -> Result<Handling<Response>> {
+        let (run, caller) = (self.resolve(tablet, call.step)?, call.writer);
+        let writer =
+            run.tablet.begin_writer(caller.transaction, caller.view.statement, &caller.view, caller.lock_timeout)?;
+        Ok(Handling::pending(run.change(writer, caller), |it| Response::Fragment(FragmentReply::ChangeByProgram(it))))
+    }
+
+    /// Starts [`CommitByProgram`].
+    pub fn commit(&self, tablet: Tablet, call: CommitByProgram) -> Result<Handling<Response>> {
+        if !tablet.transactions.accepts_catalog(call.catalog) {
+            return Ok(Handling::done(Response::Fragment(FragmentReply::CommitByProgram(None))));
+        }
+        let (run, lock_timeout) = (self.resolve(tablet, call.step)?, call.lock_timeout);
+        let committing = async move {
+            let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
+                let (applied, remote) = run.apply(row, writes);
+                if !remote.is_empty() {
+                    writes.clear();
+                }
+                Ok(remote.is_empty().then_some(applied))
+            };
+            let tables = [TableUse::of(&run.change.table)];
+            let committed = run.tablet.commit_row(&run.key, &tables, lock_timeout, apply).await?;
+            let clock = || run.tablet.transactions.sequencer().last();
+            Ok(committed.and_then(|(applied, at)| Some((applied?, at.unwrap_or_else(clock)))))
+        };
+        Ok(Handling::pending(committing, |it| Response::Fragment(FragmentReply::CommitByProgram(it))))
+    }
+
+    fn resolve(&self, tablet: Tablet, RowStep { change, key, arguments }: RowStep) -> Result<Run> {
+        let change = match change {
+            ChangeRef::Shared(change) => change,
+            ChangeRef::Id(id) => self.0.borrow().get(&id).cloned().ok_or_else(unknown_program)?,
+            ChangeRef::Whole(change) => {
+                let mut known = self.0.borrow_mut();
+                // Those in use come again, at one more call each.
+                if known.len() >= KNOWN_MAX {
+                    known.clear();
+                }
+                known.extend(change.id.get().map(|id| (*id, change.clone())));
+                change
+            }
+        };
+        Ok(Run { tablet, change, key, arguments })
+    }
+}
+
+impl Run {
+    async fn change(self, writer: Writer, caller: Box<RowWriter>) -> Result<StepOutcome> {
+        let (snapshot, vouch) =
+            (caller.view.snapshot, Vouch { follower: caller.follower, is_latest: caller.is_latest });
+        if self.change.code.looks_first && !Box::pin(self.would_change(&caller.view)).await {
+            // The caller will expect its transaction at the leader.
+            Box::pin(self.tablet.confirm_change(&writer, snapshot, vouch)).await?;
+            return Ok(StepOutcome { applied: Applied::GaveUp, remote: Vec::new(), moved: None });
+        }
+        let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move: caller.may_move, vouch };
+        let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| Ok(self.apply(row, writes));
+        let ((applied, remote), moved) = self.tablet.change_locked_row(writer, row, apply).await?;
+        Ok(StepOutcome { applied, remote, moved })
+    }
+
+    /// Whether it would change the row that a view shows. That only decides whether to lock the row, so it needs no read barrier.
+    async fn would_change(&self, view: &ReadView) -> bool {
+        let changes = |row: Option<&[u8]>| matches!(self.apply(row, &mut Vec::new()).0, Applied::Changed(_));
+        let found = self.tablet.transactions.get_with(view, &self.key, |row| changes(Some(row))).await;
+        found.is_ok_and(|found| found.unwrap_or_else(|| changes(None)))
+    }
+
+    /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.
+    fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
+        self.tablet.transactions.with_catalog(|catalog| {
+            let table = &*self.change.table;
+            let Some(keyspace) = catalog.keyspace(table.keyspace) else { return (Applied::GaveUp, Vec::new()) };
+            let applied = self.change.apply((&self.key, row), &self.arguments, keyspace, writes);
+            if !self.change.may_spread {
+                return (applied, Vec::new());
+            }
+            let is_remote = |write: &mut Write| {
+                write.key != self.key && keyspace.tablet_of_key(table, &write.key) != Some(self.tablet.id)
+            };
+            (applied, writes.extract_if(.., is_remote).collect())
+        })
+    }
+}

@@ -1,0 +1,70 @@
+//! Programs that write one row, as the coordinator runs them. `compile_write.rs` makes them.
+
+use super::{
+    KeyFormat,
+    change::{Action, CompiledChange, Results, is_short},
+    scalar::{Scope, constants, in_one_slice},
+};
+use crate::{
+    base::{ids::TabletId, value::Value},
+    catalog::{Keyspace, Table},
+    sql::expr::{Context, Expr},
+};
+use std::sync::Arc;
+
+/// INSERT of one row. It reads nothing, so the coordinator makes its writes.
+#[derive(Debug)]
+pub struct InsertProgram {
+    pub table: Arc<Table>,
+    /// By stored position. They may call sequences and volatile functions.
+    pub values: Vec<Expr>,
+    /// They call neither.
+    pub(super) is_plain: bool,
+    pub(super) results: Results,
+}
+
+impl InsertProgram {
+    /// The row, if that takes no waiting and has no side effects.
+    pub fn plain_row(&self, context: &Context) -> Option<Vec<Value>> {
+        if self.is_plain { constants(&self.values, context) } else { None }
+    }
+
+    /// Checks the row's CHECK constraints, and gives the values of RETURNING. After `None` the general plan must insert it.
+    pub fn results(&self, row: &[Value], context: &Context) -> Option<Vec<Value>> {
+        if self.results.checks.is_empty() && self.results.returning.is_empty() {
+            return Some(Vec::new());
+        }
+        in_one_slice(|| self.results.of(Scope { row, arguments: &[], context }))
+    }
+}
+
+/// UPDATE, DELETE or INSERT … ON CONFLICT by primary key.
+#[derive(Debug)]
+pub struct ChangeProgram {
+    pub change: Arc<CompiledChange>,
+    /// All that does not depend on the row: the arguments of the change, and then the values that only the key needs.
+    pub(super) constants: Vec<Expr>,
+    pub(super) arguments: usize,
+    /// The place of each key column among the constants.
+    pub(super) key: Vec<usize>,
+    pub(super) format: KeyFormat,
+}
+
+impl ChangeProgram {
+    /// The tablet, the user key and the arguments of one run. After `None` the general plan must run.
+    pub fn bind(&self, context: &Context, keyspace: &Keyspace) -> Option<(TabletId, Vec<u8>, Vec<Value>)> {
+        let mut values = constants(&self.constants, context).filter(|values| is_short(values))?;
+        let (tablet, key) = self.format.locate(self.key.iter().map(|place| &values[*place]), keyspace)?;
+        values.truncate(self.arguments);
+        Some((tablet, key, values))
+    }
+
+    /// What EXPLAIN calls it.
+    pub fn name(&self) -> &'static str {
+        match self.change.code.action {
+            _ if self.change.code.inserts => "upsert by key",
+            Action::Delete => "delete by key",
+            Action::Update { .. } | Action::Keep => "update by key",
+        }
+    }
+}

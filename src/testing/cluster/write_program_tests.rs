@@ -1,0 +1,103 @@
+//! Row programs that write: their calls and syncs, and hot rows under faults.
+
+use super::{
+    Adjust, Fault, Plan, Tables,
+    cost::{Meter, Shape, with_meter},
+    run,
+    statement_tests::ask,
+    tests::{found, plan},
+};
+use crate::{base::join::join_all, coordinator::Session, txn::Broken};
+use std::time::Duration;
+
+const ROWS: u64 = 40;
+const SETUP: [&str; 3] = [
+    "CREATE TABLE t (k INT PRIMARY KEY, n INT, indexed INT, checked INT CHECK (checked >= 0))",
+    "CREATE INDEX ON t (indexed)",
+    "INSERT INTO t SELECT k, 0, 0, 0 FROM generate_series(0, 159) k",
+];
+const SHAPES: [Shape; 2] = [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }];
+
+async fn session(meter: &Meter, programs: &str) -> Session {
+    let mut session = meter.session(0, 0);
+    ask(&mut session, &format!("SET distdb.row_programs = {programs}")).await.unwrap();
+    session
+}
+
+#[test]
+fn an_autocommit_change_by_key_is_one_call() {
+    // Each run has other constants, which must not make it another program.
+    let changes = [
+        "UPDATE t SET n = n + ? WHERE k = ?",
+        "UPDATE t SET indexed = ? + 1 WHERE k = ? AND n >= 0 RETURNING n",
+        "UPDATE t SET checked = checked + 1 WHERE k = ?",
+        "INSERT INTO t VALUES (?, 1) ON CONFLICT (k) DO UPDATE SET n = t.n + excluded.n",
+        "DELETE FROM t WHERE k = ?",
+    ];
+    for shape in SHAPES {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&SETUP).await;
+            for (programs, first) in [("on", 0), ("off", 2 * ROWS)] {
+                let mut session = session(&meter, programs).await;
+                for change in changes {
+                    let text = |n: u64| change.replace('?', &(first + n).to_string());
+                    meter.statements(&mut session, ROWS, text).await;
+                    let cost = meter.statements(&mut session, ROWS, |n| text(ROWS + n)).await;
+                    // Heartbeats are calls too.
+                    let is_one = cost.calls + cost.fragments < 1.3;
+                    assert_eq!(is_one, programs == "on", "{shape:?}, {programs}, {change}: {cost:?}");
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn the_writers_of_a_hot_row_share_their_syncs() {
+    const WRITERS: u64 = 16;
+    const UPDATES: u64 = 12;
+    for (shape, replicas) in SHAPES.into_iter().zip([1.0, 3.0]) {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&SETUP).await;
+            for (key, programs) in ["on", "off"].into_iter().enumerate() {
+                let write = async || {
+                    let mut session = session(&meter, programs).await;
+                    for _ in 0..UPDATES {
+                        ask(&mut session, &format!("UPDATE t SET n = n + 1 WHERE k = {key}")).await.unwrap();
+                    }
+                };
+                let writers = join_all((0..WRITERS).map(|_| Box::pin(write())).collect());
+                let cost = meter.measure(WRITERS * UPDATES, async { drop(writers.await) }).await;
+                assert_eq!(cost.syncs / replicas <= 0.3, programs == "on", "{shape:?}, {programs}: {cost:?}");
+                let sum = ask(&mut meter.session(0, 0), &format!("SELECT n FROM t WHERE k = {key}")).await.unwrap();
+                assert!(sum.starts_with(&format!("Int4({})", WRITERS * UPDATES)), "{sum}");
+            }
+        });
+    }
+}
+
+fn counters(seed: u64) -> Plan {
+    Plan { clients: 0, counter_clients: 5, sync_latency: Duration::from_millis(10), ..plan(seed) }
+}
+
+#[test]
+fn hot_rows_lose_and_repeat_no_increment_under_faults() {
+    for (seed, tables) in [(1, Tables::Default), (2, Tables::Range)] {
+        let outcome = run(&Plan { tables, repartitions: true, ..counters(seed) });
+        assert!(outcome.violations.is_empty(), "seed {seed}: {}\n{:#?}", outcome.trace.join("\n"), outcome.violations);
+        assert!(outcome.counts["increments"] > 30, "seed {seed}: {:#?}", outcome.counts);
+    }
+}
+
+#[test]
+fn an_increment_that_ignores_a_pending_version_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPendingVersion);
+    found(|seed| Plan { adjust, faults: 1, ..counters(seed) }, &["two increments of counter"]);
+}
+
+#[test]
+fn a_reply_about_a_version_that_is_not_durable_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
+    let (kinds, sync_latency): (&[Fault], _) = (&[Fault::PowerLostEverywhere], Duration::from_millis(40));
+    found(|seed| Plan { adjust, kinds, sync_latency, ..counters(seed) }, &["a counter has gone back"]);
+}

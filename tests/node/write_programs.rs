@@ -1,0 +1,150 @@
+//! Row programs that write give the same results, errors and waits as the general plans.
+
+use crate::{
+    cluster::{Plan, start_all},
+    harness::{Folder, Node},
+    sql::{rows, state},
+};
+use postgres::{Client, SimpleQueryMessage};
+
+const SETUP: &str = "DROP TABLE IF EXISTS t, c, heap;
+    CREATE TABLE t (k int PRIMARY KEY, gone text, n int NOT NULL, price numeric(6, 2), s varchar(5), u int UNIQUE, i int);
+    INSERT INTO t SELECT k, 'gone', k, k, nullif('s' || k, 's2'), k, k FROM generate_series(1, 6) k;
+    CREATE INDEX ON t (i) INCLUDE (price);
+    ALTER TABLE t DROP gone, ADD late text DEFAULT 'late';
+    CREATE TABLE c (a text, b bigint, n int NOT NULL CHECK (n BETWEEN 0 AND 9), tag text CHECK (tag ~ '^[a-z]'), PRIMARY KEY (b, a));
+    CREATE TABLE heap (id serial, n int CHECK (n > 0), at timestamp DEFAULT now())";
+
+/// Each has a program. The first word of the expected answer is its row count or SQLSTATE.
+const CHANGES: &[(&str, &str)] = &[
+    ("UPDATE t SET n = n + 1 WHERE k = 1 RETURNING *", "1"),
+    ("UPDATE t SET late = upper(late) || s, n = n * 1000 WHERE k = 1 RETURNING late, n::text", "1"),
+    ("UPDATE t SET n = i, i = n, price = price / 3 WHERE k = 1 RETURNING *", "1"),
+    ("UPDATE t SET n = 0 WHERE k = 99", "0"),
+    ("UPDATE t SET n = 0 WHERE k = 2 AND s <> 'x'", "0"),
+    ("UPDATE t SET n = 0 WHERE k = 2 AND n NOT IN (1, length(s))", "0"),
+    ("UPDATE t SET s = coalesce(s, 'none') WHERE k = 2 AND (s = 'x' OR s IS DISTINCT FROM late) RETURNING s", "1"),
+    ("UPDATE t SET n = CASE WHEN n > 9 THEN n / 0 WHEN s IS NOT NULL THEN -n END WHERE k = 2 RETURNING n", "1"),
+    ("UPDATE t SET n = n + 2147483647 WHERE k = 3", "22003"),
+    ("UPDATE t SET n = NULL WHERE k = 1", "23502"),
+    ("UPDATE t SET s = s || 'long' WHERE k = 3", "22001"),
+    ("UPDATE t SET n = 0 WHERE k = 3 RETURNING 1 / n", "22012"),
+    ("UPDATE t SET u = 4 WHERE k = 3", "23505"),
+    ("UPDATE t SET u = u + 10 WHERE k = 3", "1"),
+    ("UPDATE t SET u = 3 WHERE k = 4", "1"),
+    ("UPDATE t SET late = repeat(late, 50000) WHERE k = 5", "1"),
+    ("DELETE FROM t WHERE k = 5 RETURNING length(late)", "1"),
+    ("DELETE FROM t WHERE k = 6 AND n = 0", "0"),
+    ("DELETE FROM t WHERE k = 6 RETURNING *", "1"),
+    ("INSERT INTO t (k, n, u) VALUES (6, 0, 6) RETURNING *", "1"),
+    ("INSERT INTO t (k, n) VALUES (6, 0)", "23505"),
+    ("INSERT INTO t (k) VALUES (7)", "23502"),
+    ("INSERT INTO t (k, n, u) VALUES (7, 0, 6) ON CONFLICT (k) DO NOTHING", "23505"),
+    ("INSERT INTO t (k, n, u) VALUES (6, 0, 60) ON CONFLICT (k) DO UPDATE SET u = excluded.u RETURNING *", "1"),
+    ("INSERT INTO c VALUES ('a', 1, 8) ON CONFLICT DO NOTHING RETURNING *", "1"),
+    ("INSERT INTO c VALUES ('a', 1, 0) ON CONFLICT DO NOTHING", "0"),
+    ("INSERT INTO c VALUES ('a', 1, 10) ON CONFLICT DO NOTHING", "23514"),
+    ("INSERT INTO c VALUES ('a', 1) ON CONFLICT DO NOTHING", "23502"),
+    ("INSERT INTO c VALUES ('a', 1, 2) ON CONFLICT (a, b) DO UPDATE SET n = c.n + excluded.n", "23514"),
+    ("INSERT INTO c VALUES ('a', 1, 2) ON CONFLICT (a, b) DO UPDATE SET n = 0 WHERE c.n < excluded.n", "0"),
+    ("UPDATE c SET n = n + 1, tag = a WHERE a = 'a' AND b = 1 RETURNING *", "1"),
+    ("UPDATE c SET n = n + 1 WHERE a = 'a' AND b = 1", "23514"),
+    ("UPDATE c SET tag = upper(tag) WHERE a = 'a' AND b = 1", "23514"),
+    ("INSERT INTO heap (n) VALUES (1) RETURNING id, at = now()", "1"),
+    ("INSERT INTO heap (n, at) VALUES (0, NULL)", "23514"),
+    ("INSERT INTO heap (n) VALUES (NULL) RETURNING id", "1"),
+];
+
+const CONTENTS: &str = "SELECT * FROM t ORDER BY k; SELECT * FROM c; SELECT id, n FROM heap ORDER BY id;
+    SELECT i, price FROM t WHERE i = 2000; SELECT k FROM t WHERE u IN (3, 4, 5, 6, 13, 60) ORDER BY k";
+
+fn connect(node: &Node, programs: &str) -> Client {
+    let mut client = node.connect();
+    client.batch_execute(&format!("SET distdb.row_programs = {programs}")).unwrap();
+    client
+}
+
+/// The row count or SQLSTATE, and then all else that the client is told.
+fn answer(client: &mut Client, text: &str) -> Vec<String> {
+    let show = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => Some(format!("{:?}", Vec::from_iter((0..row.len()).map(|at| row.get(at))))),
+        SimpleQueryMessage::CommandComplete(count) => Some(count.to_string()),
+        _ => None,
+    };
+    match client.simple_query(text) {
+        Ok(messages) => messages.iter().rev().filter_map(show).collect(),
+        Err(error) => vec![error.code().expect("a SQLSTATE").code().into(), format!("{:?}", error.as_db_error())],
+    }
+}
+
+fn answers(node: &Node, programs: &str, begin: Option<&str>) -> Vec<Vec<String>> {
+    let (mut client, mut answers) = (connect(node, programs), Vec::new());
+    client.batch_execute(SETUP).unwrap();
+    client.batch_execute(begin.unwrap_or_default()).unwrap();
+    for (change, expected) in CHANGES {
+        if begin.is_some() {
+            client.batch_execute("SAVEPOINT s").unwrap();
+        } else {
+            let plan = rows(&mut client, &format!("EXPLAIN {change}")).concat().concat();
+            assert_eq!(plan.contains("Program"), programs == "on", "{change}: {plan}");
+        }
+        answers.push(answer(&mut client, change));
+        assert_eq!(answers[answers.len() - 1][0], *expected, "{programs}, {begin:?}: {change}");
+        if begin.is_some() && expected.len() > 1 {
+            client.batch_execute("ROLLBACK TO s").unwrap();
+        }
+    }
+    client.batch_execute("COMMIT").unwrap();
+    answers.push(answer(&mut client, CONTENTS));
+    answers
+}
+
+fn compare(node: &Node) {
+    let general = answers(node, "off", None);
+    for begin in [None, Some("BEGIN"), Some("BEGIN ISOLATION LEVEL READ COMMITTED")] {
+        for (answer, general) in answers(node, "on", begin).iter().zip(&general) {
+            assert_eq!(answer, general, "{begin:?}");
+        }
+    }
+}
+
+#[test]
+fn programs_and_plans_agree_on_one_node() {
+    let folder = Folder::new();
+    compare(&folder.start_encoded());
+}
+
+#[test]
+fn programs_and_plans_agree_on_three_nodes() {
+    let plan = Plan::new();
+    compare(&start_all(&plan)[1]);
+}
+
+#[test]
+fn programs_wait_for_the_same_locks_and_commit_no_earlier() {
+    let folder = Folder::new();
+    let node = folder.start();
+    for programs in ["on", "off"] {
+        let (mut client, mut holder) = (connect(&node, programs), connect(&node, programs));
+        client.batch_execute(&format!("{SETUP}; INSERT INTO c VALUES ('a', 1, 9)")).unwrap();
+        let before = answer(&mut client, CONTENTS);
+        for change in ["UPDATE t SET n = 0 WHERE k = 1", "INSERT INTO c VALUES ('b', 1, 1)"] {
+            assert_eq!(state(&mut client, &format!("{change}; SELECT 1 / 0")), "22012");
+            assert_eq!(state(&mut client, &format!("DO $$ BEGIN {change}; RAISE 'no'; END $$")), "P0001");
+        }
+        assert_eq!(answer(&mut client, CONTENTS), before);
+
+        holder.batch_execute("BEGIN; UPDATE t SET n = 0 WHERE k = 1; SELECT * FROM c FOR UPDATE").unwrap();
+        client.batch_execute("SET lock_timeout = 20").unwrap();
+        for (change, expected) in [
+            ("UPDATE t SET n = 5 WHERE k = 1", "55P03"),
+            ("DELETE FROM t WHERE k = 1", "55P03"),
+            ("UPDATE c SET n = 0 WHERE a = 'a' AND b = 1", "55P03"),
+            ("UPDATE c SET n = 0 WHERE a = 'a' AND b = 1 AND n = 1", "0"),
+            ("INSERT INTO c VALUES ('a', 1, 0) ON CONFLICT (a, b) DO UPDATE SET n = 0 WHERE c.n = 1", "55P03"),
+        ] {
+            assert_eq!(answer(&mut client, change)[0], expected, "{programs}: {change}");
+        }
+        holder.batch_execute("ROLLBACK").unwrap();
+    }
+}
