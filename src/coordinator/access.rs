@@ -182,17 +182,6 @@ impl Access<'_> {
         self.check(principal, |catalog, role| require(catalog, role, namespace_table(catalog, namespace)?, privileges))
     }
 
-    /// Whether it could keep rows of the namespace's table locked with SQL, which takes UPDATE or DELETE.
-    pub fn may_hold_locks(self, principal: &Principal, namespace: &str) -> bool {
-        self.with_catalog(|catalog| {
-            // Only a superuser passes the check of a read before this node knows the namespace.
-            let Ok(table) = namespace_table(catalog, namespace) else { return true };
-            let held = catalog.held(principal.role(), Object::Table(table.id)).privileges;
-            !(held & (Privileges::UPDATE | Privileges::DELETE)).is_empty()
-                && !is_read_only(catalog, principal.role(), namespace)
-        })
-    }
-
     /// Fails with 25006 if its SQL sessions in the namespace's database would begin read-only.
     pub fn check_writable(self, principal: &Principal, namespace: &str) -> Result<()> {
         if !self.with_catalog(|catalog| is_read_only(catalog, principal.role(), namespace)) {

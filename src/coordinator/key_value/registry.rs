@@ -63,7 +63,7 @@ impl TransactionRegistry {
     pub(super) fn start(&self, env: &Env, transaction: RecordTransaction, stop: Wait) -> Result<TransactionHandle> {
         let mut random = [0; 16];
         env.fill_random(&mut random);
-        let handle = TransactionHandle { registry: self.clone(), id: u128::from_le_bytes(random), defers_locks: false };
+        let handle = TransactionHandle { registry: self.clone(), id: u128::from_le_bytes(random) };
         let ((requests, calls), (abort, aborts)) = (queue::bounded(QUEUED_MAX), queue::bounded(1));
         let mut entries = self.entries();
         if entries.len() >= RECORD_TRANSACTIONS_MAX {
@@ -86,7 +86,7 @@ impl TransactionRegistry {
     pub(super) fn find(&self, id: &str) -> Result<TransactionHandle> {
         let id = u128::from_str_radix(id, 16).ok().filter(|_| id.len() == 32);
         let id = id.filter(|id| self.entries().contains_key(id)).ok_or_else(not_open)?;
-        Ok(TransactionHandle { registry: self.clone(), id, defers_locks: false })
+        Ok(TransactionHandle { registry: self.clone(), id })
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<u128, Entry>> {
@@ -161,15 +161,9 @@ impl TransactionTask {
 pub struct TransactionHandle {
     registry: TransactionRegistry,
     id: u128,
-    defers_locks: bool,
 }
 
 impl TransactionHandle {
-    /// The same transaction. With `defers_locks`, the calls of this handle are optimistic even under two-phase locking.
-    pub(crate) fn with_deferred_locks(&self, defers_locks: bool) -> TransactionHandle {
-        TransactionHandle { defers_locks, ..self.clone() }
-    }
-
     /// 128 random bits, in hexadecimal.
     pub fn id(&self) -> String {
         format!("{:032x}", self.id)
@@ -247,13 +241,8 @@ impl TransactionHandle {
         work: impl AsyncFnOnce(&mut RecordTransaction) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (reply, replies) = queue::bounded(1);
-        let defers_locks = self.defers_locks;
-        let call: Call = Box::new(move |slot| {
-            if let Ok(transaction) = slot.as_mut() {
-                transaction.defers_locks = defers_locks;
-            }
-            Box::pin(async move { drop(reply.try_send(run_call(slot, work).await)) })
-        });
+        let call: Call =
+            Box::new(move |slot| Box::pin(async move { drop(reply.try_send(run_call(slot, work).await)) }));
         self.send(Request::Call(call))?;
         receive(replies).await.unwrap_or_else(|| Err(not_open()))
     }

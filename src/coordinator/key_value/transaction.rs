@@ -93,8 +93,6 @@ pub(super) struct RecordTransaction {
     memory: Held,
     /// A request for locks has failed in a way that leaves open whether it still waits.
     is_broken: bool,
-    /// The current call is optimistic whatever the strategy, because its caller may not hold locks.
-    pub defers_locks: bool,
 }
 
 impl RecordTransaction {
@@ -115,7 +113,6 @@ impl RecordTransaction {
             keys: 0,
             memory,
             is_broken: false,
-            defers_locks: false,
         })
     }
 
@@ -437,7 +434,7 @@ impl RecordTransaction {
     }
 
     fn locks_at_once(&self) -> bool {
-        self.options.lock_strategy == LockStrategy::TwoPhase && !self.defers_locks
+        self.options.lock_strategy == LockStrategy::TwoPhase
     }
 
     fn accesses(&self, namespace: &Namespace) -> Option<&Accesses> {

@@ -155,11 +155,10 @@ impl<'a> Target<'a> {
     }
 
     /// The transaction that a read is part of. Even a mixed one reads a multi-leader namespace from outside.
-    async fn reading_transaction(&self, for_update: bool) -> Result<Option<TransactionHandle>> {
+    async fn reading_transaction(&self, for_update: bool) -> Result<Option<&TransactionHandle>> {
         let Some(transaction) = &self.transaction else { return Ok(None) };
         if !Box::pin(self.coordinator.records().is_multi(self.namespace, &self.options)).await? {
-            let may_hold_locks = self.coordinator.access().may_hold_locks(self.principal, self.namespace);
-            return Ok(Some(transaction.with_deferred_locks(!may_hold_locks)));
+            return Ok(Some(transaction));
         }
         Box::pin(transaction.check_mixed(for_update)).await.map(|()| None)
     }

@@ -97,13 +97,12 @@ impl<'a> Target<'a> {
 
     /// Checks the privileges of a read, and gives the transaction that it is part of. Even a mixed one reads a multi-leader
     /// namespace from outside.
-    async fn begin_read(&self, for_update: bool) -> Result<Option<TransactionHandle>> {
+    async fn begin_read(&self, for_update: bool) -> Result<Option<&TransactionHandle>> {
         let wanted = if for_update { NamespaceUse::Lock } else { NamespaceUse::Read };
         check_use(&self.coordinator, self.principal, &self.namespace, wanted).await?;
         let Some(transaction) = &self.transaction else { return Ok(None) };
         if !Box::pin(self.coordinator.records().is_multi(&self.namespace, &self.options)).await? {
-            let may_hold_locks = self.coordinator.access().may_hold_locks(self.principal, &self.namespace);
-            return Ok(Some(transaction.with_deferred_locks(!may_hold_locks)));
+            return Ok(Some(transaction));
         }
         Box::pin(transaction.check_mixed(for_update)).await.map(|()| None)
     }
@@ -156,7 +155,7 @@ async fn get(request: Request) -> Result<Response> {
     }
     let transaction = target.begin_read(for_update).await?;
     bounded::respond(&request, async |memory| {
-        let record = match &transaction {
+        let record = match transaction {
             Some(transaction) => Box::pin(transaction.get(namespace, key, for_update)).await?,
             None => coordinator.records().get(namespace, key, options).await?,
         };
@@ -258,7 +257,7 @@ async fn list(request: Request) -> Result<Response> {
     };
     let transaction = target.begin_read(false).await?;
     bounded::respond(&request, async |memory| {
-        let page = match &transaction {
+        let page = match transaction {
             Some(transaction) => transaction.list(namespace, listing.clone()).await?,
             None => coordinator.records().list(namespace, &listing, options).await?,
         };
@@ -285,7 +284,7 @@ async fn query_index(request: Request) -> Result<Response> {
         |bytes: &[u8]| Ok::<_, Error>(encoding.encode("a key", bytes)?.replace('\\', "\\\\").replace('|', "\\|"));
     let transaction = target.begin_read(false).await?;
     bounded::respond(&request, async |memory| {
-        let found = match &transaction {
+        let found = match transaction {
             Some(transaction) => transaction.query_index(namespace, &field, &value).await?,
             None => coordinator.records().query_index(namespace, &field, &value, options).await?,
         };
