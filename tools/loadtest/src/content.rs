@@ -15,15 +15,14 @@ impl Content {
     pub fn payload(&self, id: u64, version: u64) -> String {
         const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
         let mut state = mix(self.seed ^ mix(id) ^ mix(version).rotate_left(17));
-        let mut payload = String::with_capacity(self.value_bytes + 10);
+        let mut payload = Vec::with_capacity(self.value_bytes + 10);
         while payload.len() < self.value_bytes {
             state = mix(state);
-            for sextet in 0..10 {
-                payload.push(char::from(LETTERS[(state >> (sextet * 6)) as usize & 63]));
-            }
+            let letters: [u8; 10] = std::array::from_fn(|sextet| LETTERS[(state >> (sextet * 6)) as usize & 63]);
+            payload.extend_from_slice(&letters);
         }
         payload.truncate(self.value_bytes);
-        payload
+        String::from_utf8(payload).expect("the letters are ASCII")
     }
 
     /// Columns `a`, `b` and `c` of a fact.

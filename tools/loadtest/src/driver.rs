@@ -43,6 +43,8 @@ pub struct Options {
     pub warm_up: Duration,
     /// Measured time; None: until the workload is done.
     pub duration: Option<Duration>,
+    /// The run ends after so many requests.
+    pub operations: Option<u64>,
     /// Operations per second over all clients; None: closed loop.
     pub rate: Option<f64>,
     /// Tries of one request, the first included.
@@ -82,8 +84,8 @@ struct Shared {
 }
 
 impl Shared {
-    fn now_ns(&self) -> u64 {
-        self.begin.elapsed().as_nanos() as u64
+    fn nanos_at(&self, time: Instant) -> u64 {
+        (time - self.begin).as_nanos() as u64
     }
 
     fn stopped(&self) -> bool {
@@ -96,8 +98,11 @@ impl Shared {
         if self.stopped() {
             return None;
         }
-        let Some(rate) = self.options.rate else { return Some(Instant::now()) };
         let ticket = self.ticket.fetch_add(1, Ordering::Relaxed);
+        if self.options.operations.is_some_and(|operations| ticket >= operations) {
+            return None;
+        }
+        let Some(rate) = self.options.rate else { return Some(Instant::now()) };
         let intended = self.begin + Duration::from_secs_f64(ticket as f64 / rate);
         while let Some(wait) = intended.checked_duration_since(Instant::now() + TIMER_GRAIN) {
             // Short naps, so that Ctrl-C is heard at low rates.
@@ -151,6 +156,9 @@ pub async fn run(
         ticket: AtomicU64::new(0),
         wrong: Mutex::default(),
     });
+    if options.warm_up.is_zero() {
+        shared.statistics.begin_measuring();
+    }
     let clients: Vec<_> = sessions
         .into_iter()
         .enumerate()
@@ -235,10 +243,10 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
         let Some((node, connected)) = &mut session else { return };
         let Some(operation) = shared.plan.next(&mut rng, number, sequence) else { return };
         sequence += 1;
-        let (start, start_ns) = (Instant::now(), shared.now_ns());
+        let start = Instant::now();
         let result = attempt(&shared, connected, &operation).await;
         let end = Instant::now();
-        note(&shared.ledger, &operation, &result, start_ns, shared.now_ns());
+        note(&shared.ledger, &operation, &result, shared.nanos_at(start), shared.nanos_at(end));
         if let (Operation::Tpcc(transaction), Some(tpcc)) = (&operation, &shared.plan.tpcc) {
             tpcc.note(transaction, &result);
         }

@@ -71,6 +71,9 @@ pub struct Options {
     /// Seconds before that are run and not measured
     #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     warm_up: f64,
+    /// Make exactly so many requests over all clients, without a warm-up, instead of running for a time
+    #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up"], value_parser = clap::value_parser!(u64).range(1..))]
+    operations: Option<u64>,
     /// Open loop: requests per second over all clients
     #[arg(long, value_parser = rate)]
     rate: Option<f64>,
@@ -138,6 +141,9 @@ impl Options {
             _ if self.workload != Workload::Tpcc && (self.reuse || self.shrink.is_some()) => {
                 return Err("--reuse and --shrink are for the workload tpcc".into());
             }
+            Workload::BulkLoad if self.operations.is_some() => {
+                return Err("bulk-load runs until --rows are loaded, and takes no --operations".into());
+            }
             Workload::Bank if rows < 2 => return Err("--rows: a bank needs two accounts at least".into()),
             Workload::Insert => {}
             _ if rows == 0 => return Err("--rows: this workload needs a row at least".into()),
@@ -180,11 +186,13 @@ impl Options {
 
     pub fn driver(&self) -> driver::Options {
         let whole = self.workload == Workload::BulkLoad;
+        let is_timed = !whole && self.operations.is_none();
         let duration = |seconds: f64| Duration::from_secs_f64(seconds);
         driver::Options {
             clients: usize::from(self.clients),
-            warm_up: if whole { Duration::ZERO } else { duration(self.warm_up) },
-            duration: (!whole).then(|| duration(self.duration)),
+            warm_up: if is_timed { duration(self.warm_up) } else { Duration::ZERO },
+            duration: is_timed.then(|| duration(self.duration)),
+            operations: self.operations,
             rate: self.rate,
             tries_max: self.max_tries,
             timeout: if whole { Duration::from_secs(24 * 3600) } else { duration(self.timeout) },

@@ -24,7 +24,7 @@ use std::{
 fn options(rate: Option<f64>, duration: Option<Duration>) -> Options {
     let (warm_up, timeout) = (Duration::from_millis(20), Duration::from_secs(5));
     let outage = Duration::from_secs(1);
-    Options { clients: 4, warm_up, duration, rate, tries_max: 3, timeout, outage, seed: 1 }
+    Options { clients: 4, warm_up, duration, operations: None, rate, tries_max: 3, timeout, outage, seed: 1 }
 }
 
 fn plan(workload: Workload) -> Arc<Plan> {
@@ -93,6 +93,19 @@ fn only_an_asynchronous_leader_table_may_have_a_divergent_row() {
         });
         assert_eq!((found.lost, found.diverged), lost_and_diverged, "{:?}, {fault:?}", plan.replication);
     }
+}
+
+#[test]
+fn a_run_makes_exactly_the_operations_asked_for() {
+    let (options, plan) = (Options { operations: Some(101), ..options(None, None) }, plan(Workload::YcsbA));
+    let cluster = one(&plan, Fault::None);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        cluster.target(0).set_up(&plan, &|_| {}).await.expect("set up");
+        let stop = Arc::new(AtomicBool::new(false));
+        let outcomes = driver::run(&plan, &cluster, &options, &stop, &mut |_, _| {}).await.expect("runs");
+        assert_eq!(outcomes.statistics.nodes[0].answered.load(std::sync::atomic::Ordering::Relaxed), 101);
+    });
 }
 
 #[test]
