@@ -18,13 +18,16 @@ pub(crate) fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
 }
 
 /// Refuses a key that is too long to be stored (54000).
+#[inline]
 pub(crate) fn check_key_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
-    if bytes <= bytes_max {
-        return Ok(());
-    }
-    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("key has {bytes} bytes"))
+    if bytes <= bytes_max { Ok(()) } else { Err(key_too_long(bytes, bytes_max)) }
+}
+
+#[cold]
+fn key_too_long(bytes: usize, bytes_max: usize) -> Error {
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("key has {bytes} bytes"))
         .with_detail(format!("The maximum is {bytes_max} bytes."))
-        .with_hint("Use a shorter key, or a hash of the value."))
+        .with_hint("Use a shorter key, or a hash of the value.")
 }
 
 /// One change of one user key.

@@ -97,6 +97,7 @@ impl TabletSet {
     }
 
     /// The tablet, if this core serves it now.
+    #[inline]
     pub fn get(&self, id: TabletId) -> Option<Tablet> {
         self.0
             .modes

@@ -69,14 +69,26 @@ pub fn encode_text(text: &str, out: &mut Vec<u8>) {
 #[inline]
 pub fn write_bytes(bytes: &[u8], out: &mut [u8]) -> usize {
     out[0] = PRESENT;
-    let mut at = 1;
-    for &byte in bytes {
+    // Most keys have nothing to escape.
+    let mut copied = 0;
+    for word in bytes.as_chunks::<8>().0.iter().take_while(|word| !has_zero_byte(u64::from_le_bytes(**word))) {
+        out[1 + copied..9 + copied].copy_from_slice(word);
+        copied += 8;
+    }
+    let mut at = 1 + copied;
+    for &byte in &bytes[copied..] {
         // Without a branch, as keys made of numbers have zeros in no regular order. The next byte overwrites a needless escape.
         out[at..at + 2].copy_from_slice(&[byte, ESCAPED_ZERO]);
         at += 1 + usize::from(byte == 0);
     }
     out[at..at + 2].copy_from_slice(&TERMINATOR);
     at + 2
+}
+
+/// Subtracting one sets the high bit of a byte that lacked it only if the byte is zero, or one before it is.
+#[inline]
+fn has_zero_byte(word: u64) -> bool {
+    word.wrapping_sub(u64::from_ne_bytes([1; 8])) & !word & u64::from_ne_bytes([0x80; 8]) != 0
 }
 
 /// Adds a key column from a row of a batch, without making a [`Value`] for the common types.

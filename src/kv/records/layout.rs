@@ -107,6 +107,7 @@ impl RecordLayout {
     }
 
     /// The version of the table that rows are encoded for.
+    #[inline]
     pub fn tables(&self) -> [TableUse; 1] {
         [TableUse::of(&self.table)]
     }
@@ -266,7 +267,9 @@ mod tests {
         let layout = RecordLayout::resolve(&catalog).unwrap();
         let bytea = DataType::of(TypeKind::Bytea);
         let of_zeros = [1, 64, 65, 66, RECORD_KEY_BYTES_MAX].map(|length| vec![0; length]);
-        for key in [vec![], vec![0, 0xFF, 0, 1], vec![0xFF; 200], b"key".to_vec()].into_iter().chain(of_zeros) {
+        let with_one_zero = (0..20).map(|at| Vec::from_iter((0..20).map(|place| u8::from(place != at))));
+        let others = [vec![], vec![0, 0xFF, 0, 1], vec![0xFF; 200], b"key".to_vec()];
+        for key in others.into_iter().chain(of_zeros).chain(with_one_zero) {
             let values = [&key[..], b"", b"value"].map(|bytes| Value::Bytea(bytes.into()));
             let mut columns = Vec::new();
             values[..2].iter().for_each(|value| key::encode_value(value, bytea, false, false, &mut columns));

@@ -2,7 +2,12 @@
 //!
 //! In a range table they lie side by side, and those that this core leads are read in place. All others take one call to each core.
 
-use super::{RecordLayout, found::Found, read::view_of, scan::open};
+use super::{
+    RecordLayout,
+    found::Found,
+    read::view_of,
+    scan::{open, recycle},
+};
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
@@ -62,16 +67,18 @@ async fn read_here(
     let positions = || Ok(Intervals::between(&partition.start, bound));
     let mut scan = open(&tablet, layout, keys.start..end.clone(), at, positions).await?;
     let (error, mut bytes) = (|failure: Failure| tablet.error(failure), 0);
+    let mut spare: Vec<&[u8]> = Vec::new();
     while found.room() > 0 && scan.next().await.map_err(error)? {
         found.push_row(scan.value())?;
         bytes += scan.value().len().max(ROW_BYTES_MIN);
         // A row has its key too, so the stored keys of its neighbours need not be put together.
-        let mut rows = Vec::new();
+        let mut rows = spare;
         scan.drain(found.room(), &mut rows).map_err(error)?;
-        for row in rows {
+        for row in &rows {
             found.push_row(row)?;
             bytes += row.len().max(ROW_BYTES_MIN);
         }
+        spare = recycle(rows);
         if bytes >= BYTES_BETWEEN_YIELDS {
             bytes = 0;
             tablet.env().yield_if_needed().await;

@@ -63,7 +63,7 @@ async fn try_scan(
     kv.control().catch_up().await?;
     let snapshot = tablet.transactions.begin_snapshot();
     let scan = open(&tablet, layout, range, snapshot.timestamp(), || layout.positions(bucket)).await?;
-    visit_rows(&tablet, scan, |_| true, visit).await
+    visit_all(&tablet, scan, visit).await
 }
 
 /// The first keys that this core leads from `from` on, `limit` at most, with their values at the timestamp of an open snapshot.
@@ -111,6 +111,35 @@ pub(super) async fn open(
     transactions.check_schema(&view, &[]).await.map_err(error)?;
     tablet.recheck_lease().await?;
     Ok(scan)
+}
+
+/// Visits every row. A row has its key too, so the stored keys of rows that lie side by side need not be put together.
+async fn visit_all(tablet: &Tablet, mut scan: Scan, mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Result<()> {
+    let mut goes_on = |row: &[u8]| decode_record(row).map(|record| record.is_none_or(|(key, value)| visit(key, value)));
+    let (error, mut visited) = (|failure: Failure| tablet.error(failure), 0);
+    let mut spare: Vec<&[u8]> = Vec::with_capacity(ROWS_BETWEEN_YIELDS);
+    while scan.next().await.map_err(error)? && goes_on(scan.value())? {
+        let mut rows = spare;
+        scan.drain(ROWS_BETWEEN_YIELDS, &mut rows).map_err(error)?;
+        for row in &rows {
+            if !goes_on(row)? {
+                return Ok(());
+            }
+        }
+        visited += 1 + rows.len();
+        spare = recycle(rows);
+        if visited >= ROWS_BETWEEN_YIELDS {
+            visited = 0;
+            tablet.env().yield_if_needed().await;
+        }
+    }
+    Ok(())
+}
+
+/// An empty list with the same memory, which no longer borrows the rows.
+pub(super) fn recycle(mut rows: Vec<&[u8]>) -> Vec<&'static [u8]> {
+    rows.clear();
+    rows.into_iter().map(|_| &[][..]).collect()
 }
 
 async fn visit_rows(
