@@ -2,13 +2,15 @@
 
 use super::{
     Consistency, CrdtOp, DriverOptions, Key, PartitionMap, Receipt, Record, Rows,
-    dispatch::{Delivery, ping},
+    dispatch::Delivery,
+    job::{Operation, Settings},
     unexpected,
     users::Users,
     worker::Worker,
 };
 use crate::{
     base::{
+        join::join_all,
         locking::{LockStrategy, TransactionOptions},
         sqlstate::SqlState,
     },
@@ -18,30 +20,19 @@ use crate::{
 use bytes::Bytes;
 use std::{
     ops::Deref,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
 };
 
 /// Records of one page of a range, and the memory of all pages.
 const PAGE_RECORDS: u32 = 10_000;
 const RANGE_BYTES_MAX: usize = 256 << 20;
+/// Operations of one batch call that are in flight together.
+const MANY_AT_ONCE: usize = 512;
 
 /// What all handles of a driver share.
 struct Shared {
     worker: Worker,
     users: Mutex<Users>,
-}
-
-/// What a handle adds to each call.
-#[derive(Clone)]
-struct Settings {
-    /// All but the call and the session.
-    request: Request,
-    delivery: Delivery,
-    /// In a transaction: its writes that were sent and have no definite answer.
-    doubtful_writes: Option<Arc<AtomicUsize>>,
 }
 
 /// One user's calls on one namespace, as futures that are `Send` and need no particular executor. Cheap to clone.
@@ -61,12 +52,10 @@ impl AsyncKvClient {
             Request { namespace: "records".into(), read_from_any: options.load_balance_reads, ..Request::default() };
         let delivery = Delivery { node: None, timeout: options.timeout };
         let shared = Arc::new(Shared { worker: Worker::start(options)?, users: Mutex::default() });
-        shared.worker.call(ping(), delivery.clone()).await?;
-        Ok(AsyncKvClient {
-            shared,
-            settings: Arc::new(Settings { request, delivery, doubtful_writes: None }),
-            user: "".into(),
-        })
+        let settings = Arc::new(Settings { request, delivery, doubtful_writes: None });
+        let client = AsyncKvClient { shared, settings, user: "".into() };
+        client.ping().await?;
+        Ok(client)
     }
 
     /// The same handle for another user. Handles of one user share that user's session token and contexts.
@@ -138,6 +127,29 @@ impl AsyncKvClient {
     /// all if the user has seen none or has since written a sibling.
     pub async fn delete(&self, key: impl Into<Key>) -> Result<Receipt> {
         self.write(key.into(), None, None).await
+    }
+
+    /// [`AsyncKvClient::get`] for each key, with the results in the same order. The values share no snapshot.
+    pub async fn get_many<K: Into<Key>>(&self, keys: impl IntoIterator<Item = K>) -> Vec<Result<Option<Vec<u8>>>> {
+        let keys: Vec<Key> = keys.into_iter().map(Into::into).collect();
+        self.many(keys, |key| self.get(key)).await
+    }
+
+    /// [`AsyncKvClient::put`] for each pair, with the results in the same order. Each write succeeds or fails by itself, and they
+    /// take effect in any order.
+    pub async fn put_many<K: Into<Key>, V: AsRef<[u8]>>(
+        &self,
+        records: impl IntoIterator<Item = (K, V)>,
+    ) -> Vec<Result<Receipt>> {
+        let records: Vec<(Key, Bytes)> =
+            records.into_iter().map(|(key, value)| (key.into(), Bytes::copy_from_slice(value.as_ref()))).collect();
+        self.many(records, |(key, value)| self.write(key, Some(value), None)).await
+    }
+
+    /// The same with [`AsyncKvClient::delete`].
+    pub async fn delete_many<K: Into<Key>>(&self, keys: impl IntoIterator<Item = K>) -> Vec<Result<Receipt>> {
+        let keys: Vec<Key> = keys.into_iter().map(Into::into).collect();
+        self.many(keys, |key| self.write(key, None, None)).await
     }
 
     /// Changes a counter or set, and creates it if there is none.
@@ -258,9 +270,21 @@ impl AsyncKvClient {
         [&self.user, &self.settings.request.namespace]
     }
 
+    /// Queues many calls together, so that the driver's thread packs them. A transaction takes one step at a time.
+    async fn many<T, F: Future>(&self, inputs: Vec<T>, call: impl Fn(T) -> F) -> Vec<F::Output> {
+        let at_once = if self.settings.request.tx_id.is_empty() { MANY_AT_ONCE } else { 1 };
+        let (mut results, mut inputs) = (Vec::with_capacity(inputs.len()), inputs.into_iter());
+        while !inputs.as_slice().is_empty() {
+            let calls: Vec<_> = inputs.by_ref().take(at_once).map(|input| Box::pin(call(input))).collect();
+            results.extend(join_all(calls).await);
+        }
+        results
+    }
+
     async fn read(&self, key: Key, call: fn(kv::GetRequest) -> Call, shows_siblings: bool) -> Result<Option<Record>> {
         let key = key.encode();
-        let Outcome::Lookup(lookup) = self.call(call(kv::GetRequest { key: Some(key.clone()) })).await? else {
+        let call = call(kv::GetRequest { key: Some(key.clone()) });
+        let Outcome::Lookup(lookup) = self.call_with(call, shows_siblings).await? else {
             return Err(other_result());
         };
         let record = lookup.record.map(Record::decode);
@@ -311,12 +335,18 @@ impl AsyncKvClient {
         Ok(Rows::decode(rows))
     }
 
-    async fn call(&self, call: Call) -> Result<Outcome> {
-        let (sent, Settings { request, delivery, .. }) = (self.users().progress(&self.user), &*self.settings);
-        let request = Request { session: sent.token.clone(), call: Some(call), ..request.clone() };
-        let response = self.shared.worker.call(request, delivery.clone()).await?;
-        let advanced = self.users().advance(&self.user, sent, response.session);
-        advanced.map_err(|_| unexpected("a session token that is not valid").with_effect(Effect::Unknown))?;
+    fn call(&self, call: Call) -> impl Future<Output = Result<Outcome>> {
+        self.call_with(call, false)
+    }
+
+    async fn call_with(&self, call: Call, needs_record: bool) -> Result<Outcome> {
+        let (sent, delivery) = (self.users().progress(&self.user), &self.settings.delivery);
+        let operation = Operation { settings: self.settings.clone(), session: sent.token.clone(), call, needs_record };
+        let response = self.shared.worker.call(operation).await?;
+        if !response.session.is_empty() {
+            let advanced = self.users().advance(&self.user, sent, response.session);
+            advanced.map_err(|_| unexpected("a session token that is not valid").with_effect(Effect::Unknown))?;
+        }
         match response.result {
             Some(Outcome::NotOwner(_)) => {
                 let message = format!(
@@ -391,9 +421,8 @@ impl Deref for AsyncTransaction {
 impl Drop for AsyncTransaction {
     fn drop(&mut self) {
         if self.is_open {
-            let Settings { request, delivery, .. } = &*self.client.settings;
-            let request = Request { call: Some(Call::AbortTransaction(Empty {})), ..request.clone() };
-            self.client.shared.worker.post(request, delivery.clone());
+            let (settings, call) = (self.client.settings.clone(), Call::AbortTransaction(Empty {}));
+            self.client.shared.worker.post(Operation { settings, session: String::new(), call, needs_record: false });
         }
     }
 }

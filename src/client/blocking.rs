@@ -75,6 +75,24 @@ impl KvClient {
         block_on(self.0.delete(key))
     }
 
+    /// See [`AsyncKvClient::get_many`].
+    pub fn get_many<K: Into<Key>>(&self, keys: impl IntoIterator<Item = K>) -> Vec<Result<Option<Vec<u8>>>> {
+        block_on(self.0.get_many(keys))
+    }
+
+    /// See [`AsyncKvClient::put_many`].
+    pub fn put_many<K: Into<Key>, V: AsRef<[u8]>>(
+        &self,
+        records: impl IntoIterator<Item = (K, V)>,
+    ) -> Vec<Result<Receipt>> {
+        block_on(self.0.put_many(records))
+    }
+
+    /// See [`AsyncKvClient::delete_many`].
+    pub fn delete_many<K: Into<Key>>(&self, keys: impl IntoIterator<Item = K>) -> Vec<Result<Receipt>> {
+        block_on(self.0.delete_many(keys))
+    }
+
     /// See [`AsyncKvClient::apply_crdt`].
     pub fn apply_crdt(&self, key: impl Into<Key>, op: impl Into<CrdtOp>) -> Result<Receipt> {
         block_on(self.0.apply_crdt(key, op))

@@ -48,6 +48,13 @@ pub(super) struct Delivery {
     pub timeout: Duration,
 }
 
+/// Where a batch goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    AnyRouter,
+    Core(Seat),
+}
+
 /// A map, and the version that it came with.
 type CachedMap = Rc<(PartitionMap, u64)>;
 
@@ -100,6 +107,46 @@ impl Dispatcher {
             self.keep_current(&request, response.map_version);
         }
         Ok(response)
+    }
+
+    /// Where a batch with this key goes. `None` if the cached map does not tell, or the namespace's mode has no batches.
+    pub fn batch_target(&self, namespace: &str, key: &kv::Key) -> Option<Target> {
+        if self.directory.is_behind_routers() {
+            return Some(Target::AnyRouter);
+        }
+        let maps = self.maps.borrow();
+        let map = maps.get(namespace).map(|cached| &cached.0).filter(|map| !map.has_readable_replicas())?;
+        self.directory.choose(map.tablet_of(key), false, &[]).map(Target::Core)
+    }
+
+    /// Brings the map of a request's namespace into the cache.
+    pub async fn load_map(&self, request: &Request, deadline: Duration) -> Result<()> {
+        self.map(request, 0, &[], deadline).await.map(drop)
+    }
+
+    /// One attempt at a batch of `count` items. Returns their results, and the server's map version.
+    pub async fn send_batch(
+        self: &Rc<Self>,
+        target: Target,
+        request: &Request,
+        count: usize,
+        deadline: Duration,
+    ) -> Result<(Vec<kv::ItemResult>, u64)> {
+        let seat = match target {
+            Target::Core(seat) => seat,
+            Target::AnyRouter => self.directory.all(&[]).first().copied().ok_or_else(no_server)?,
+        };
+        let Response { result, map_version, .. } = self.ask(seat, request, deadline).await?;
+        if target != Target::AnyRouter {
+            self.keep_current(request, map_version);
+        }
+        match result {
+            Some(Outcome::Batch(batch)) if batch.results.len() == count => Ok((batch.results, map_version)),
+            _ => {
+                let effect = if request.is_write() { Effect::Unknown } else { Effect::NotDone };
+                Err(unexpected("results that do not fit the batch").with_effect(effect))
+            }
+        }
     }
 
     /// Has a node answer, whatever is cached here.
@@ -203,7 +250,7 @@ impl Dispatcher {
                 return Err(refusal);
             }
             if self.env.now() + RECONNECT_PAUSE >= last_round {
-                let error = failure.unwrap_or_else(|| Error::internal("the driver knows no server"));
+                let error = failure.unwrap_or_else(no_server);
                 return Err(error
                     .with_hint("Check that it runs at this UDP port, and that both certificates are of one cluster."));
             }
@@ -220,9 +267,7 @@ impl Dispatcher {
             Ok(response) => response,
             Err(error) if !request.is_write() => return Err(error.with_effect(Effect::NotDone)),
             Err(error) if error.effect() == Effect::Unknown && error.state() == SqlState::CONNECTION_FAILURE => {
-                return Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, error.message())
-                    .with_hint("The write may have been done. Read the key to find out.")
-                    .with_effect(Effect::Unknown));
+                return Err(completion_unknown(error.message()));
             }
             Err(error) => return Err(error),
         };
@@ -303,6 +348,16 @@ impl Dispatcher {
         };
         self.env.spawn(TaskClass::Query, refresh).detach();
     }
+}
+
+pub(super) fn completion_unknown(why: &str) -> Error {
+    Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, why)
+        .with_hint("The write may have been done. Read the key to find out.")
+        .with_effect(Effect::Unknown)
+}
+
+fn no_server() -> Error {
+    Error::internal("the driver knows no server")
 }
 
 pub(super) fn ping() -> Request {

@@ -20,23 +20,31 @@
 //!     transaction.put("seat 12", "alice")?;
 //! }
 //! transaction.commit()?;
+//!
+//! for receipt in alice.put_many([("a", "1"), ("b", "2")]) {
+//!     receipt?;
+//! }
+//! let values = alice.get_many(["a", "b", "c"]);
 //! # Ok::<(), distdb::Error>(())
 //! ```
 //!
-//! All handles of a driver share one thread (`worker.rs`), which routes and retries (`dispatch.rs`). The state of the users
-//! (`users.rs`) is on the callers' side, so a [`Router`] has none.
+//! All handles of a driver share one thread (`worker.rs`), which packs calls into batches (`batcher.rs`), and routes and retries
+//! (`dispatch.rs`). The state of the users (`users.rs`) is on the callers' side, so a [`Router`] has none.
 //!
 //! Invariant: a write is sent again only after an answer or a failure that proves that it had no effect.
 
 mod async_client;
+mod batcher;
 mod blocking;
 mod directory;
 mod dispatch;
 mod driver;
+mod job;
 mod map;
 mod options;
 mod record;
 mod router;
+mod scatter;
 mod users;
 mod worker;
 

@@ -6,6 +6,7 @@
 use super::{
     DriverOptions,
     dispatch::{Delivery, Dispatcher, ping},
+    scatter,
 };
 use crate::{
     base::sqlstate::SqlState,
@@ -17,7 +18,7 @@ use crate::{
     error::{Error, Result},
     transport::{
         self, Admission, ClientHandler, Reply, Role, Transport,
-        kv::{Call, Outcome, PartitionMap, Request},
+        kv::{Call, Outcome, PartitionMap, Request, batch},
     },
 };
 use bytes::Bytes;
@@ -114,6 +115,9 @@ struct Relay {
 impl Relay {
     async fn pass_on(&self, body: Bytes, deadline: Duration) -> Result<Bytes> {
         let (_admitted, mut request) = (self.admission.admit(body.len())?, Request::parse(body)?);
+        if let Some(items) = batch::unpack(&request)? {
+            return scatter::pass_on(&self.dispatcher, &request, &items, deadline).await;
+        }
         request.read_from_any |= self.spreads_reads;
         let delivery = Delivery { node: None, timeout: deadline.saturating_sub(self.env.recently()) };
         if matches!(request.call, Some(Call::GetPartitionMap(_))) {

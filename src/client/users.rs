@@ -45,11 +45,8 @@ impl Users {
         self.tokens.get(user.as_bytes()).unwrap_or(&self.forgotten).clone()
     }
 
-    /// Takes the token of a response, which is empty if it equals the one that was `sent`.
+    /// Takes the token of a response that has changed the one that was `sent`.
     pub fn advance(&mut self, user: &str, sent: Progress, received: String) -> Result<()> {
-        if received.is_empty() {
-            return Ok(());
-        }
         // The response's token covers the one that was sent, so merging is needed only if other calls have ended meanwhile.
         let known = self.tokens.get(user.as_bytes()).unwrap_or(&self.forgotten);
         let is_covered = known.serial == sent.serial || known.token == received;

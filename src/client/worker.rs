@@ -2,31 +2,25 @@
 
 use super::{
     DriverOptions,
-    dispatch::{Delivery, Dispatcher},
+    batcher::Batcher,
+    dispatch::Dispatcher,
+    job::{Job, Operation},
 };
 use crate::{
     base::{limits::CALLS_PER_LINK_MAX, sqlstate::SqlState},
     env::{
-        Env, TaskClass,
+        Env,
         queue::{self, Receiver, Sender},
-        signal::Signal,
-        threads,
+        threads, wait,
     },
     error::{Effect, Error, Result},
-    transport::kv::{Login, Request, Response},
+    transport::kv::{self, Login, Response},
 };
-use std::{cell::Cell, rc::Rc};
 
 /// Calls that wait for the thread; further callers wait for room.
 const QUEUED_MAX: usize = 1024;
 /// As many as one connection takes, so that none is refused.
 const IN_FLIGHT_MAX: usize = CALLS_PER_LINK_MAX;
-
-struct Job {
-    request: Request,
-    delivery: Delivery,
-    answer: flume::Sender<Result<Response>>,
-}
 
 /// The way to the thread. When it is dropped, the thread finishes the calls in flight, closes its connections and ends.
 pub(super) struct Worker(Sender<Job>);
@@ -39,50 +33,46 @@ impl Worker {
     }
 
     /// Dropping the future does not withdraw a request that is queued.
-    pub async fn call(&self, request: Request, delivery: Delivery) -> Result<Response> {
-        let effect = if request.is_write() { Effect::Unknown } else { Effect::NotDone };
-        let (answer, answered) = flume::bounded(1);
-        self.0.send(Job { request, delivery, answer }).await.map_err(|_| ended())?;
-        answered.into_recv_async().await.unwrap_or_else(|_| Err(ended().with_effect(effect)))
+    pub async fn call(&self, operation: Operation) -> Result<Response> {
+        let effect = if kv::is_write(&operation.call) { Effect::Unknown } else { Effect::NotDone };
+        let (answer, answered) = wait::oneshot();
+        self.0.send(Job { operation, answer }).await.map_err(|_| ended())?;
+        answered.await.unwrap_or_else(|| Err(ended().with_effect(effect)))
     }
 
     /// Queues a request whose answer nobody needs, if there is room.
-    pub fn post(&self, request: Request, delivery: Delivery) {
-        let _ = self.0.try_send(Job { request, delivery, answer: flume::bounded(1).0 });
+    pub fn post(&self, operation: Operation) {
+        let _ = self.0.try_send(Job { operation, answer: wait::oneshot().0 });
     }
 }
 
 async fn run(env: Env, options: DriverOptions, mut jobs: Receiver<Job>) {
-    let opened = Dispatcher::open(&env, &options).await;
+    let mut arrived: Vec<Job> = Vec::new();
+    let dispatcher = match Dispatcher::open(&env, &options).await {
+        Ok(dispatcher) => dispatcher,
+        Err(error) => {
+            while jobs.recv_many(&mut arrived).await {
+                arrived.drain(..).for_each(|job| job.answer.fulfil(Err(error.clone())));
+            }
+            return;
+        }
+    };
     let login = options.login.map(|(user, password)| Login {
         user: user.into(),
         password: password.expose().to_owned().into(),
         driver: env.random_u64(),
     });
-    let (in_flight, finished, mut batch) = (Rc::new(Cell::new(0)), Signal::new(), Vec::new());
-    while jobs.recv_many(&mut batch).await {
-        for Job { mut request, delivery, answer } in batch.drain(..) {
-            request.login.clone_from(&login);
-            while in_flight.get() >= IN_FLIGHT_MAX {
-                finished.wait().await;
-            }
-            in_flight.set(in_flight.get() + 1);
-            let (opened, in_flight, finished) = (opened.clone(), in_flight.clone(), finished.clone());
-            let work = async move {
-                // The caller may have gone.
-                let _ = answer.try_send(async { opened?.send(request, &delivery).await }.await);
-                in_flight.set(in_flight.get() - 1);
-                finished.set();
-            };
-            env.spawn(TaskClass::Query, work).detach();
+    let batcher = Batcher::new(env.clone(), dispatcher.clone(), login);
+    while jobs.recv_many(&mut arrived).await {
+        for job in arrived.drain(..) {
+            batcher.until_fewer_than(IN_FLIGHT_MAX).await;
+            batcher.accept(job);
         }
+        batcher.flush();
+        env.yield_if_needed().await;
     }
-    while in_flight.get() > 0 {
-        finished.wait().await;
-    }
-    if let Ok(dispatcher) = opened {
-        dispatcher.close().await;
-    }
+    batcher.until_fewer_than(1).await;
+    dispatcher.close().await;
 }
 
 fn ended() -> Error {

@@ -2,15 +2,20 @@
 
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::Coordinator,
+    coordinator::{
+        Change, Coordinator,
+        key_calls::{self, Respond},
+    },
     env::{
+        TaskClass,
         queue::{Sender, TrySendError},
-        wait::{self, Answer},
+        wait::{self, Answer, Promise},
     },
     error::{Effect, Error, Result},
     server::http,
 };
 use std::{
+    collections::VecDeque,
     future::{Future, poll_fn},
     pin::Pin,
     sync::{
@@ -29,6 +34,9 @@ pub type Work = Box<dyn FnOnce(Coordinator) -> Pin<Box<dyn Future<Output = ()>>>
 /// What a core is told from outside.
 pub enum Command {
     Run(Work),
+    /// These two are data and no closures, so that the core can run many of them together.
+    Get(Vec<u8>, Caller<Result<Option<Vec<u8>>>>),
+    Write(Change, Caller<Result<()>>),
     /// The catalog is there: open the doors.
     Serve,
     /// The first core serves: open the HTTP listener. Before that, `/ready` on another core would say yes too early.
@@ -38,35 +46,76 @@ pub enum Command {
     Stop,
 }
 
+/// Where the result of a call goes.
+pub struct Caller<T> {
+    permit: Option<Permit>,
+    promise: Promise<T>,
+}
+
+impl<T> Caller<T> {
+    fn answer(self, output: T) {
+        drop(self.permit);
+        self.promise.fulfil(output);
+    }
+}
+
+impl<T: 'static> Respond<T> for Caller<Result<T>> {
+    fn respond(self, result: Result<T>) {
+        self.answer(result);
+    }
+}
+
+/// Starts the gets and the writes at the front of a core's queue, as one task for each kind.
+pub(super) fn start_key_calls(coordinator: &Coordinator, waiting: &mut VecDeque<Command>) {
+    let (env, mut gets, mut writes) = (coordinator.shard().env(), Vec::new(), Vec::new());
+    for _ in 0..key_calls::CALLS_MAX {
+        match waiting.pop_front_if(|command| matches!(command, Command::Get(..) | Command::Write(..))) {
+            Some(Command::Get(key, caller)) => gets.push((key, caller)),
+            Some(Command::Write(change, caller)) => writes.push((change, caller)),
+            _ => break,
+        }
+    }
+    if !gets.is_empty() {
+        env.spawn(TaskClass::Query, key_calls::get(coordinator.clone(), gets)).detach();
+    }
+    if !writes.is_empty() {
+        env.spawn(TaskClass::Query, key_calls::write(coordinator.clone(), writes)).detach();
+    }
+}
+
 /// Runs `body` on a core and waits for what it gives.
 pub fn run_blocking<T, F>(commands: &Sender<Command>, body: impl FnOnce(Coordinator) -> F + Send + 'static) -> Result<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    wait::block_on(answer_of(send(commands, None, body)?))
+    send_blocking(commands, |caller| running(body, caller))
 }
 
-/// Hands `body` to a core. The permit is given back when it has run.
-fn send<T, F>(
-    commands: &Sender<Command>,
-    permit: Option<Permit>,
-    body: impl FnOnce(Coordinator) -> F + Send + 'static,
-) -> Result<Answer<T>>
+/// Hands a command to a core and waits for its result.
+pub(super) fn send_blocking<T>(commands: &Sender<Command>, command: impl FnOnce(Caller<T>) -> Command) -> Result<T> {
+    wait::block_on(answer_of(send(commands, None, command)?))
+}
+
+/// The command that runs `body`.
+pub(super) fn running<T, F>(body: impl FnOnce(Coordinator) -> F + Send + 'static, caller: Caller<T>) -> Command
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
+    // The body's future is made inside, or this one would have room for it twice.
+    let work: Work = Box::new(move |coordinator| Box::pin(async move { caller.answer(body(coordinator).await) }));
+    Command::Run(work)
+}
+
+/// Hands a command to a core. The permit is given back when it has run.
+fn send<T>(
+    commands: &Sender<Command>,
+    permit: Option<Permit>,
+    command: impl FnOnce(Caller<T>) -> Command,
+) -> Result<Answer<T>> {
     let (promise, answer) = wait::oneshot();
-    let work: Work = Box::new(move |coordinator| {
-        let future = body(coordinator);
-        Box::pin(async move {
-            let output = future.await;
-            drop(permit);
-            promise.fulfil(output);
-        })
-    });
-    commands.try_send(Command::Run(work)).map_err(|refused| match refused {
+    commands.try_send(command(Caller { permit, promise })).map_err(|refused| match refused {
         TrySendError::Full(_) => Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many calls wait for this core")
             .with_hint("Try again, or use fewer threads."),
         TrySendError::Closed(_) => Error::new(SqlState::ADMIN_SHUTDOWN, "the node has stopped"),
@@ -87,17 +136,14 @@ async fn answer_of<T>(answer: Answer<T>) -> Result<T> {
 pub struct Call<T>(Pin<Box<dyn Future<Output = Result<T>> + Send>>);
 
 impl<T: Send + 'static> Call<T> {
-    /// Starts `body` on a core.
-    pub(super) fn start<F>(
+    /// Starts a command on a core.
+    pub(super) fn start(
         commands: &Sender<Command>,
         in_flight: &Arc<InFlight>,
-        body: impl FnOnce(Coordinator) -> F + Send + 'static,
-    ) -> Call<T>
-    where
-        F: Future<Output = Result<T>> + 'static,
-    {
+        command: impl FnOnce(Caller<Result<T>>) -> Command + Send + 'static,
+    ) -> Call<T> {
         if let Some(permit) = in_flight.admit(None) {
-            let sent = send(commands, Some(permit), body);
+            let sent = send(commands, Some(permit), command);
             return Call::of(async move { answer_of(sent?).await? });
         }
         let (commands, in_flight) = (commands.clone(), in_flight.clone());
@@ -105,7 +151,7 @@ impl<T: Send + 'static> Call<T> {
             let admitted =
                 |context: &mut Context<'_>| in_flight.admit(Some(context.waker())).map_or(Poll::Pending, Poll::Ready);
             let permit = poll_fn(admitted).await;
-            let answer = send(&commands, Some(permit), body)?;
+            let answer = send(&commands, Some(permit), command)?;
             answer_of(answer).await?
         })
     }

@@ -3,7 +3,10 @@
 //! Who wants to save that way runs a closure there ([`Node::run_on`]) with the calls of [`Shard`](crate::shard::Shard) whose
 //! names begin with `local`. Writes are durable when a call returns. None of this may be called from a core itself.
 
-use super::{Call, Node, Transaction, TransactionOptions, call};
+use super::{
+    Call, Node, Transaction, TransactionOptions,
+    call::{self, Caller, Command},
+};
 use crate::{
     base::ids::ShardId,
     coordinator::{Change, Coordinator},
@@ -16,9 +19,7 @@ impl Node {
     /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref().to_vec();
-        self.run_on(self.core_for(&key), |coordinator| async move {
-            coordinator.count_kv_request(coordinator.read_key(&key)).await
-        })?
+        self.send(self.core_for(&key), |caller| Command::Get(key, caller))
     }
 
     /// The values of several keys, in their order, with one message to each core. Each is as current as with [`Node::get`], but
@@ -46,9 +47,7 @@ impl Node {
     {
         let changes = owned(changes);
         let Some((first, _)) = changes.first() else { return Ok(()) };
-        self.run_on(self.core_for(first), |coordinator| async move {
-            coordinator.count_kv_request(coordinator.write_keys(changes)).await
-        })?
+        self.send(self.core_for(first), |caller| writing(changes, caller))
     }
 
     /// The first keys from `from` on in the order of their bytes, `limit` at most, with their values, all as of one moment.
@@ -81,9 +80,7 @@ impl Node {
     /// Starts [`Node::get`].
     pub fn get_async(&self, key: impl AsRef<[u8]>) -> Call<Option<Vec<u8>>> {
         let key = key.as_ref().to_vec();
-        self.start_on(self.core_for(&key), |coordinator| async move {
-            coordinator.count_kv_request(coordinator.read_key(&key)).await
-        })
+        self.start_on(self.core_for(&key), |caller| Command::Get(key, caller))
     }
 
     /// Starts [`Node::get_many`].
@@ -97,7 +94,7 @@ impl Node {
             keys.push(key.as_ref().to_vec());
             count += 1;
         }
-        let start = |(core, (places, keys))| (places, self.start_on(core, |coordinator| read_keys(coordinator, keys)));
+        let start = |(core, (places, keys))| (places, self.start_on(core, |caller| reading(keys, caller)));
         let calls: Vec<(Vec<usize>, _)> = by_core.into_iter().map(start).collect();
         Call::of(async move {
             let mut values = vec![None; count];
@@ -127,19 +124,21 @@ impl Node {
     {
         let changes = owned(changes);
         let Some((first, _)) = changes.first() else { return Call::of(async { Ok(()) }) };
-        self.start_on(self.core_for(first), |coordinator| async move {
-            coordinator.count_kv_request(coordinator.write_keys(changes)).await
-        })
+        self.start_on(self.core_for(first), |caller| writing(changes, caller))
     }
 
-    fn start_on<T, F>(&self, core: ShardId, body: impl FnOnce(Coordinator) -> F + Send + 'static) -> Call<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T>> + 'static,
-    {
+    fn send<T>(&self, core: ShardId, command: impl FnOnce(Caller<Result<T>>) -> Command) -> Result<T> {
+        call::send_blocking(&self.commands[usize::from(core.0) % self.commands.len()], command)?
+    }
+
+    fn start_on<T: Send + 'static>(
+        &self,
+        core: ShardId,
+        command: impl FnOnce(Caller<Result<T>>) -> Command + Send + 'static,
+    ) -> Call<T> {
         // Any core can run any call, also while a topology still names one that the node no longer has.
         let core = usize::from(core.0) % self.commands.len();
-        Call::start(&self.commands[core], &self.in_flight[core], body)
+        Call::start(&self.commands[core], &self.in_flight[core], command)
     }
 
     fn core_for(&self, key: &[u8]) -> ShardId {
@@ -156,6 +155,19 @@ fn owned<K: AsRef<[u8]>, V: AsRef<[u8]>>(changes: impl IntoIterator<Item = (K, O
     changes.into_iter().map(owned).collect()
 }
 
-async fn read_keys(coordinator: Coordinator, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>> {
-    coordinator.count_kv_request(records::get_many(coordinator.shard().kv(), &keys)).await
+fn reading(keys: Vec<Vec<u8>>, caller: Caller<Result<Vec<Option<Vec<u8>>>>>) -> Command {
+    let read = |coordinator: Coordinator| async move {
+        coordinator.count_kv_request(records::get_many(coordinator.shard().kv(), &keys)).await
+    };
+    call::running(read, caller)
+}
+
+fn writing(changes: Vec<Change>, caller: Caller<Result<()>>) -> Command {
+    let changes = match <[Change; 1]>::try_from(changes) {
+        Ok([change]) => return Command::Write(change, caller),
+        Err(changes) => changes,
+    };
+    let write =
+        |coordinator: Coordinator| async move { coordinator.count_kv_request(coordinator.write_keys(changes)).await };
+    call::running(write, caller)
 }

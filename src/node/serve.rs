@@ -3,7 +3,7 @@
 use super::{
     Report,
     at_work::AtWork,
-    call::Command,
+    call::{self, Command},
     certificate_watch::CertificateWatch,
     cluster::{Cluster, Identity},
     cores::Resizer,
@@ -419,6 +419,10 @@ impl Core {
                 Some(Command::Run(work)) => {
                     let future = work(self.coordinator.clone());
                     self.env.spawn(TaskClass::Query, future).detach();
+                }
+                Some(first @ (Command::Get(..) | Command::Write(..))) => {
+                    orders.waiting.push_front(first);
+                    call::start_key_calls(&self.coordinator, &mut orders.waiting);
                 }
                 Some(Command::ListenHttp) => {
                     let Some(answers) = answers.take() else { continue };

@@ -3,6 +3,7 @@
 use crate::{
     api::Api,
     cluster::{NODES, PATIENCE, Plan, cert},
+    driver_batches,
     harness::{Folder, Node, free_port, free_ports, signal},
     key_value::state,
     partitions::eventually,
@@ -26,7 +27,7 @@ use serde_json::json;
 use std::{
     io::{BufRead, BufReader},
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
     time::Duration,
@@ -41,7 +42,7 @@ pub fn names(keys: Result<Vec<Key>>) -> Vec<String> {
 }
 
 #[track_caller]
-fn connect(port: u16, certs: &Path) -> Driver {
+pub fn connect(port: u16, certs: &Path) -> Driver {
     Driver::connect(DriverOptions::load(&format!("localhost:{port}"), certs, "app").unwrap()).unwrap()
 }
 
@@ -62,6 +63,7 @@ fn create_namespaces(node: &Node) {
 fn check_calls(driver: &Driver, prefix: &str) {
     let client = driver.client(prefix);
     check_records(&client, prefix);
+    driver_batches::check_calls(&client, prefix);
     check_transactions(&client, prefix);
     check_sql(&client, prefix);
     check_siblings(driver, prefix);
@@ -294,16 +296,21 @@ fn check_that_a_router_is_no_node(router_port: u16, certs: &Path) {
     assert!(refusal.message().contains("serves clients only"), "{refusal}");
 }
 
-#[test]
-fn a_driver_and_a_router_serve_a_single_node() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+/// A node with two cores that serves drivers at `port`, and the directory of its certificates.
+pub fn start_single(folder: &Folder, port: u16) -> (Node, PathBuf) {
     let certs = folder.path().join("certs");
     cert(&["init"], &certs);
     cert(&["node", "--node-id", "node0", "--host", "127.0.0.1"], &certs);
     make_client_certificates(&certs);
     let flags =
         ["--node-id", "node0", "--cores", "2", "--port", &port.to_string(), "--certs-dir", certs.to_str().unwrap()];
-    let node = folder.start_with(&flags).unwrap();
+    (folder.start_with(&flags).unwrap(), certs)
+}
+
+#[test]
+fn a_driver_and_a_router_serve_a_single_node() {
+    let (folder, port) = (Folder::new(), free_ports(2));
+    let (node, certs) = start_single(&folder, port);
     create_namespaces(&node);
     check_calls(&connect(port, &certs), "direct");
     let mut router = Router::start(port, &certs);
@@ -419,6 +426,7 @@ fn a_driver_and_a_router_serve_a_cluster() {
     check_calls(&routed, "routed");
     check_that_a_client_is_no_node(plan.ports[1], &plan.certs());
     check_routing(&driver, &nodes[0]);
+    driver_batches::check_that_a_cluster_takes_batches(&routed.client(""), router.1, &plan.certs());
     assert_eq!(routed.namespace("docs").update_partition_map().unwrap().len(), 4);
     check_sessions(&driver, &nodes);
     // It is the only contact of both.

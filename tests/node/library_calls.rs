@@ -14,6 +14,7 @@ fn key(number: usize) -> String {
 /// Writes through one node and reads through another, with more calls than a core takes at once.
 fn check_calls(writer: &Node, reader: &Node) {
     const KEYS: usize = 1500;
+    check_locked_key(writer);
     let value = |number: usize| (number < KEYS).then(|| number.to_string().into_bytes());
     let writes: Vec<Call<()>> = (0..KEYS).map(|number| writer.put_async(key(number), number.to_string())).collect();
     // Those that had to wait for room are polled first, and by another thread.
@@ -39,6 +40,19 @@ fn check_calls(writer: &Node, reader: &Node) {
     let too_long = "k".repeat(20_000);
     assert_eq!(reader.get_many([&key(6), &too_long]).unwrap_err().state().as_str(), "54000");
     assert_eq!(writer.put_async(&too_long, "").wait().unwrap_err().state().as_str(), "54000");
+}
+
+/// The writes that a core takes together with that of a locked key do not wait for the lock.
+fn check_locked_key(node: &Node) {
+    let mut holder = node.begin_transaction().unwrap();
+    holder.get_for_update(key(50)).unwrap();
+    let mut writes: Vec<_> = (0..100).map(|number| node.put_async(key(number), "later")).collect();
+    let locked = writes.remove(50);
+    writes.into_iter().try_for_each(Call::wait).unwrap();
+    holder.put(key(50), "first").unwrap();
+    holder.commit().unwrap();
+    locked.wait().unwrap();
+    assert_eq!(node.get_many((0..100).map(key)).unwrap(), vec![Some(b"later".to_vec()); 100]);
 }
 
 #[test]

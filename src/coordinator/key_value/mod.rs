@@ -3,10 +3,13 @@
 //! A namespace is an ordinary table (`namespace.rs`), which DDL statements create and change (`definition.rs`). [`Records`] has
 //! the calls that are a transaction each. `transaction.rs` has the longer transactions, and `registry.rs` makes these reachable
 //! from any core or thread. `plain.rs` has the library's calls on `kv.records`. `multi.rs` reads and writes multi-leader
-//! namespaces, and `mixed.rs` has what a transaction may do with them.
+//! namespaces, and `mixed.rs` has what a transaction may do with them. `batch.rs` runs the batches of drivers, and
+//! `key_calls.rs` those of the library.
 
+pub(crate) mod batch;
 mod definition;
 mod followers;
+pub(crate) mod key_calls;
 mod listing;
 mod mixed;
 mod multi;

@@ -260,6 +260,13 @@ impl Namespace {
         Ok(Some(Record { bytes: row, columns, timestamp: at, state: None }))
     }
 
+    /// The value in a stored row, unless that is a counter or set.
+    #[inline]
+    pub fn value_of<'r>(&self, row: &'r [u8]) -> Result<Option<&'r [u8]>> {
+        let [_, _, value] = self.leading_columns(RowReader::new(row)?)?;
+        Ok(value)
+    }
+
     #[inline]
     fn leading_columns<'r, const N: usize>(&self, reader: RowReader<'r>) -> Result<[Option<&'r [u8]>; N]> {
         match self.is_text {

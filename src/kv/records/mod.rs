@@ -2,13 +2,14 @@
 //!
 //! `layout.rs` encodes and routes keys. `read.rs`, `write.rs` and `scan.rs` have the calls. Those whose names end in `here` work
 //! only on tablets that this core leads, and fail with 55000 elsewhere. If the table is a multi-leader table, they work
-//! on any core that has a replica (`multi.rs`).
+//! on any core that has a replica (`multi.rs`). `batch.rs` runs the operations of many callers together.
 //!
 //! Invariants:
 //! - Rows are encoded for one version of the table, and the tablet refuses them if that is locked or replaced.
 //! - Every access is checked against the tablet's ownership row, because the catalog that routed it may be outdated.
 //! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value`).
 
+pub(crate) mod batch;
 pub(crate) mod found;
 mod layout;
 mod multi;
@@ -18,6 +19,7 @@ mod scan;
 mod write;
 
 pub use layout::{KeyBuffer, RecordLayout};
+pub(crate) use read::{copy_value, get_at_once};
 pub use read::{get, get_here, get_many};
 pub use scan::{first_here, scan_here};
 pub use write::{

@@ -9,18 +9,26 @@ use crate::{
         followers::has_followers,
         reads::{self, BATCH_KEYS_MAX},
     },
-    tablet::{Tablet, reads::BatchView},
-    txn::{Look, ReadView, SchemaVersion},
+    tablet::{LocalRead, Tablet, reads::BatchView},
+    txn::{ReadView, SchemaVersion},
 };
 
 /// The value of a key of any tablet.
 pub async fn get(kv: &Kv, key: &[u8]) -> Result<Option<Vec<u8>>> {
-    let mut read = Some(<[u8]>::to_vec);
-    match try_get_here(kv, key, &mut read) {
-        Ok(Some(value)) => Ok(value),
-        // If the error does not come from the routing, it comes again.
-        Ok(None) | Err(_) => Box::pin(get_waiting(kv, key, false, &mut Some(<[u8]>::to_vec))).await,
+    match get_at_once(kv, key) {
+        Some(value) => Ok(value),
+        None => Box::pin(get_waiting(kv, key, false, &mut Some(<[u8]>::to_vec))).await,
     }
+}
+
+/// The same if this core can tell without waiting. After an error it cannot: unless that comes from the routing, it comes again.
+pub(crate) fn get_at_once(kv: &Kv, key: &[u8]) -> Option<Option<Vec<u8>>> {
+    try_get_here(kv, key, &mut Some(<[u8]>::to_vec)).ok().flatten()
+}
+
+/// The value in a stored row.
+pub(crate) fn copy_value(row: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+    row.map_or(Ok(None), |row| read_value(row, &mut Some(<[u8]>::to_vec)))
 }
 
 /// The values of keys of any tablets, in order. Each is read as by [`get`]; those of other cores take one call to each core.
@@ -30,7 +38,7 @@ pub async fn get_many(kv: &Kv, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>>
         let mut missing = Vec::new();
         for key in chunk {
             count_op(kv, key);
-            let value = try_get_here(kv, key, &mut Some(<[u8]>::to_vec)).ok().flatten();
+            let value = get_at_once(kv, key);
             missing.extend(value.is_none().then_some(values.len()));
             values.push(value.flatten());
         }
@@ -41,7 +49,7 @@ pub async fn get_many(kv: &Kv, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>>
                 let (fetched, key) = (fetched.next().flatten(), &keys[*place]);
                 Box::pin(async move {
                     match fetched {
-                        Some(row) => row.value.map_or(Ok(None), |row| read_value(&row, &mut Some(<[u8]>::to_vec))),
+                        Some(row) => copy_value(row.value.as_deref()),
                         None => get(kv, key).await,
                     }
                 })
@@ -87,13 +95,12 @@ fn try_get_here<R>(kv: &Kv, key: &[u8], read: &mut Option<impl FnOnce(&[u8]) -> 
     let (stored, tablet) = layout.locate(key, &mut buffer)?;
     let tablet = led_here(kv, tablet, "key")?;
     let view = view_of(&layout, kv.router().tablets().clock().now());
-    if layout.is_multi() || !tablet.may_read_at_once(&view, stored) {
+    if layout.is_multi() {
         return Ok(None);
     }
-    match tablet.transactions.look_with(&view, stored, |row| read_value(row, read)) {
-        Ok(Look::Value(value) | Look::Own(value)) => value.unwrap_or(Ok(None)).map(Some),
-        Ok(Look::Wait(_) | Look::Read) => Ok(None),
-        Err(failure) => Err(tablet.error(failure)),
+    match tablet.try_read(&view, stored, |row| read_value(row, read))? {
+        LocalRead::Committed(value) | LocalRead::Own(value) => value.unwrap_or(Ok(None)).map(Some),
+        LocalRead::WouldWait => Ok(None),
     }
 }
 

@@ -38,20 +38,25 @@ impl Guard {
         certificate: &str,
         shown: Option<&kv::Login>,
     ) -> Result<Principal> {
-        if !self.authenticator.security.is_required(Some(coordinator)) {
-            return Ok(Principal::trusted());
+        if let Some(principal) = self.recognize(coordinator, shown) {
+            return Ok(principal);
         }
         let shown = shown.ok_or_else(|| {
             Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "this cluster requires a user and a password")
                 .with_hint("Give them to the driver with DriverOptions::with_password.")
         })?;
-        if let Some(proven) = self.proven.borrow().get(&shown.driver)
-            && bool::from(proven.user.ct_eq(&shown.user) & proven.password.ct_eq(&shown.password))
-            && self.authenticator.is_current(coordinator, &proven.login)
-        {
-            return Ok(proven.login.principal.clone());
-        }
         Box::pin(self.log_in(coordinator, certificate, shown)).await
+    }
+
+    /// The same if no password has to be verified.
+    pub fn recognize(&self, coordinator: &Coordinator, shown: Option<&kv::Login>) -> Option<Principal> {
+        if !self.authenticator.security.is_required(Some(coordinator)) {
+            return Some(Principal::trusted());
+        }
+        let (shown, all) = (shown?, self.proven.borrow());
+        let proven = all.get(&shown.driver)?;
+        let is_same = bool::from(proven.user.ct_eq(&shown.user) & proven.password.ct_eq(&shown.password));
+        (is_same && self.authenticator.is_current(coordinator, &proven.login)).then(|| proven.login.principal.clone())
     }
 
     async fn log_in(&self, coordinator: &Coordinator, certificate: &str, shown: &kv::Login) -> Result<Principal> {
@@ -92,6 +97,8 @@ pub(super) async fn authorize(
         }
         // Checked by `check_change` once the change is decoded.
         Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => Ok(()),
+        // Checked in `batch.rs`, by the kinds of their items.
+        Call::GetBatch(_) | Call::WriteBatch(_) => Err(Error::internal("a batch was taken for a single call")),
         // The session checks each statement.
         Call::Execute(_) | Call::ExecuteDdl(_) => Ok(()),
         Call::Ping(_) | Call::BeginTransaction(_) | Call::CommitTransaction(_) | Call::AbortTransaction(_) => Ok(()),

@@ -1,10 +1,11 @@
 //! The key-value protocol (`proto/kv.proto`), which drivers and routers speak over QUIC.
 //!
 //! Each request is a task on the core that received it. [`guard`] authenticates it, [`records`] turns calls into those of
-//! `coordinator::Records`, as the HTTP routes do, and [`sql`] runs statements.
+//! `coordinator::Records`, as the HTTP routes do, and [`sql`] runs statements. [`batch`] serves many operations at once.
 //!
 //! Invariant: a write runs to its end even if its client has gone.
 
+mod batch;
 mod guard;
 mod records;
 mod sql;
@@ -18,7 +19,7 @@ use crate::{
     error::{Error, Result},
     transport::{
         self, Admission, ClientHandler, Reply,
-        kv::{Call, Members, Outcome, Request, Response},
+        kv::{Call, Members, Outcome, Request, Response, batch::unpack},
     },
 };
 use bytes::Bytes;
@@ -58,7 +59,7 @@ impl Server {
 
     async fn answer(&self, certificate: &str, request: Request, reply: &Reply) -> Result<Bytes> {
         let (coordinator, routes) = (&self.coordinator, self.coordinator.routes());
-        let namespace = if request.namespace.is_empty() { DEFAULT_NAMESPACE } else { &request.namespace };
+        let namespace = namespace_of(&request);
         let principal = self.guard.authenticate(coordinator, certificate, request.login.as_ref()).await?;
         if let Some(call) = &request.call {
             guard::authorize(coordinator, &principal, namespace, call).await?;
@@ -106,6 +107,10 @@ impl Server {
     }
 }
 
+fn namespace_of(request: &Request) -> &str {
+    if request.namespace.is_empty() { DEFAULT_NAMESPACE } else { &request.namespace }
+}
+
 impl ClientHandler for Server {
     fn request(self: Rc<Self>, request: transport::Request, reply: Reply) {
         let certificate = request.from.name;
@@ -114,6 +119,13 @@ impl ClientHandler for Server {
             Ok(parsed) => parsed,
             Err(error) => return reply.send(Err(error)),
         };
+        match unpack(&request) {
+            Ok(Some(items)) => {
+                return batch::serve(self, batch::Received { certificate, request, items, admitted }, reply);
+            }
+            Ok(None) => {}
+            Err(error) => return reply.send(Err(error)),
+        }
         let env = self.coordinator.shard().env().clone();
         let work = async move {
             let answer = self.answer(&certificate, request, &reply).await;

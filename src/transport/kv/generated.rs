@@ -28,7 +28,7 @@ pub struct Request {
     /// Ignored by a cluster without credentials. A router passes it on.
     #[prost(message, optional, tag = "25")]
     pub login: ::core::option::Option<Login>,
-    #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24")]
+    #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 27")]
     pub call: ::core::option::Option<request::Call>,
 }
 /// Nested message and enum types in `Request`.
@@ -67,6 +67,10 @@ pub mod request {
         UpdatePartitionMap(super::Empty),
         #[prost(message, tag = "24")]
         UpdateHashRing(super::Empty),
+        #[prost(message, tag = "26")]
+        GetBatch(super::BatchRequest),
+        #[prost(message, tag = "27")]
+        WriteBatch(super::BatchRequest),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -88,7 +92,7 @@ pub struct Response {
     /// The version of the node's partition maps. A client whose copy is older fetches it again.
     #[prost(uint64, tag = "2")]
     pub map_version: u64,
-    #[prost(oneof = "response::Result", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "response::Result", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub result: ::core::option::Option<response::Result>,
 }
 /// Nested message and enum types in `Response`.
@@ -113,11 +117,12 @@ pub mod response {
         Members(super::Members),
         #[prost(message, tag = "11")]
         Map(super::PartitionMap),
+        #[prost(message, tag = "12")]
+        Batch(super::BatchResults),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Empty {
-}
+pub struct Empty {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Key {
     #[prost(bytes = "bytes", tag = "1")]
@@ -210,6 +215,58 @@ pub struct SqlRequest {
     /// Empty, or a JSON array with a string or null for each of $1, $2, …, in PostgreSQL's text form.
     #[prost(string, tag = "2")]
     pub params: ::prost::alloc::string::String,
+}
+/// Independent operations on keys that the receiving core leads; a router takes any keys. A batch has no tx_id and no quorums.
+///
+/// A server answers 0A000 if the namespace takes no batches: it is a multi-leader or leader-follower table, or, for a WriteBatch,
+/// it has an index, a trigger or a further column.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BatchRequest {
+    /// 1 to 128 BatchItem messages, each behind its length as a varint, and 256 KiB at most. They are no repeated field, so that a
+    /// server can stop decoding at the limit.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub items: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BatchItem {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub partition_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub clustering_key: ::prost::bytes::Bytes,
+    /// Absent for a get or a delete.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BatchResults {
+    /// One for each item, in their order, with 1 MiB of values at most.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ItemResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ItemResult {
+    /// Absent: nothing was done, and the client sends the operation as a call of its own. That call waits for the lock, finds the
+    /// leader, returns the long value or reports the error.
+    #[prost(oneof = "item_result::Effect", tags = "1, 2, 3, 4")]
+    pub effect: ::core::option::Option<item_result::Effect>,
+}
+/// Nested message and enum types in `ItemResult`.
+pub mod item_result {
+    /// Absent: nothing was done, and the client sends the operation as a call of its own. That call waits for the lock, finds the
+    /// leader, returns the long value or reports the error.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Effect {
+        #[prost(bytes, tag = "1")]
+        Found(::prost::bytes::Bytes),
+        #[prost(message, tag = "2")]
+        Absent(super::Empty),
+        /// The write is durable, and has this timestamp.
+        #[prost(uint64, tag = "3")]
+        Committed(u64),
+        /// Why it is not known whether the write was done (40003).
+        #[prost(string, tag = "4")]
+        Unknown(::prost::alloc::string::String),
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Lookup {

@@ -6,11 +6,14 @@
 #[allow(clippy::all, reason = "generated")]
 mod generated;
 
+pub mod batch;
+
 pub use generated::{
-    BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest, IndexRequest, Key, KeyList, Login,
-    Lookup, Member, Members, MergeState, NotOwner, Page, Partition, PartitionMap, PutRequest, RangeRequest, Receipt,
-    Record, Request, Response, Row, Rows, Seat, Siblings, SqlRequest, Stamp, Tablet, Transaction, Version,
-    crdt_request::Op as CrdtOp, merge_state::Kind as MergeKind, request::Call, response::Result as Outcome,
+    BatchItem, BatchRequest, BatchResults, BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest,
+    IndexRequest, ItemResult, Key, KeyList, Login, Lookup, Member, Members, MergeState, NotOwner, Page, Partition,
+    PartitionMap, PutRequest, RangeRequest, Receipt, Record, Request, Response, Row, Rows, Seat, Siblings, SqlRequest,
+    Stamp, Tablet, Transaction, Version, crdt_request::Op as CrdtOp, item_result::Effect as ItemEffect,
+    merge_state::Kind as MergeKind, request::Call, response::Result as Outcome,
 };
 
 use crate::{
@@ -42,17 +45,19 @@ impl Request {
 
     /// Whether it may change data or a transaction. If so, it is never repeated while its outcome is unknown.
     pub fn is_write(&self) -> bool {
-        match self.call {
-            Some(Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) | Call::CommitTransaction(_)) => true,
-            Some(Call::Execute(_) | Call::ExecuteDdl(_)) => true,
-            Some(Call::Get(_) | Call::GetForUpdate(_) | Call::ScanRange(_) | Call::ListByIndex(_)) => false,
-            // A transaction whose id was lost holds nothing, and expires.
-            Some(Call::BeginTransaction(_) | Call::AbortTransaction(_)) => false,
-            Some(Call::Ping(_) | Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_)) => {
-                false
-            }
-            None => false,
-        }
+        self.call.as_ref().is_some_and(is_write)
+    }
+}
+
+/// See [`Request::is_write`].
+pub fn is_write(call: &Call) -> bool {
+    match call {
+        Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) | Call::WriteBatch(_) => true,
+        Call::CommitTransaction(_) | Call::Execute(_) | Call::ExecuteDdl(_) => true,
+        Call::Get(_) | Call::GetForUpdate(_) | Call::GetBatch(_) | Call::ScanRange(_) | Call::ListByIndex(_) => false,
+        // A transaction whose id was lost holds nothing, and expires.
+        Call::BeginTransaction(_) | Call::AbortTransaction(_) => false,
+        Call::Ping(_) | Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_) => false,
     }
 }
 

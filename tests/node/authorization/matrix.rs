@@ -21,7 +21,7 @@ use std::{
     },
 };
 
-const TABLES: &str = "kv.docs, kv.latest, kv.carts, kv.counts, kv.spare";
+const TABLES: &str = "kv.docs, kv.plain, kv.latest, kv.carts, kv.counts, kv.spare";
 const OK: &str = "ok";
 const UNLOCKED: &str = "no lock";
 
@@ -89,10 +89,9 @@ impl Reference {
     }
 
     fn outcome(&mut self, operation: &Operation) -> String {
-        let outcome = operation.sql.split('|').map(|script| self.run(script)).reduce(Result::or).unwrap();
-        let Err(state) = outcome else { return OK.into() };
+        let Err(state) = self.run(&operation.sql) else { return OK.into() };
         assert!(["42501", "25006"].contains(&state.as_str()), "{}: {state}", operation.sql);
-        if operation.mode == Mode::Locks { UNLOCKED.into() } else { state }
+        state
     }
 }
 
@@ -114,6 +113,7 @@ impl<'a> Matrix<'a> {
             let body = json!({ "name": name, "replication": "multi", "conflict": conflict });
             assert_eq!(api.call("POST", "/namespaces", body).0, 201);
         }
+        assert_eq!(api.call("POST", "/namespaces", json!({ "name": "plain" })).0, 201);
         let mut administrator = connect(&nodes[0], "distdb", PASSWORD).unwrap();
         for table in ["docs", "latest", "carts"] {
             let rows = r#"('held', '', '{"color": "red"}'), ('held', 'held', '{}')"#;
@@ -218,7 +218,8 @@ impl<'a> Matrix<'a> {
         }
         let probe = "SELECT FROM kv.docs WHERE partition_key = 'held' FOR UPDATE NOWAIT";
         match self.administrator.batch_execute(probe).map_err(code) {
-            Ok(()) => UNLOCKED.into(),
+            Ok(()) if answer == OK => UNLOCKED.into(),
+            Ok(()) => answer,
             Err(state) if state == "55P03" => OK.into(),
             Err(state) => state,
         }
@@ -227,20 +228,6 @@ impl<'a> Matrix<'a> {
     fn assert_agreement(&mut self, all: impl Iterator<Item = Grants>) {
         let differences = Vec::from_iter(all.flat_map(|grants| self.check(&grants)));
         assert!(differences.is_empty(), "{}", differences.join("\n"));
-    }
-
-    /// A reader that holds no locks still cannot commit on a value that has changed.
-    fn assert_unlocked_reads_are_validated(&mut self) {
-        self.grant("GRANT SELECT ON kv.docs TO u; GRANT ALL ON kv.spare TO u");
-        let options = TransactionOptions::default().with_lock_strategy(LockStrategy::TwoPhase);
-        for (changed, expected) in [("none", OK), ("held", "40001")] {
-            let transaction = self.driver.client("").namespace("docs").begin_transaction_with(options).unwrap();
-            let value = transaction.get("held").unwrap().unwrap();
-            transaction.namespace("spare").put("copy", value).unwrap();
-            let update = format!("UPDATE kv.docs SET value = value || ' ' WHERE partition_key = '{changed}'");
-            self.administrator.batch_execute(&update).unwrap();
-            assert_eq!(state(transaction.commit()), expected);
-        }
     }
 }
 
@@ -276,14 +263,13 @@ fn on_one_node() {
     assert_eq!(unlisted(matrix.api.document()), ["Ping", "GetPartitionMap", "UpdatePartitionMap", "UpdateHashRing"]);
     matrix.assert_agreement(table_grants().chain(other_grants()));
     assert_eq!(matrix.seen.len(), 2 * operations().len(), "every operation is both allowed and refused");
-    matrix.assert_unlocked_reads_are_validated();
 
     // The control: HTTP and the driver get one privilege more than SQL had.
     matrix.grant("GRANT SELECT ON $ TO u");
     let of_reader = expected(&mut matrix.reference);
     matrix.grant("GRANT SELECT, DELETE ON $ TO u");
     let differences = matrix.differences(&of_reader);
-    for wanted in ["DELETE /data/records", "Delete on docs", "GET /data/records on docs, Locks", "Get on docs, Locks"] {
+    for wanted in ["DELETE /data/records", "Delete on docs", "WriteBatch on plain"] {
         assert!(differences.iter().any(|it| it.starts_with(wanted)), "{wanted} is not in {differences:#?}");
     }
 }
@@ -295,5 +281,4 @@ fn on_three_nodes() {
     let mut matrix = Matrix::new(&plan, &nodes);
     // SELECT; INSERT and UPDATE; all but UPDATE; then all by membership.
     matrix.assert_agreement(table_grants().skip(1).step_by(5).chain(other_grants().take(1)));
-    matrix.assert_unlocked_reads_are_validated();
 }

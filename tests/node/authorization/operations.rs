@@ -31,7 +31,7 @@ pub struct Operation {
     pub request: Request,
     pub namespace: &'static str,
     pub mode: Mode,
-    /// Statements that must all succeed. `|` separates alternatives.
+    /// Statements that must all succeed.
     pub sql: String,
 }
 
@@ -124,7 +124,12 @@ pub fn operations() -> Vec<Operation> {
     }
     add(LOOKUPS, "docs", ANY, SELECT);
     add(LOCKING_READS, "docs", &ANY[1..], FOR_UPDATE);
-    add(&[READS, LOOKUPS].concat(), "docs", &[Mode::Locks], &format!("{FOR_UPDATE} | {DELETE} RETURNING value"));
+    // Unlike SQL's locking reads, two-phase locking is for every reader.
+    add(&[READS, LOOKUPS].concat(), "docs", &[Mode::Locks], SELECT);
+    add(&[Driver("GetBatch", |client| client.get_many(["held"]).remove(0).map(drop))], "plain", ALONE, SELECT);
+    let put = Driver("WriteBatch", |client| client.put_many([("p", "{}")]).remove(0).map(drop));
+    add(&[put], "plain", ALONE, &format!("{INSERT}; {UPDATE}"));
+    add(&[Driver("WriteBatch", |client| client.delete_many(["p"]).remove(0).map(drop))], "plain", ALONE, DELETE);
     add(
         INCREMENTS,
         "counts",

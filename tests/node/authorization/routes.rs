@@ -172,6 +172,8 @@ fn check_routes(node: &Node) {
 fn calls() -> Vec<(&'static str, Caller, Call, &'static str)> {
     let key = || Some(kv::Key { partition_key: "p".into(), ..kv::Key::default() });
     let sql = |sql: &str| kv::SqlRequest { sql: sql.into(), params: String::new() };
+    // One item, whose key is empty.
+    let batch = || kv::BatchRequest { items: vec![0].into() };
     let range = kv::RangeRequest { partition_key: "p".into(), limit: 1, ..kv::RangeRequest::default() };
     vec![
         ("Get", Reader, Call::Get(kv::GetRequest { key: key() }), "ok"),
@@ -200,6 +202,9 @@ fn calls() -> Vec<(&'static str, Caller, Call, &'static str)> {
         ("GetPartitionMap", Reader, Call::GetPartitionMap(Empty {}), "ok"),
         ("UpdatePartitionMap", Reader, Call::UpdatePartitionMap(Empty {}), "ok"),
         ("UpdateHashRing", Reader, Call::UpdateHashRing(Empty {}), "ok"),
+        ("GetBatch", Reader, Call::GetBatch(batch()), "ok"),
+        // The namespace has an index.
+        ("WriteBatch", Writer, Call::WriteBatch(batch()), "0A000"),
     ]
 }
 

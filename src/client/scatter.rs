@@ -1,0 +1,65 @@
+//! How a router passes a batch on: as one batch for each core that leads some of its keys.
+
+use super::dispatch::{Dispatcher, Target};
+use crate::{
+    base::join::join_all,
+    error::{Effect, Result},
+    transport::kv::{
+        self, BatchItem, ItemEffect, ItemResult, Request,
+        batch::{Packer, RESPONSE_BYTES_MAX, encode_results, not_supported},
+    },
+};
+use bytes::Bytes;
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
+
+/// The body of the response. It fails only if every core has refused its part, so that nothing was done.
+pub(super) async fn pass_on(
+    dispatcher: &Rc<Dispatcher>,
+    request: &Request,
+    items: &[BatchItem],
+    deadline: Duration,
+) -> Result<Bytes> {
+    dispatcher.load_map(request, deadline).await?;
+    let calls = split(dispatcher, &request.namespace, items).into_iter().map(|(target, (packer, places))| {
+        let part = Request { call: Some(packer.into_call(request.is_write())), ..request.clone() };
+        Box::pin(async move {
+            let answer = dispatcher.send_batch(target, &part, places.len(), deadline).await;
+            (places, answer)
+        })
+    });
+    let (mut results, mut refusal, mut version) = (vec![ItemResult::default(); items.len()], None, None);
+    let mut room = RESPONSE_BYTES_MAX;
+    for (places, answer) in join_all(calls.collect()).await {
+        let (of_part, map_version) = match answer {
+            Ok(answer) => answer,
+            Err(error) if error.effect() == Effect::Unknown => {
+                (vec![ItemResult { effect: Some(ItemEffect::Unknown(error.message().into())) }; places.len()], 0)
+            }
+            Err(error) => {
+                refusal = Some(error);
+                continue;
+            }
+        };
+        version = Some(map_version).max(version);
+        for (place, result) in places.into_iter().zip(of_part) {
+            let bytes = if let Some(ItemEffect::Found(value)) = &result.effect { value.len() } else { 0 };
+            if bytes <= room {
+                room -= bytes;
+                results[place] = result;
+            }
+        }
+    }
+    version.map(|version| encode_results(results, version)).ok_or_else(|| refusal.unwrap_or_else(not_supported))
+}
+
+/// The items of each core, with their places. Those without a known leader are left out.
+fn split(dispatcher: &Dispatcher, namespace: &str, items: &[BatchItem]) -> BTreeMap<Target, (Packer, Vec<usize>)> {
+    let mut parts: BTreeMap<Target, (Packer, Vec<usize>)> = BTreeMap::new();
+    for (place, item) in items.iter().enumerate() {
+        let key = kv::Key { partition_key: item.partition_key.clone(), clustering_key: item.clustering_key.clone() };
+        let Some(target) = dispatcher.batch_target(namespace, &key) else { continue };
+        let (packer, places) = parts.entry(target).or_default();
+        places.extend(packer.push(item).then_some(place));
+    }
+    parts
+}

@@ -1,0 +1,151 @@
+//! The batches of drivers: independent gets, or puts and deletes, in one namespace.
+//!
+//! An item that [`batch`] leaves out gets a result without an effect, and comes again as a call of its own. So the statistics count
+//! only the others.
+
+use super::{RecordKey, Records, namespace::Namespace};
+use crate::{
+    base::{ids::TabletId, time::Timestamp},
+    coordinator::Coordinator,
+    error::Result,
+    kv::{
+        Kv,
+        followers::has_followers,
+        records::batch::{self, Batch},
+    },
+    tablet::LocalRead,
+    transport::kv::{
+        BatchItem, Empty, ItemEffect, ItemResult,
+        batch::{RESPONSE_BYTES_MAX, not_supported},
+    },
+};
+use bytes::Bytes;
+use std::{cell::RefCell, mem::take, rc::Rc, time::Duration};
+
+/// A batch of gets that has begun.
+pub struct Gets {
+    namespace: Rc<Namespace>,
+    began: Duration,
+    results: Vec<ItemResult>,
+    /// Bytes of values that the response still takes.
+    room: usize,
+    /// The stored keys that need a read barrier or the disk, each with its place.
+    waiting: Batch<Vec<u8>, usize>,
+}
+
+impl Gets {
+    /// Reads the keys that need no waiting. Fails if this core does not know the namespace.
+    pub fn start(coordinator: &Coordinator, namespace: &str, items: &[BatchItem]) -> Result<Gets> {
+        let kv = coordinator.shard().kv();
+        let (router, namespace) = (kv.router(), coordinator.1.namespaces.get(kv, namespace)?);
+        check_mode(kv, &namespace)?;
+        let view = namespace.view(kv.control().read_timestamp_for_latest(router.tablets().clock().now()));
+        let (began, results) = (router.env().recently(), vec![ItemResult::default(); items.len()]);
+        let mut gets = Gets { namespace, began, results, room: RESPONSE_BYTES_MAX, waiting: Batch::default() };
+        for (place, item) in items.iter().enumerate() {
+            let Ok((tablet, stored)) = locate(&gets.namespace, item) else { continue };
+            match router.try_read(tablet, &view, &stored, |row| gets.answer(kv, place, &stored, Some(row))) {
+                Ok(LocalRead::WouldWait) => gets.waiting.push(tablet, stored, place),
+                Ok(LocalRead::Committed(None)) => gets.answer(kv, place, &stored, None),
+                _ => {}
+            }
+        }
+        Ok(gets)
+    }
+
+    /// Whether [`Gets::read_rest`] has nothing to do.
+    pub fn is_complete(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Reads the other keys.
+    pub async fn read_rest(&mut self, coordinator: &Coordinator) {
+        let (kv, catalog, waiting) =
+            (coordinator.shard().kv(), self.namespace.catalog_version(), take(&mut self.waiting));
+        let answer = |place: usize, stored: &[u8], row: Option<Option<Vec<u8>>>| {
+            if let Some(row) = row {
+                self.answer(kv, place, stored, row.as_deref());
+            }
+        };
+        batch::read(kv, catalog, waiting, answer).await;
+    }
+
+    /// One result for each item.
+    pub fn into_results(self, coordinator: &Coordinator) -> Vec<ItemResult> {
+        counted(coordinator, self.began, self.results)
+    }
+
+    fn answer(&mut self, kv: &Kv, place: usize, stored: &[u8], row: Option<&[u8]>) {
+        let effect = match row.map_or(Ok(None), |row| self.namespace.value_of(row)) {
+            Ok(None) => ItemEffect::Absent(Empty {}),
+            Ok(Some(value)) if value.len() <= self.room => {
+                self.room -= value.len();
+                ItemEffect::Found(Bytes::copy_from_slice(value))
+            }
+            Ok(Some(_)) | Err(_) => return,
+        };
+        self.results[place].effect = Some(effect);
+        self.namespace.count_op(kv, stored);
+    }
+}
+
+/// Runs a batch of gets to its end.
+pub async fn get(coordinator: &Coordinator, namespace: &str, items: &[BatchItem]) -> Result<Vec<ItemResult>> {
+    // Another node may just have created it.
+    Records(coordinator).namespace(namespace).await?;
+    let mut gets = Gets::start(coordinator, namespace, items)?;
+    gets.read_rest(coordinator).await;
+    Ok(gets.into_results(coordinator))
+}
+
+/// Runs a batch of puts and deletes. After an error nothing was done. The future must be run to its end.
+pub async fn write(coordinator: &Coordinator, namespace: &str, items: &[BatchItem]) -> Result<Vec<ItemResult>> {
+    let (kv, began) = (coordinator.shard().kv(), coordinator.shard().env().recently());
+    let namespace = Records(coordinator).namespace(namespace).await?;
+    check_mode(kv, &namespace)?;
+    if !namespace.is_plain() {
+        return Err(not_supported());
+    }
+    let mut writes = Batch::default();
+    for (place, item) in items.iter().enumerate() {
+        if let Ok((tablet, stored)) = locate(&namespace, item)
+            && let Ok(write) = namespace.blind_write(kv, stored.clone(), key_of(item), item.value.as_deref())
+        {
+            writes.push(tablet, write, (place, stored));
+        }
+    }
+    let results = RefCell::new(vec![ItemResult::default(); items.len()]);
+    let answer = |(place, stored): (usize, Vec<u8>), outcome: Option<Result<Timestamp>>| {
+        let effect = match outcome {
+            None => return,
+            Some(Ok(at)) => ItemEffect::Committed(at.0),
+            Some(Err(error)) => ItemEffect::Unknown(error.detail().unwrap_or(error.message()).to_owned()),
+        };
+        results.borrow_mut()[place].effect = Some(effect);
+        namespace.count_op(kv, &stored);
+    };
+    batch::write(kv, namespace.version(), writes, answer).await;
+    Ok(counted(coordinator, began, results.into_inner()))
+}
+
+/// The other modes need the session token of each operation's user.
+fn check_mode(kv: &Kv, namespace: &Namespace) -> Result<()> {
+    if namespace.table.is_multi() || has_followers(kv, &namespace.keyspace) { Err(not_supported()) } else { Ok(()) }
+}
+
+fn key_of(item: &BatchItem) -> RecordKey<'_> {
+    RecordKey { partition: &item.partition_key, clustering: &item.clustering_key }
+}
+
+fn locate(namespace: &Namespace, item: &BatchItem) -> Result<(TabletId, Vec<u8>)> {
+    let stored = namespace.stored_key(key_of(item))?;
+    Ok((namespace.tablet_of(&stored)?, stored))
+}
+
+fn counted(coordinator: &Coordinator, began: Duration, results: Vec<ItemResult>) -> Vec<ItemResult> {
+    let took = coordinator.shard().env().now().saturating_sub(began);
+    for effect in results.iter().filter_map(|result| result.effect.as_ref()) {
+        coordinator.0.metrics.count_kv_request(took, matches!(effect, ItemEffect::Unknown(_)));
+    }
+    results
+}
