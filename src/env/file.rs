@@ -24,7 +24,7 @@ pub struct OpenOptions {
     pub create_new: bool,
     /// Cut it to nothing.
     pub truncate: bool,
-    /// Every completed write is durable, as if followed by [`File::sync`] (O_DSYNC).
+    /// Every completed write is durable, as if followed by [`File::sync`] (O_DSYNC). Only one process at a time writes so.
     pub sync_writes: bool,
 }
 

@@ -268,6 +268,14 @@ impl Env {
         }
     }
 
+    /// Before a synchronous write: lets a busy core finish the work that it has, which may add to the write.
+    pub(crate) async fn gather(&self) {
+        match self {
+            Env::Glommio(handle) => handle.gather().await,
+            Env::Sim(_) => {}
+        }
+    }
+
     /// The number of the turn that runs; the simulator has none.
     pub fn turn(&self) -> u64 {
         match self {

@@ -92,7 +92,8 @@ impl File {
         let Some(mut memory) = buffer.into_memory() else { return Ok(Buffer::zeroed(0)) };
         let mut done = 0;
         while done < memory.as_bytes().len() {
-            let (count, given_back) = self.write_part(offset + done as u64, memory, done).await?;
+            let (count, given_back) =
+                self.perform(Request::Write { offset: offset + done as u64, done }, memory).await?;
             memory = given_back;
             if count == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero));
@@ -114,20 +115,6 @@ impl File {
         }
     }
 
-    async fn write_part(&self, offset: u64, mut memory: Memory, done: usize) -> io::Result<(usize, Memory)> {
-        if !self.sync_writes || trial("log-dma") {
-            return self.perform(Request::Write { offset, done }, memory).await;
-        }
-        loop {
-            let (result, given_back) = self.network.write_through(&self.file, offset, memory, done).await;
-            memory = given_back;
-            match result {
-                Err(error) if may_repeat(&error) => {}
-                result => return Ok((result?, memory)),
-            }
-        }
-    }
-
     async fn perform_once(&self, request: Request, mut memory: Option<Memory>) -> Completion {
         let class = self.network.runnable.class();
         let is_on_trial = trial(if self.sync_writes { "log-dma" } else { "read-dma" });
@@ -143,7 +130,17 @@ impl File {
     /// Repeats what was interrupted before it did anything.
     async fn perform(&self, request: Request, mut memory: Memory) -> io::Result<(usize, Memory)> {
         loop {
-            let (result, given_back) = self.perform_once(request, Some(memory)).await;
+            let (result, given_back) = match request {
+                Request::Write { offset, done } if self.sync_writes => {
+                    let hand_over = async |memory: Memory| match trial("log-dma") {
+                        true => self.perform_once(request, Some(memory)).await,
+                        false => self.network.hand_over(&self.file, offset, memory, done).await,
+                    };
+                    // Boxed, or every future that may read a file would grow by its size.
+                    Box::pin(self.network.write_through(&self.file, offset, memory, done, hand_over)).await
+                }
+                _ => self.perform_once(request, Some(memory)).await,
+            };
             let Some(given_back) = given_back else { return Err(io::Error::other("a buffer was not given back")) };
             memory = given_back;
             match result {
@@ -201,9 +198,16 @@ impl Handle {
             .mode(0o640)
             .custom_flags(libc::O_DIRECT | if options.sync_writes { libc::O_DSYNC } else { 0 });
         let (network, path) = (self.0.network.clone(), path.to_owned());
-        let file = network.helper.run(move || open.open(path)).await?;
+        let file = network.helper.run(move || -> io::Result<_> {
+            let file = Arc::new(open.open(path)?);
+            if options.write && options.sync_writes {
+                super::writer_lock::acquire(&file)?;
+            }
+            Ok(file)
+        });
+        let file = file.await?;
         let dma = network.dma.as_ref().map(|dma| LazyDmaFile::new(dma, options));
-        Ok(File { file: Arc::new(file), sync_writes: options.sync_writes, network, dma })
+        Ok(File { file, sync_writes: options.sync_writes, network, dma })
     }
 }
 

@@ -35,6 +35,7 @@ mod socket;
 mod start;
 mod through;
 mod timers;
+mod writer_lock;
 
 pub(super) use dma::lock_ring_creation;
 pub use file::File;
@@ -96,6 +97,10 @@ impl Handle {
 
     pub(super) async fn after_turn(&self, stage: Stage) {
         self.0.network.after_turn(stage).await;
+    }
+
+    pub(super) async fn gather(&self) {
+        self.0.network.gather().await;
     }
 
     pub(super) async fn sleep(&self, duration: Duration) {

@@ -27,7 +27,7 @@ use super::{
     through::Alone,
     timers::Timers,
 };
-use crate::env::{IoBackend, Stage, backend::Choice};
+use crate::env::{IoBackend, Stage, backend::Choice, signal::Signal};
 use mio::{Events, Interest, Poll, Registry, Token, event::Source, unix::SourceFd};
 use quinn::udp::UdpSocketState;
 use std::{
@@ -38,7 +38,7 @@ use std::{
     rc::{Rc, Weak},
     sync::Arc,
     task::Waker,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// Events taken by one look.
@@ -103,11 +103,14 @@ pub(super) struct Network {
     pub(super) late: [RefCell<Vec<Waker>>; Stage::COUNT],
     /// How many there are in all stages.
     pub(super) late_count: Cell<usize>,
-    /// Those that are over.
+    /// Set when the core runs out of urgent work, or at the deadline. Without a deadline no task waits for it.
+    pub(super) idle: Signal,
+    pub(super) idle_deadline: Cell<Option<Instant>>,
+    /// The turns that are over.
     pub(super) turns: Cell<u64>,
     /// Nobody sends any more what is kept.
     pub(super) ended: Cell<bool>,
-    /// For writes that are on the device when they return ([`super::through`]), and for other slow system calls.
+    /// For synchronous writes without a ring ([`super::through`]), and for other slow system calls.
     pub(super) writer: Helper,
     pub(super) helper: Helper,
     pub(super) clock: Clock,
@@ -170,6 +173,8 @@ impl Network {
             outbox,
             late: Default::default(),
             late_count: Cell::new(0),
+            idle: Signal::new(),
+            idle_deadline: Cell::new(None),
             turns: Cell::new(0),
             ended: Cell::new(false),
             writer: Helper::start("log-writer")?,

@@ -32,7 +32,11 @@ impl Network {
     /// The pump; runs until the core's last task is gone.
     pub(super) async fn run(&self) {
         while !self.runnable.has_ended() || self.due_dma().is_some() {
-            if self.runnable.any() || self.has_output() || self.due_dma().is_some() {
+            if self.runnable.any()
+                || self.has_output()
+                || self.idle_deadline.get().is_some()
+                || self.due_dma().is_some()
+            {
                 self.look();
             } else {
                 self.sleep();
@@ -43,6 +47,10 @@ impl Network {
             }
             let began = self.clock.read();
             self.timers.fire(began);
+            if self.idle_deadline.get().is_some_and(|deadline| !self.runnable.any_urgent() || began >= deadline) {
+                self.idle_deadline.set(None);
+                self.idle.set();
+            }
             if self.runnable.any_urgent() || self.has_output() {
                 self.turn(began).await;
             } else if self.runnable.any() {
@@ -135,6 +143,12 @@ impl Network {
             Poll::Pending
         })
         .await;
+    }
+
+    /// Waits for the first turn that begins without urgent work, or after `deadline`.
+    pub(super) async fn when_idle(&self, deadline: Instant) {
+        self.idle_deadline.update(|earlier| earlier.or(Some(deadline)));
+        self.idle.wait().await;
     }
 
     /// The pump is gone: from now on all is sent at once.

@@ -1,18 +1,22 @@
-//! Writes that are on the device when they return, on a thread of their own.
+//! Writes that are on the device when they return (O_DSYNC), and when a core begins one.
 //!
-//! The kernel completes an asynchronous O_DSYNC write in two steps, the write and the flush behind it, with a worker of its
-//! own between them, which has no priority over anything: on a busy machine each step waits for a time slice. A thread that
-//! writes synchronously is woken by the device itself. It has the core's priority, but is not bound to its CPU.
+//! They go to the core's ring, or on the portable back end to a thread of their own. Each costs the kernel as much processor time
+//! as several statements, so a busy core first finishes the work that it has, which may add commits ([`Network::gather`]).
 //!
 //! Handing a write over and hearing of its end costs half as much again as the device takes for a small one. A core that
 //! serves a single writer has nothing else to do meanwhile, so it writes by itself then: [`Alone`] tells when.
 
-use super::network::Network;
+use super::{
+    file::{FileIo, trial},
+    network::Network,
+    ring::{Completion, Request},
+};
 use crate::env::{Stage, memory::Memory};
+use futures_lite::future::poll_once;
 use std::{
     fs::File,
-    io,
     os::unix::fs::FileExt,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,12 +27,17 @@ const OWN_BYTES_MAX: usize = 16 << 10;
 /// A device that takes longer may hold up a core for long the next time.
 const SLOW: Duration = Duration::from_millis(1);
 
-/// Whether a core has anything to do while the device writes. It finds out by letting the thread write: when it was idle
+/// The longest that a write waits for its core to run out of work. On a faster device it waits as long as the last write took.
+const GATHER_MAX: Duration = Duration::from_micros(200);
+
+/// Whether a core has anything to do while the device writes. It finds out by handing writes over: when it was idle
 /// several times in a row, it does the next few writes by itself, unless somebody came in the meantime.
 #[derive(Default)]
 pub(super) struct Alone {
     idle_in_a_row: u32,
     own_left: u32,
+    /// How long the last write took, if the core had other work meanwhile.
+    busy_for: Option<Duration>,
 }
 
 impl Alone {
@@ -44,11 +53,11 @@ impl Alone {
         writes
     }
 
-    /// The thread has written. Was the core idle?
+    /// A write that was handed over has ended. Was the core idle?
     fn note_idle(&mut self, was_idle: bool) {
         self.idle_in_a_row = if was_idle { self.idle_in_a_row + 1 } else { 0 };
         if self.idle_in_a_row >= Alone::IDLE_MIN {
-            *self = Alone { idle_in_a_row: 0, own_left: Alone::OWN_MAX };
+            *self = Alone { idle_in_a_row: 0, own_left: Alone::OWN_MAX, busy_for: None };
         }
     }
 
@@ -59,14 +68,25 @@ impl Alone {
 }
 
 impl Network {
-    /// Writes the memory's bytes from `done` on to the file at `offset`, on the thread or on the core itself.
+    /// Waits until no task is left that a client waits for, but only briefly, and not on a core that serves a single writer.
+    pub(super) async fn gather(&self) {
+        let busy_for = self.alone.borrow().busy_for;
+        if let Some(time) = busy_for
+            && !trial("eager")
+        {
+            self.when_idle(Instant::now() + time.min(GATHER_MAX)).await;
+        }
+    }
+
+    /// Writes the memory's bytes from `done` on to the file at `offset`: by itself, or by awaiting `hand_over`.
     pub(super) async fn write_through(
         &self,
         file: &Arc<File>,
         offset: u64,
         memory: Memory,
         done: usize,
-    ) -> (io::Result<usize>, Memory) {
+        hand_over: impl AsyncFnOnce(Memory) -> Completion,
+    ) -> Completion {
         if self.alone.borrow_mut().writes_itself(memory.as_bytes().len() - done) {
             // Nobody waits for the device who has an answer already, and other nodes can write at the same time.
             if self.has_output() {
@@ -78,20 +98,71 @@ impl Network {
             if self.look() || begun.elapsed() > SLOW {
                 self.alone.borrow_mut().note_others();
             }
-            return (result, memory);
+            return (result, Some(memory));
         }
-        let (before, file) = (self.runnable.steps(), file.clone());
-        let writing = self.writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), memory));
-        let outcome = writing.await;
+        let (before, begun) = (self.runnable.steps(), Instant::now());
+        let outcome = hand_over(memory).await;
         // The one step is this task's.
-        self.alone.borrow_mut().note_idle(self.runnable.steps() == before + 1);
+        let was_idle = self.runnable.steps() <= before + 1 + 2 * u64::from(trial("log-dma"));
+        let mut alone = self.alone.borrow_mut();
+        alone.note_idle(was_idle);
+        alone.busy_for = (!was_idle).then(|| begun.elapsed());
         outcome
+    }
+
+    pub(super) async fn hand_over(&self, file: &Arc<File>, offset: u64, memory: Memory, done: usize) -> Completion {
+        let request = Request::Write { offset, done };
+        match &self.files {
+            FileIo::Ring(ring) if !trial("log-thread") => {
+                let mut writing = pin!(ring.perform(file, request, Some(memory)));
+                if let Some(completion) = poll_once(&mut writing).await {
+                    return completion;
+                }
+                // Not at the end of the turn: the caller has work for the time that the device takes.
+                ring.submit();
+                writing.await
+            }
+            _ => {
+                let file = file.clone();
+                self.writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), Some(memory))).await
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::{Buffer, Env, OpenOptions, TaskClass, glommio::block_on, tests::scratch};
+    use futures_lite::future::yield_now;
+
+    #[test]
+    fn a_write_waits_for_other_work_only_on_a_busy_core_and_not_forever() {
+        let folder = scratch();
+        block_on(move |env| async move {
+            let file = env.open(&folder.path().join("log"), OpenOptions::writing().with_sync_writes()).await.unwrap();
+            file.write_at(0, Buffer::zeroed(4096)).await.unwrap();
+            assert!(poll_once(env.gather()).await.is_some());
+            let busy = env.spawn(TaskClass::Query, async {
+                loop {
+                    yield_now().await;
+                }
+            });
+            while poll_once(env.gather()).await.is_some() {
+                file.write_at(0, Buffer::zeroed(2 * OWN_BYTES_MAX)).await.unwrap();
+            }
+            env.gather().await;
+            drop(busy);
+            let mut short = env.spawn(TaskClass::Query, async {
+                for _ in 0..100 {
+                    yield_now().await;
+                }
+            });
+            let Env::Glommio(handle) = &env else { unreachable!() };
+            handle.0.network.when_idle(Instant::now() + Duration::from_secs(3600)).await;
+            assert_eq!(poll_once(&mut short).await, Some(Some(())));
+        });
+    }
 
     #[test]
     fn a_core_writes_itself_while_it_is_idle_and_nobody_comes() {

@@ -3,7 +3,7 @@
 //! What it is: an endless sequence of records in recycled segment files. [`Log::append`] puts a record into the batch
 //! that is being filled; one writer task writes batches to the device, one at a time, each durable when the write
 //! completes (O_DSYNC into blocks that were written before, so no metadata moves); [`Log::durable`] waits for that.
-//! What arrives while a write is under way forms the next batch: group commit without a timer.
+//! What arrives while a write is under way forms the next batch. A busy core first adds what else it has ([`Env::gather`]).
 //!
 //! What it does not do: it does not know what a record means, it never acknowledges before the device did, and it never
 //! retries a failed write: that ends the node, for nobody knows what the device kept.
@@ -204,6 +204,8 @@ struct Inner {
     wanted: Cell<u64>,
     /// Something is to be written after [`SOON`] at the latest.
     soon: Cell<bool>,
+    /// Position behind the last record of [`Log::append`]. Callers of [`Log::write_out`] have gathered their records themselves.
+    ungathered: Cell<u64>,
     waiters: Waiters,
     /// Segments from the oldest kept one to the last spare, without gaps.
     segments: RefCell<VecDeque<Segment>>,
@@ -268,6 +270,7 @@ impl Log {
             durable: Cell::new(tail.end),
             wanted: Cell::new(tail.end),
             soon: Cell::new(false),
+            ungathered: Cell::new(0),
             waiters: Waiters::default(),
             segments: RefCell::new(found.segments),
             free: RefCell::new(found.free),
@@ -300,6 +303,7 @@ impl Log {
     /// nor makes it durable: see [`Log::durable`]. Call [`Log::room`] before, so that memory stays bounded.
     pub fn append(&self, payload: &[&[u8]]) -> Result<LogPosition> {
         let end = self.append_without_hurry(payload)?;
+        self.0.inner.ungathered.set(end.0);
         self.0.inner.want(end.0);
         Ok(end)
     }

@@ -9,6 +9,9 @@ use std::{pin::pin, rc::Rc};
 pub(super) async fn run(inner: Rc<Inner>) {
     let mut current: Option<Segment> = None;
     loop {
+        if inner.ungathered.get() > inner.durable.get() && inner.appender.borrow().sealed_end() == 0 {
+            inner.env.gather().await;
+        }
         let wanted = inner.stopping.get() || inner.wanted.get() > inner.durable.get();
         let halted = inner.halts.get() > 0;
         let batch = if wanted && !halted { inner.appender.borrow_mut().take() } else { None };
