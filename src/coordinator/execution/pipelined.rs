@@ -88,6 +88,10 @@ struct Job {
 
 /// Whether a statement is a query without side effects that has a program, or of which every fragment is short.
 pub fn is_short_query(statement: &Statement) -> bool {
+    // The context of a job has no slots for them.
+    if !statement.subplans.is_empty() {
+        return false;
+    }
     let mut left = NODES_MAX;
     program::of(statement).is_some_and(|program| program.is_plain)
         || !statement.dependencies.is_empty()

@@ -12,7 +12,7 @@ use crate::{
         actor::Need,
         execute::output_types,
         expr::Expr,
-        plan::{Bound, JoinKind, Node, PointRead, Scan, SortKey, Targets, coordinated::Nesting},
+        plan::{Bound, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting},
         program::{KeyFormat, Operand, is_plain},
         spans::key_columns,
         statement::{Body, MultiUse, Statement},
@@ -36,7 +36,11 @@ pub(crate) fn plain_query(statement: &Statement) -> Option<&Node> {
 }
 
 fn reads_only_tables(statement: &Statement) -> bool {
-    statement.subplans.is_empty() && statement.multi_use == MultiUse::None && !statement.reads_sizes
+    // A subquery that has become a join leaves these behind.
+    let is_unused = |runs| matches!(runs, SubplanRuns::Never | SubplanRuns::Slot);
+    statement.subplans.iter().all(|subplan| is_unused(subplan.runs))
+        && statement.multi_use == MultiUse::None
+        && !statement.reads_sizes
 }
 
 /// The program of a query, if it can have one. A point read always can.
