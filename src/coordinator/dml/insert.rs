@@ -107,19 +107,26 @@ pub fn insert_input<'a>(
 }
 
 /// The hidden row id of one of a few rows: where the row lies follows from its number, so a short transaction takes one that
-/// lies on a core it has written to already, and commits on fewer of them. Long ones spread their rows.
+/// lies on a core it has written to already, and commits on fewer of them. It prefers its own core, which saves a hop too.
+/// Long ones spread their rows.
 pub fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
     let writers = execution.connection.kv().filter(|open| open.statement() <= NEARBY_STATEMENTS_MAX);
     let writers = writers.map(|open| open.participants()).filter(|writers| !writers.is_empty());
     if table.primary_key.is_none()
         && let Some(writers) = writers
     {
+        let is_here = |tablet| execution.connection.core.shard.tablets().peek(tablet).is_some();
+        let (has_written_here, mut elsewhere) = (writers.iter().copied().any(is_here), None);
         for _ in 0..NEARBY_TRIES_MAX {
             let row_id = execution.connection.core.row_id(table);
-            let key = layout.row_key(&[], row_id)?;
-            if catalog.tablet_of_key(&key).is_some_and(|shard| writers.contains(&shard)) {
-                return Ok(row_id);
+            match catalog.tablet_of_key(&layout.row_key(&[], row_id)?).filter(|tablet| writers.contains(tablet)) {
+                Some(tablet) if !has_written_here || is_here(tablet) => return Ok(row_id),
+                Some(_) => elsewhere = Some(row_id),
+                None => {}
             }
+        }
+        if let Some(row_id) = elsewhere {
+            return Ok(row_id);
         }
     }
     Ok(execution.connection.core.row_id(table))
