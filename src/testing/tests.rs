@@ -303,6 +303,14 @@ fn changed_seeds_break_nothing() {
     }
 }
 
+#[test]
+fn changed_protobuf_calls_break_nothing() {
+    let mut random = Random::new(7, 2);
+    for (_, sample) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Protobuf) {
+        (0..rounds()).for_each(|_| any_bytes::message(&changed(&sample, &mut random)));
+    }
+}
+
 /// A few bytes changed, added, doubled or cut off.
 fn changed(seed: &[u8], random: &mut Random) -> Vec<u8> {
     let mut bytes = seed.to_vec();
