@@ -80,6 +80,9 @@ impl Fragments {
             FragmentCall::ChangeByProgram(call) => {
                 self.0.changes.change(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
             }
+            FragmentCall::ChangeBatch(call) => {
+                self.0.changes.batch(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
+            }
             FragmentCall::CommitByProgram(call) => {
                 self.0.changes.commit(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
             }

@@ -5,17 +5,19 @@ use crate::{
     error::Result,
     rpc::{
         Handling, Response,
-        calls::{ChangeByProgram, CommitByProgram, FragmentReply},
-        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
+        calls::{ChangeBatch, ChangeByProgram, CommitByProgram, FragmentReply},
+        row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
     },
     sql::program::change::{Applied, CompiledChange},
     tablet::{LockedRow, Tablet, confirm::Vouch},
-    txn::{ReadView, TableUse, Writer},
+    txn::{ReadView, RowChange, TableUse, Writer, interrupted},
 };
 use std::{cell::RefCell, sync::Arc};
 
 /// Programs of other nodes that a core keeps.
 const KNOWN_MAX: usize = 256;
+/// A batch ends after so many bytes of RETURNING.
+const RETURNED_BYTES_MAX: usize = 64 << 10;
 
 /// The programs that other nodes have sent to this core, by id.
 #[derive(Default)]
@@ -60,6 +62,23 @@ impl KnownChanges {
         Ok(Handling::pending(committing, |it| Response::Fragment(FragmentReply::CommitByProgram(it))))
     }
 
+    /// Starts [`ChangeBatch`]. It ends before an unknown program, which that statement sends when it runs by itself.
+    pub fn batch(
+        &self,
+        tablet: Tablet,
+        ChangeBatch { steps, writer: caller }: ChangeBatch,
+    ) -> Result<Handling<Response>> {
+        let first = steps.first().map_or(caller.view.statement, |step| step.statement);
+        let writer = tablet.begin_writer(caller.transaction, first, &caller.view, caller.lock_timeout)?;
+        let resolve = |mut step: BatchStep| {
+            let run = step.change.take().map(|change| self.resolve(tablet.clone(), change)).transpose().ok()?;
+            Some((run, step))
+        };
+        let steps = steps.into_iter().map_while(resolve).collect();
+        let running = run_batch(tablet, (writer, caller), steps);
+        Ok(Handling::pending(running, |it| Response::Fragment(FragmentReply::ChangeBatch(it))))
+    }
+
     fn resolve(&self, tablet: Tablet, RowStep { change, key, arguments }: RowStep) -> Result<Run> {
         let change = match change {
             ChangeRef::Shared(change) => change,
@@ -76,6 +95,38 @@ impl KnownChanges {
         };
         Ok(Run { tablet, change, key, arguments })
     }
+}
+
+async fn run_batch(
+    tablet: Tablet,
+    (first, caller): (Writer, Box<RowWriter>),
+    steps: Vec<(Option<Run>, BatchStep)>,
+) -> Result<Vec<StepOutcome>> {
+    let (transactions, snapshot) = (&tablet.transactions, caller.view.snapshot);
+    let (may_move, is_latest) = (caller.may_move, caller.is_latest);
+    // One barrier covers all statements, since the client had sent them before it.
+    tablet.confirm_change(&first, snapshot, Vouch { follower: caller.follower, is_latest }).await?;
+    let (mut outcomes, mut bytes) = (Vec::with_capacity(steps.len()), 0);
+    for (run, BatchStep { statement, tables, writes, .. }) in steps {
+        let writer = Writer { statement, ..first }.using(&tables);
+        let result = match &run {
+            Some(run) => {
+                let mut changing = RowChange { transactions, writer, key: &run.key, snapshot, may_move, is_latest };
+                // The coordinator sends no program that writes to other tablets.
+                changing.run(&tables.uses, |row, writes| Ok(run.apply(row, writes).0)).await
+            }
+            None => transactions.write(&writer, writes, &tables.uses).await.map(|()| Applied::Changed(Vec::new())),
+        };
+        let Ok(Applied::Changed(returned)) = result else { break };
+        bytes += returned.iter().map(Value::heap_bytes).sum::<usize>();
+        outcomes.push(StepOutcome { applied: Applied::Changed(returned), remote: Vec::new(), moved: None });
+        if bytes > RETURNED_BYTES_MAX {
+            break;
+        }
+        tablet.env().yield_if_needed().await;
+    }
+    tablet.recheck_lease().await.map_err(interrupted)?;
+    Ok(outcomes)
 }
 
 impl Run {

@@ -39,7 +39,7 @@ use crate::{
     rpc::{
         FragmentRequest, Reread, Status, Summary,
         activity::{ActivityReport, ActivityRequest},
-        row_change::{RowStep, RowWriter, StepOutcome},
+        row_change::{BatchStep, RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::Applied,
     tablet::{
@@ -120,6 +120,9 @@ family! {
         catalog: u64,
         lock_timeout: Option<Duration>,
     } -> Option<(Applied, Timestamp)>, once;
+    /// Runs statements in order, up to the first that changes no row or would wait for a lock. Replies for those before it. The caller
+    /// rolls the others back. Needs the feature `row_programs`.
+    86 ChangeBatch { steps: Vec<BatchStep>, writer: Box<RowWriter> } -> Vec<StepOutcome>, once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;

@@ -103,6 +103,7 @@ impl Registry {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
                 }
                 FragmentCall::ChangeByProgram(call) => mark_read(&mut call.writer.view),
+                FragmentCall::ChangeBatch(call) => mark_read(&mut call.writer.view),
                 FragmentCall::CommitByProgram(_)
                 | FragmentCall::ValidateReads(_)
                 | FragmentCall::ValidateCommit(_)

@@ -96,6 +96,9 @@ impl Request {
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => {
                 call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
             }
+            Request::Fragment(FragmentCall::ChangeBatch(call)) => {
+                call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
+            }
             Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
             Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
@@ -122,6 +125,7 @@ impl Request {
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Control(ControlRequest::FenceTablets(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
+            Request::Fragment(FragmentCall::ChangeBatch(call)) => Some(call.writer.transaction),
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
             _ => self.row_change().map(|modify| modify.transaction),
         }

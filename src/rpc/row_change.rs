@@ -33,6 +33,15 @@ pub struct RowStep {
     pub arguments: Vec<Value>,
 }
 
+/// A statement in a batch: a program, or else the writes of an INSERT.
+#[derive(Clone, Debug)]
+pub struct BatchStep {
+    pub statement: u32,
+    pub tables: TableUses,
+    pub change: Option<RowStep>,
+    pub writes: Vec<Write>,
+}
+
 /// The statement of an open transaction that runs a step.
 #[derive(Clone, Debug)]
 pub struct RowWriter {

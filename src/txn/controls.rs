@@ -53,6 +53,8 @@ pub enum Broken {
     IgnoresNewerRows,
     /// A pipeline uses all rows that it has read ahead, and reads them without its own writes.
     IgnoresPipelineOrder,
+    /// A batch of writes does not undo the statements after the first that has failed.
+    KeepsBatchAfterConflict,
     /// A follower serves a read before it has applied the closed timestamp.
     IgnoresFollowerLag,
     /// A multi-leader replica counts an operation for all earlier ones of its origin.

@@ -1,4 +1,4 @@
-//! Pipelines of short reads, whose rows are fetched together: they must answer as if each statement ran by itself.
+//! Pipelines of short reads or writes, which run together: they must answer as if each statement ran by itself.
 
 use crate::{
     cluster::{Plan, start_all},
@@ -56,7 +56,37 @@ fn sync() -> Vec<u8> {
     message(b'S', b"")
 }
 
+fn check_writes(node: &Node) {
+    let (mut other, mut socket) = (node.connect(), node.socket());
+    other.batch_execute("CREATE TABLE w (k INT PRIMARY KEY, v INT CHECK (v < 3))").unwrap();
+    let (add, bump) = ("INSERT INTO w VALUES ($1, 0)", "UPDATE w SET v = v + 1 WHERE k = $1 RETURNING v");
+    ask(&mut socket, &[startup(), parse("add", add), parse("bump", bump), sync()], 2);
+    let mut ask = |messages: &[Vec<u8>], batches| {
+        ask(&mut socket, messages, batches).replace(" (UPDATE 1)", "").replace("(INSERT 0 1)", "+")
+    };
+    let each = |name, keys: &str| keys.split(' ').flat_map(|key| run(name, Some(key))).collect::<Vec<u8>>();
+    let all = || [statement("SELECT string_agg(v::text, '' ORDER BY k) FROM w"), sync()].concat();
+
+    // A Sync commits what precedes it, and nothing that follows.
+    let two = [each("add", "1 2 3 4 5 6"), sync(), each("add", "7 8 1 9"), sync(), all()];
+    assert_eq!(ask(&two, 3), "+ + + + + + + + 23505 000000");
+    // The statements behind one that changes nothing take effect once.
+    assert_eq!(ask(&[each("bump", "1 2 3 3 99 4 5 6"), sync(), all()], 2), "1 1 1 2 (UPDATE 0) 1 1 1 112111");
+    for begin in ["BEGIN", "BEGIN ISOLATION LEVEL READ COMMITTED"] {
+        let start = [statement(begin), each("add", "11 12 13 14 15 16 17 18 19"), statement("SAVEPOINT s"), sync()];
+        ask(&start, 1);
+        let back = || [sync(), statement("ROLLBACK TO s"), all()].concat();
+        // An error between two statements undoes those that have run ahead.
+        let broken = [each("bump", "1 2"), message(b'D', b"Smissing\0"), each("bump", "4 5 6"), back()];
+        assert_eq!(ask(&broken, 2), "2 2 26000 (ROLLBACK) 112111000000000");
+        assert_eq!(ask(&[each("bump", "1 11 3 4 5"), back()], 2), "2 1 23514 (ROLLBACK) 112111000000000");
+        other.batch_execute("SELECT * FROM w FOR UPDATE NOWAIT").unwrap();
+        ask(&[statement("ROLLBACK"), sync()], 1);
+    }
+}
+
 fn check_pipelines(node: &Node) {
+    check_writes(node);
     let mut other = node.connect();
     let table = "CREATE TABLE t (k INT PRIMARY KEY, v INT); INSERT INTO t SELECT g, g FROM generate_series(0, 300) g";
     other.batch_execute(table).unwrap();

@@ -4,6 +4,7 @@
 //! that involve no stored SQL and no other table, and `multi` writes multi-leader tables. `one_row` and `by_key` run the row
 //! programs of statements that change a single row.
 
+pub mod batch;
 mod by_key;
 pub mod copy;
 pub mod copy_lock;
@@ -15,6 +16,7 @@ mod multi;
 mod one_row;
 mod pipeline;
 
+pub use one_row::changed_one;
 pub use pipeline::{
     Reference,
     deferred::{check_no_pending_events, run_deferred, set_constraints},
@@ -52,7 +54,7 @@ pub async fn run_statement(
     match &statement.program {
         Some(Program::Insert(program)) => return one_row::insert_row(execution, (statement, program), context).await,
         Some(Program::Change(program)) => match by_key::run_by_key(execution, (statement, program), context).await? {
-            Applied::Changed(returned) => return Ok(one_row::changed_one(statement, returned)),
+            Applied::Changed(returned) => return Ok(changed_one(statement, returned)),
             Applied::Unchanged => return Ok((0, Kept::default())),
             Applied::GaveUp => {}
         },

@@ -58,9 +58,11 @@ pub async fn insert_row(
     };
     let (tablet, writes) = writes_of(execution, &context.session.catalog, table, &row)
         .map_err(|error| with_schema(execution, table, error))?;
+    count_row(execution, &context.session.catalog, table, &writes);
     let may_commit =
         execution.state.last_in_batch && execution.connection.transaction.as_ref().is_none_or(|it| !it.explicit);
     let unsent = match tablet {
+        _ if !program.is_plain && execution.state.has_effects() => Ok(Some(writes)),
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
         Some(tablet) if !may_commit => buffer(execution, table, tablet, writes).await.map(|()| None),
         _ => Ok(Some(writes)),
@@ -72,7 +74,7 @@ pub async fn insert_row(
 }
 
 /// The writes of a row, and their tablet if all have the same. Those of a temporary table get none.
-fn writes_of(
+pub fn writes_of(
     execution: &Execution<'_>,
     catalog: &Catalog,
     table: &Table,
@@ -86,7 +88,6 @@ fn writes_of(
         None => row_id_nearby(execution, table, &layout, catalog)?,
     };
     let writes = layout.insert(row, row_id)?;
-    count_row(execution, catalog, table, &writes);
     let mut tablets = writes.iter().map(|write| keyspace?.tablet_of_key(table, &write.key));
     let tablet = only.or_else(|| tablets.next()?.filter(|first| tablets.all(|other| other == Some(*first))));
     Ok((tablet, writes))

@@ -26,6 +26,8 @@ pub enum Reach {
     Batch,
     /// Short queries that each have a Sync directly behind them.
     Autocommit,
+    /// Changes of one row each (`write_ahead.rs`). Outside a transaction block they end at the next Sync.
+    Writes { is_block: bool },
 }
 
 /// What to look for behind the next statement.
@@ -64,6 +66,9 @@ pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) ->
 
 /// Whether a statement is of a kind that can be read for.
 pub(super) fn is_within(reach: Reach, prepared: &Prepared) -> bool {
+    if matches!(reach, Reach::Writes { .. }) {
+        return super::write_ahead::is_write(prepared);
+    }
     if reach == Reach::Keys {
         return plain_read(&prepared.plan().last()).is_some();
     }
@@ -75,6 +80,10 @@ pub(super) fn is_within(reach: Reach, prepared: &Prepared) -> bool {
 
 /// See [`Session::expect_reads`].
 pub(super) fn expect(session: &mut Session, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+    if matches!(reach, Reach::Writes { .. }) {
+        session.writes.expected = reads;
+        return;
+    }
     if reach != Reach::Keys {
         let connection = &session.connection;
         let queries =

@@ -23,6 +23,7 @@ mod scroll;
 mod statements;
 pub mod tag;
 mod utility;
+mod write_ahead;
 
 use super::vacuum;
 use crate::{
@@ -77,6 +78,7 @@ pub struct Session {
     /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
     /// with nothing in between; it is begun ahead only when something else comes first.
     deferred_portal: Option<String>,
+    writes: write_ahead::WriteAhead,
     /// The timer was started for parsing, and goes on for the statement that follows.
     timed_since_parse: bool,
     /// The statement that `fetch` continues.
@@ -103,6 +105,7 @@ impl Session {
             has_oversized: false,
             portals: Portals::default(),
             deferred_portal: None,
+            writes: Default::default(),
             timed_since_parse: false,
             run: Run::None,
             running_portal: None,
@@ -316,16 +319,16 @@ impl Session {
     /// Which of the statements behind this portal [`Session::expect_reads`] takes, if any. `sync_follows` is as for
     /// [`Session::expect_sync`].
     pub fn lookahead(&mut self, portal: &str, sync_follows: bool) -> Option<Lookahead> {
-        lookahead::behind(self, portal, sync_follows)
+        write_ahead::behind(self, portal).or_else(|| lookahead::behind(self, portal, sync_follows))
     }
 
-    /// The prepared statement of this name, if it is a read within reach.
+    /// The prepared statement of this name, if it is within reach.
     pub fn plain_read(&self, name: &str, reach: Reach) -> Option<Rc<Prepared>> {
         self.prepared.get(name)?.plan.get().filter(|prepared| lookahead::is_within(reach, prepared))
     }
 
     /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
-    /// Their rows are then read together with that one's.
+    /// Their rows are then read together with that one's. With [`Reach::Writes`] they are writes, which the caller must start next.
     pub fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
         lookahead::expect(self, reach, reads);
     }

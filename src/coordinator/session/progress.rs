@@ -295,6 +295,7 @@ impl Session {
         self.run = Run::None;
         (self.state.context, self.state.closed) = (None, None);
         self.state.ahead.clear();
+        self.writes.clear();
         self.state.take_cursors();
         let portal = self.running_portal.take();
         match &mut self.connection.transaction {

@@ -69,6 +69,8 @@ pub(super) async fn run_with_retries(
         let is_stale = error.is_stale_catalog();
         Box::pin(retry.recover(session, error)).await?;
         session.state.ops.restart();
+        // The whole batch was undone with its first statement.
+        session.writes.clear();
         session.connection.notices.truncate(notices);
         if is_stale {
             statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;

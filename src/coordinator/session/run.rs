@@ -12,6 +12,7 @@ use super::{
     retry::run_with_retries,
     tag::Tag,
     utility::{run_utility, text_rows},
+    write_ahead,
 };
 use crate::{
     base::value::Value,
@@ -63,6 +64,9 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
     forget_last_statement(session);
     after_lock::before_statement(session, &prepared).await?;
     session.connection.start_statement();
+    if session.writes.has_results() {
+        return Box::pin(answer_from_batch(session, &prepared)).await;
+    }
     if !prepared.user_types.is_empty() {
         Box::pin(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
     }
@@ -118,7 +122,10 @@ pub(super) async fn attempt_change(
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;
-        let (rows, batches) = run_statement(&mut session.execution(), statement, &context).await?;
+        let (rows, batches) = match session.writes.expected.is_empty() {
+            true => run_statement(&mut session.execution(), statement, &context).await?,
+            false => Box::pin(write_ahead::run(session, statement, &context)).await?,
+        };
         let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
     };
@@ -130,6 +137,18 @@ pub(super) async fn attempt_change(
     let Some(batches) = batches else { return Ok(Started::Command(tag)) };
     session.run = Run::Rows { batches, tag };
     Ok(Started::Rows(prepared.fields_of(statement)))
+}
+
+/// A change that has run with an earlier one of its pipeline.
+async fn answer_from_batch(session: &mut Session, prepared: &Prepared) -> Result<Started> {
+    let (statement, (rows, batches)) = write_ahead::take(session, prepared)?;
+    let tag = Tag::counted(statement.body.command(), rows);
+    session.finish_command().await?;
+    if statement.fields.is_empty() {
+        return Ok(Started::Command(tag));
+    }
+    session.run = Run::Rows { batches, tag };
+    Ok(Started::Rows(prepared.fields_of(&statement)))
 }
 
 /// CALL, DO, or a query that locks rows or whose functions may write. Gives its tag and its rows.

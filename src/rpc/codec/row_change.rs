@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     error::Result,
-    rpc::row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
+    rpc::row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome},
     sql::program::change::{Action, Applied, Code, CompiledChange, Results},
 };
 use std::sync::Arc;
@@ -16,6 +16,7 @@ const ID: u8 = 1;
 const WHOLE: u8 = 2;
 
 record!(RowStep { change, key, arguments });
+record!(BatchStep { statement, tables, change, writes });
 record!(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest });
 record!(StepOutcome { applied, remote, moved });
 record!(Code { inserts, filter, action, results, looks_first });

@@ -1,4 +1,4 @@
-//! Looks ahead in a pipeline for short reads, so that the session can run them together.
+//! Looks ahead in a pipeline for short reads or writes, so that the session can run them together.
 //!
 //! Nothing is taken from the input or answered here. The messages are carried out in order later, and only then can they fail.
 
@@ -32,7 +32,7 @@ pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal:
 
 /// A query with a limit of rows is not run to its end.
 fn allows_limit(reach: Reach, rows_max: usize) -> bool {
-    reach == Reach::Keys || rows_max == 0
+    matches!(reach, Reach::Keys | Reach::Writes { .. }) || rows_max == 0
 }
 
 fn look<B: Backend>(
@@ -46,7 +46,8 @@ fn look<B: Backend>(
         match messages.next()? {
             (tag::DESCRIBE | tag::FLUSH, _) => {}
             // It closes the portal.
-            (tag::SYNC, _) if bound.is_none() && reach != Reach::Batch => {}
+            (tag::SYNC, _) if bound.is_none() && !matches!(reach, Reach::Batch | Reach::Writes { is_block: false }) => {
+            }
             // Many drivers parse the same text again for each execution. That makes a new plan, which only a row can do without.
             (tag::PARSE, body) if bound.is_none() && reach == Reach::Keys => {
                 let parse = message::parse(body).ok().filter(|parse| parse.name.is_empty())?;

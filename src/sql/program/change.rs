@@ -75,7 +75,8 @@ impl Results {
     }
 }
 
-pub(super) fn is_short(values: &[Value]) -> bool {
+/// Whether a program may hold these values.
+pub fn is_short(values: &[Value]) -> bool {
     values.iter().map(Value::heap_bytes).sum::<usize>() <= VALUE_BYTES_MAX
 }
 

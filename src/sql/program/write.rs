@@ -19,7 +19,7 @@ pub struct InsertProgram {
     /// By stored position. They may call sequences and volatile functions.
     pub values: Vec<Expr>,
     /// They call neither.
-    pub(super) is_plain: bool,
+    pub is_plain: bool,
     pub(super) results: Results,
 }
 

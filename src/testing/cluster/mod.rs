@@ -103,6 +103,8 @@ mod verify;
 mod verify_tests;
 mod workload;
 #[cfg(test)]
+mod write_batch_tests;
+#[cfg(test)]
 mod write_program_tests;
 
 pub use faults::Fault;

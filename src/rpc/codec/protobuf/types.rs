@@ -32,7 +32,7 @@ use crate::{
             Form, Reader, Writer,
             reader::{broken, unknown},
         },
-        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
+        row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome},
     },
     sql::{
         execute::Measurements,
@@ -97,6 +97,7 @@ oneof!(Decision { 1 Commit(at), 2 Abort });
 oneof!(Outcome { 1 Prepared(at), 2 Committed(at), 3 Unknown });
 enumeration!(LoadStep { 1 More, 2 Ready, 3 Keep });
 message!(RowStep { 1 change, 2 key, 3 arguments });
+message!(BatchStep { 1 statement, 2 tables, 3 change, 4 writes });
 message!(RowWriter { 1 transaction, 2 view, 3 tables, 4 lock_timeout, 5 may_move, 6 follower, 7 is_latest });
 message!(StepOutcome { 1 applied, 2 remote, 3 moved });
 oneof!(Applied { 1 Changed(returned), 2 Unchanged, 3 GaveUp });
