@@ -112,8 +112,8 @@ CASES = {
         150,
         ["CREATE FUNCTION f(i int) RETURNS int LANGUAGE sql AS 'SELECT CASE WHEN i = 0 THEN 0 ELSE f(i - 1) + 1 END'"],
         "SELECT f({n}) = {n}",
-        # Routines nest at most 500 deep.
-        size_max=490,
+        # Each call takes two of the 500 levels of nesting.
+        size_max=240,
     ),
     "array-assign": array_case("a[i] := i"),
     "array-append": array_case("a := a || i"),
