@@ -119,6 +119,12 @@ impl StatementState {
         StatementState { runtime: Some(runtime), ..StatementState::default() }
     }
 
+    /// Whether its expressions have left effects. Applying them may fail, so the statement must not commit before that.
+    #[inline]
+    pub fn has_effects(&self) -> bool {
+        self.context.as_ref().is_some_and(|context| context.has_effects())
+    }
+
     /// Gives up the context of a statement that has ended. False if it has effects that must be applied first.
     #[inline]
     pub fn release_context(&mut self) -> bool {

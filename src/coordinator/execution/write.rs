@@ -38,6 +38,7 @@ pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatc
     let may_commit = execution.state.last_in_batch && !execution.connection.open_transaction().explicit;
     // Not raced against a cancel: once it is sent its outcome must be known.
     if may_commit
+        && !execution.state.has_effects()
         && execution.transaction().try_commit_with(batch).await.map_err(|it| execution.connection.named(it))?
     {
         execution.connection.end_committed_transaction();
