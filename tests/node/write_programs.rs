@@ -121,6 +121,63 @@ fn programs_and_plans_agree_on_three_nodes() {
 }
 
 #[test]
+fn an_insert_whose_side_effect_fails_is_not_committed() {
+    let folder = Folder::new();
+    let node = folder.start_encoded();
+    node.connect().batch_execute("CREATE TABLE t (k int PRIMARY KEY, s text)").unwrap();
+    for programs in ["on", "off"] {
+        let mut client = connect(&node, programs);
+        for clause in ["", "RETURNING k", "ON CONFLICT DO NOTHING"] {
+            let insert = |role| format!("INSERT INTO t VALUES (1, set_config('role', '{role}', false)) {clause}");
+            assert_eq!(state(&mut client, &insert("nobody")), "22023");
+            assert_eq!(answer(&mut client, "DELETE FROM t"), ["0"], "{programs}: {clause}");
+            client.batch_execute(&insert("none")).unwrap();
+            assert_eq!(answer(&mut client, "DELETE FROM t"), ["1"], "{programs}: {clause}");
+        }
+    }
+}
+
+#[test]
+fn an_insert_is_planned_again_if_its_index_is_dropped_meanwhile() {
+    let folder = Folder::new();
+    let node = folder.start_encoded();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE t (k int PRIMARY KEY, s text); CREATE UNIQUE INDEX i ON t (s)").unwrap();
+    client.batch_execute("SELECT pg_advisory_lock(1)").unwrap();
+    let insert = "INSERT INTO t VALUES (1, pg_advisory_xact_lock(1)::text)";
+    let mut writer = node.connect();
+    let inserting = std::thread::spawn(move || writer.batch_execute(insert));
+    while rows(&mut client, "SELECT 1 FROM pg_locks WHERE NOT granted").is_empty() {
+        assert!(!inserting.is_finished(), "the insert did not wait");
+    }
+    client.batch_execute("BEGIN; DROP INDEX i; COMMIT; SELECT pg_advisory_unlock(1)").unwrap();
+    inserting.join().unwrap().unwrap();
+    assert_eq!(answer(&mut client, "DELETE FROM t"), ["1"]);
+}
+
+/// A pipeline whose batch ends early releases its tables and takes them again in the same way.
+#[test]
+fn a_writer_that_takes_its_table_again_does_not_deadlock_with_a_table_lock() {
+    let folder = Folder::new();
+    let node = folder.start_encoded();
+    let mut client = node.connect();
+    let table = "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(0, 39), 0";
+    client.batch_execute(table).unwrap();
+    for key in 0..40 {
+        let update = format!("UPDATE t SET v = v + 1 WHERE k = {key}");
+        client.batch_execute(&format!("BEGIN; SAVEPOINT s; {update}")).unwrap();
+        let mut locker = node.connect();
+        let locking = std::thread::spawn(move || locker.batch_execute("BEGIN; LOCK t; COMMIT"));
+        // The pauses only make the race likely.
+        client.batch_execute("SELECT pg_sleep(0.02)").unwrap();
+        let again = format!("ROLLBACK TO s; {update}; SELECT pg_sleep(0.01); UPDATE t SET v = v + 1; COMMIT");
+        client.batch_execute(&again).unwrap();
+        locking.join().unwrap().unwrap();
+    }
+    assert_eq!(answer(&mut client, "DELETE FROM t WHERE v = 41"), ["40"]);
+}
+
+#[test]
 fn programs_wait_for_the_same_locks_and_commit_no_earlier() {
     let folder = Folder::new();
     let node = folder.start();

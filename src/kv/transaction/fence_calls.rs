@@ -64,8 +64,8 @@ impl FenceRequest<'_> {
             return Ok(true);
         }
         let draining = || drain(router, self.transaction, self.table, self.tablets);
-        let holders: BTreeSet<TransactionId> = replies.into_iter().flatten().flatten().collect();
-        if !holders.is_empty() {
+        let mut holders: BTreeSet<TransactionId> = replies.into_iter().flatten().flatten().collect();
+        while !holders.is_empty() {
             if self.fencing.no_wait {
                 return Err(lock_timeout());
             }
@@ -79,6 +79,9 @@ impl FenceRequest<'_> {
             }
             // A holder that has released the table by rolling back to a savepoint is still open, and must not come back.
             self.admit_writers(&BTreeSet::new()).await?;
+            // One that has come back already must finish. Kept out of its other tablets, it would deadlock with the drain.
+            let again = FenceRequest { expected: router.expecting(true), ..*self };
+            holders = again.fence().await?.into_iter().flatten().flatten().collect();
         }
         // Each holder has left the core where it was found by now. It may have gone on to others before, and is perhaps still
         // committing there.

@@ -64,7 +64,7 @@ use crate::{
     env::TaskClass,
     error::{Error, Result},
     rpc::calls,
-    txn::{Decision, Snapshot, TableUse, TableUses},
+    txn::{Decision, Snapshot, TableUse, TableUses, stale_snapshot},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -457,9 +457,9 @@ impl Drop for Transaction {
     }
 }
 
-/// The tablet that owns a key.
+/// The tablet that owns a key. There is none if its table or index was dropped after the statement was planned.
 fn route(catalog: &Catalog, key: &[u8]) -> Result<TabletId> {
-    catalog.tablet_of_key(key).ok_or_else(|| Error::internal("a key belongs to no tablet"))
+    catalog.tablet_of_key(key).ok_or_else(|| stale_snapshot().with_stale_catalog())
 }
 
 /// Awaits all calls at the same time; fails with the first error, after all have answered.
