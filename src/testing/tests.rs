@@ -306,7 +306,7 @@ fn changed_seeds_break_nothing() {
 #[test]
 fn changed_protobuf_calls_break_nothing() {
     let mut random = Random::new(7, 2);
-    for (_, sample) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Protobuf) {
+    for (_, sample) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Protobuf) {
         (0..rounds()).for_each(|_| any_bytes::message(&changed(&sample, &mut random)));
     }
 }
@@ -346,10 +346,10 @@ fn seeds_of_our_formats_are_kept() {
         let row = encode(1, &[value, generator.value(data_type), Value::Null], &[data_type; 3]);
         keep("row", &name, &[&[3, choice, choice, choice], &row[..]].concat());
     }
-    for (name, bytes) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Legacy) {
+    for (name, bytes) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Legacy) {
         keep("message", &name, &bytes);
     }
-    for (name, bytes) in crate::rpc::codec::testing::samples(crate::base::protobuf::Encoding::Protobuf) {
+    for (name, bytes) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Protobuf) {
         keep("message", &format!("protobuf-{name}"), &bytes);
     }
     let shape = Shape { block_bytes: 300, restart_interval: 3, filter_bits_per_key: 10, compress: true };

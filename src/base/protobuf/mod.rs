@@ -110,6 +110,26 @@ pub enum Wire<'a> {
     Fixed32(u32),
 }
 
+/// The wire types whose lists a sender may pack into one length-delimited field.
+#[derive(Clone, Copy, Debug)]
+pub enum Packable {
+    Varint,
+    Fixed64,
+}
+
+impl Packable {
+    /// Takes the first element off a packed list. `None` if it is malformed.
+    pub fn unpack<'a>(self, list: &mut &'a [u8]) -> Option<Wire<'a>> {
+        let mut reader = varint::Reader(std::mem::take(list));
+        let element = match self {
+            Packable::Varint => Wire::Varint(reader.number()?),
+            Packable::Fixed64 => Wire::Fixed64(u64::from_le_bytes(reader.0.split_off(..8)?.try_into().ok()?)),
+        };
+        *list = reader.0;
+        Some(element)
+    }
+}
+
 /// The fields of a message with their numbers. A malformed field is `None`, and ends the iteration.
 pub struct Fields<'a>(pub &'a [u8]);
 

@@ -46,6 +46,8 @@ mod words;
 mod writer;
 
 #[cfg(test)]
+pub(crate) mod seeds;
+#[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use crate::{
         ids::{NodeId, TabletId},
         protobuf::{self, Encoding, Fields, Wire},
         sqlstate::SqlState,
+        varint,
     },
     error::{Error, Result},
     replication::raft::ReplicaId,
@@ -104,12 +105,24 @@ pub fn decode_missing(bytes: &[u8]) -> Result<Vec<u64>> {
     if Encoding::of(bytes) == Encoding::Legacy {
         return Ok(legacy::decode_missing(bytes));
     }
-    let files = Fields(bytes).filter_map(|field| match field {
-        Some((MISSING_FILES, Wire::Varint(file))) => Some(Ok(file)),
-        Some((MISSING_FILES, _)) | None => Some(Err(refused("got a malformed answer"))),
-        Some(_) => None,
-    });
-    files.collect()
+    read_missing(bytes).ok_or_else(|| refused("got a malformed answer"))
+}
+
+fn read_missing(reply: &[u8]) -> Option<Vec<u64>> {
+    let mut files: Vec<u64> = Vec::new();
+    for field in Fields(reply) {
+        match field? {
+            (MISSING_FILES, Wire::Varint(file)) => files.push(file),
+            (MISSING_FILES, Wire::Bytes(packed)) => {
+                let mut packed = varint::Reader(packed);
+                while !packed.0.is_empty() {
+                    files.push(packed.number()?);
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(files)
 }
 
 fn refused(what: &str) -> Error {
@@ -146,5 +159,6 @@ mod tests {
         let expected = format!("{head} checksum={} data=a piece", check(&part.bytes));
         assert_eq!(declared("SnapshotPart", part.encode(Encoding::Protobuf)), expected);
         assert_eq!(declared("SnapshotReply", encode_missing(Encoding::Protobuf, &[4, 7])), "missing_files=4,7");
+        assert_eq!(decode_missing(b"\x0Dddb1\x12\x02\x04\x07").unwrap(), [4, 7], "a packed list");
     }
 }

@@ -5,7 +5,7 @@
 
 use super::members;
 use crate::{
-    base::protobuf::{self, Fields, Wire},
+    base::protobuf::{self, Fields, Packable, Wire},
     cluster::proto::Proto,
     error::{Error, Result},
     rpc::{
@@ -19,6 +19,9 @@ use crate::{
 
 /// A value that can be a field of a protobuf message.
 pub trait Field: Sized {
+    /// The wire type of a number. Lists of numbers are written unpacked, and read either way.
+    const PACKABLE: Option<Packable> = None;
+
     /// Writes exactly one field.
     fn put(&self, number: u32, to: &mut Writer<'_>);
 
@@ -87,6 +90,8 @@ pub(super) fn chosen<'a>(value: Wire<'a>, what: &str, is_known: fn(u32) -> bool)
 macro_rules! varints {
     ($($type:ty: $encode:expr, $decode:expr;)*) => {
         $(impl Field for $type {
+            const PACKABLE: Option<Packable> = Some(Packable::Varint);
+
             #[inline]
             fn put(&self, number: u32, to: &mut Writer<'_>) {
                 let encode: fn($type) -> u64 = $encode;
@@ -218,7 +223,14 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn merge<'a>(slot: &mut Option<Self>, value: Wire<'a>, from: &mut Reader<'a>) -> Result<()> {
-        slot.get_or_insert_default().push(T::take(value, from)?);
+        let list = slot.get_or_insert_default();
+        if let (Some(packable), Wire::Bytes(mut packed)) = (T::PACKABLE, value) {
+            while !packed.is_empty() {
+                list.push(T::take(packable.unpack(&mut packed).ok_or_else(malformed)?, from)?);
+            }
+        } else {
+            list.push(T::take(value, from)?);
+        }
         Ok(())
     }
 

@@ -117,6 +117,8 @@ macro_rules! oneof {
 macro_rules! enumeration {
     ($name:ident { $($number:literal $variant:ident),* $(,)? }) => {
         impl Field for $name {
+            const PACKABLE: Option<protobuf::Packable> = Some(protobuf::Packable::Varint);
+
             fn put(&self, number: u32, to: &mut Writer<'_>) {
                 protobuf::put_varint(number, match self { $($name::$variant => $number),* }, to.out());
             }
@@ -147,6 +149,8 @@ macro_rules! enumeration {
 macro_rules! scalars {
     ($proto:literal, $wire:ident, $put:ident: $($name:ident)*) => {
         $(impl Field for $name {
+            const PACKABLE: Option<protobuf::Packable> = Some(protobuf::Packable::$wire);
+
             #[inline]
             fn put(&self, number: u32, to: &mut Writer<'_>) {
                 protobuf::$put(number, u64::from(self.0), to.out());

@@ -163,6 +163,9 @@ fn unknown_fields_are_skipped_and_unknown_or_malformed_calls_are_refused() {
     assert_eq!(refusal(1000, &[]), Some(SqlState::FEATURE_NOT_SUPPORTED));
     assert_eq!(refusal(decide, &[0x12, 2, 0x1A, 0]), Some(SqlState::FEATURE_NOT_SUPPORTED), "a third decision");
     let malformed = Some(SqlState::PROTOCOL_VIOLATION);
+    let (prepare, forget) = (9, 11);
+    assert_eq!(refusal(prepare, &[0x12, 3, 1, 0x80, 1]), None, "two packed tablets");
+    assert_eq!(refusal(forget, &[0x0A, 3, 1, 2, 3]), malformed, "a packed fixed64 that is cut");
     assert_eq!(refusal(get, &[]), malformed, "no view");
     assert_eq!(refusal(get, &[0x12, 0xFF, 0xFF, 0xFF, 0xFF, 0x7F]), malformed, "a key of 32 GiB");
     assert_eq!(refusal(announce_stop, &[0x0A, 0]), malformed, "another wire type");
