@@ -35,6 +35,7 @@ use crate::{
         Execution,
         catch_up::{catch_up_late, has_skipped_clock},
         kept::Kept,
+        visibility::restart_command,
     },
     error::{Error, Result},
     sql::{
@@ -56,7 +57,7 @@ pub async fn run_statement(
         Some(Program::Change(program)) => match by_key::run_by_key(execution, (statement, program), context).await? {
             Applied::Changed(returned) => return Ok(changed_one(statement, returned)),
             Applied::Unchanged => return Ok((0, Kept::default())),
-            Applied::GaveUp => {}
+            Applied::GaveUp => restart_command(execution),
         },
         _ => {}
     }

@@ -117,6 +117,12 @@ pub fn next_statement(execution: &mut Execution<'_>) {
     }
 }
 
+/// Follows a row program that has given up. Its statement number has no writes, but the write pipeline would take it for that of a
+/// nested statement, and read its rows twice.
+pub fn restart_command(execution: &mut Execution<'_>) {
+    execution.state.visibility.start(execution.connection.kv().map_or(0, |open| open.statement()));
+}
+
 /// What the statement of a query saw when it started. Other statements may run between two fetches from the query.
 #[derive(Default)]
 pub(super) struct QueryVisibility {

@@ -67,7 +67,8 @@ fn pipelined_writes_take_one_call_for_each_tablet() {
                 let cost =
                     meter.measure(1, async { order(&mut session, id, &items, is_pipelined).await.unwrap() }).await;
                 ask(&mut session, "COMMIT").await.unwrap();
-                // In a cluster a heartbeat may fall into that time.
+                // The second phase of the commit must not count for the next order. A heartbeat still may.
+                meter.scenario.env.sleep(Duration::from_millis(300)).await;
                 let is_batched = cost.calls - cost.oracle_calls < 1.5 * tablets;
                 assert!(id < WARM_UP || is_batched == is_pipelined, "{shape:?}, order {id}: {cost:?}");
             }

@@ -2,12 +2,17 @@
 
 use super::{
     Adjust, Fault, Plan, Tables,
-    cost::{Meter, Shape, with_meter},
+    cost::{Meter, Shape, with_meter, with_meter_of},
     run,
     statement_tests::ask,
     tests::{found, plan},
 };
-use crate::{base::join::join_all, coordinator::Session, txn::Broken};
+use crate::{
+    base::join::join_all,
+    cluster::{Reads, Settings},
+    coordinator::Session,
+    txn::Broken,
+};
 use std::time::Duration;
 
 const ROWS: u64 = 40;
@@ -76,6 +81,30 @@ fn the_writers_of_a_hot_row_share_their_syncs() {
     }
 }
 
+#[test]
+fn a_change_of_no_row_waits_for_the_sync_of_the_version_that_it_has_read() {
+    let control: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
+    for (plan, is_control) in [(plan(1), false), (Plan { adjust: control, ..plan(1) }, true)] {
+        with_meter_of(plan, Shape::Single { cores: 1 }, move |meter| async move {
+            meter.setup(&SETUP).await;
+            let timed = async |text: String| {
+                let began = meter.scenario.env.now();
+                let tag = ask(&mut meter.session(0, 0), &text).await.unwrap();
+                (tag, meter.scenario.env.now() - began)
+            };
+            let mut early = 0;
+            for key in 0..ROWS {
+                let text = format!("UPDATE t SET n = 1 WHERE k = {key} AND n = 0");
+                let mut both = join_all(vec![Box::pin(timed(text.clone())), Box::pin(timed(text))]).await;
+                both.sort();
+                assert_eq!([both[0].0.as_str(), both[1].0.as_str()], ["UPDATE 0", "UPDATE 1"]);
+                early += u32::from(both[0].1 < both[1].1 / 2);
+            }
+            assert_eq!(early > 0, is_control, "{early} early replies");
+        });
+    }
+}
+
 fn counters(seed: u64) -> Plan {
     Plan { clients: 0, counter_clients: 5, sync_latency: Duration::from_millis(10), ..plan(seed) }
 }
@@ -99,5 +128,7 @@ fn an_increment_that_ignores_a_pending_version_is_caught() {
 fn a_reply_about_a_version_that_is_not_durable_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
     let (kinds, sync_latency): (&[Fault], _) = (&[Fault::PowerLostEverywhere], Duration::from_millis(40));
-    found(|seed| Plan { adjust, kinds, sync_latency, ..counters(seed) }, &["a counter has gone back"]);
+    // Without a lease, the round of the read barrier delays the reply too.
+    let settings = Settings { reads: Reads::Lease, ..Settings::default() };
+    found(|seed| Plan { adjust, kinds, sync_latency, settings, ..counters(seed) }, &["a counter has gone back"]);
 }
