@@ -276,6 +276,15 @@ impl Env {
         }
     }
 
+    /// [`Env::after_turn`] for a caller that gathers the work of other tasks, and needs them to have run in the simulator too.
+    pub(crate) async fn after_other_tasks(&self, stage: Stage) {
+        match self {
+            Env::Glommio(_) => self.after_turn(stage).await,
+            // Simulated time passes only when no task can run.
+            Env::Sim(_) => self.sleep(Duration::from_micros(1)).await,
+        }
+    }
+
     /// The number of the turn that runs; the simulator has none.
     pub fn turn(&self) -> u64 {
         match self {

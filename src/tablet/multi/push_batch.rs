@@ -57,8 +57,7 @@ async fn send_with_others(replica: &Replica, seat: Seat, push: PushRequest) -> R
     Replica::name_in(&replica.host, replica.tablet.id)?;
     let (gathered, tablet, (reply, answer)) = (&replica.host.pushes.0, replica.tablet.id.0, oneshot());
     gathered.borrow_mut().entry(seat).or_default().push((TabletPush { tablet, push: Some(push) }, reply));
-    futures_lite::future::yield_now().await;
-    replica.env().after_turn(Stage::Replicate).await;
+    replica.env().after_other_tasks(Stage::Replicate).await;
     if gathered.borrow().get(&seat).is_some_and(|all| all.iter().any(|(push, _)| push.tablet == tablet)) {
         let all = gathered.borrow_mut().remove(&seat).unwrap_or_default();
         let (pushes, replies): (Vec<_>, Vec<_>) = all.into_iter().filter(|(_, reply)| !reply.is_closed()).unzip();

@@ -1,6 +1,13 @@
 //! Reads of one replica. Each sees a snapshot of the replica's own clock, taken when it is fresh enough.
 
-use super::{batch::storage_of, fence, index, long_entries, pull, replica::Replica, state::State, unavailable};
+use super::{
+    batch::storage_of,
+    fence, index, long_entries, pull,
+    replica::Replica,
+    state::State,
+    unavailable,
+    writer::{Source, Work},
+};
 use crate::{
     base::{
         ids::{IndexId, NodeId, StorageId, TableId},
@@ -15,10 +22,13 @@ use crate::{
     txn::ReadView,
 };
 use bytes::Bytes;
-use std::{cell::RefCell, ops::Bound, rc::Rc};
+use std::{cell::RefCell, ops::Bound, rc::Rc, time::Duration};
 
 /// A reply ends with the record that brings it to this size.
 const REPLY_BYTES: usize = 1 << 20;
+/// If a record of this size differs from the caller's, the read waits so long for the pushes that the writer has.
+const COSTLY_RECORD_BYTES: usize = 16 << 10;
+const WRITER_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Fails with 40001 if a request was planned with a table that has changed since. One that is newer than the catalog here is
 /// served: records describe themselves, and indexes are built later.
@@ -44,6 +54,18 @@ pub(super) async fn prepare(replica: &Rc<Replica>, freshness: Option<&Freshness>
 
 /// Handles [`ReadRecords`](super::calls::ReadRecords).
 pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Result<ReadReply> {
+    let reply = current_records(replica, &request).await?;
+    let mut compared = reply.records.iter().zip(&request.digests);
+    if !compared.any(|(record, digest)| !digest.is_empty() && record.len() >= COSTLY_RECORD_BYTES) {
+        return Ok(reply);
+    }
+    // The read may have overtaken a delta. The whole record would then travel twice: in the reply, and back as a read repair.
+    let barrier = Box::pin(replica.queue.submit(Work::Receive(Vec::new(), Source::Pull)));
+    let _ = replica.env().timeout(WRITER_WAIT_MAX, barrier).await;
+    Box::pin(current_records(replica, &request)).await
+}
+
+async fn current_records(replica: &Rc<Replica>, request: &ReadRequest) -> Result<ReadReply> {
     let (transactions, refused) = (replica.transactions(), |failure| replica.tablet.error(failure));
     prepare(replica, request.freshness.as_ref()).await?;
     fence::await_open(replica, storage_of(request.keys.first().map_or(&[], |key| key))?).await?;

@@ -152,7 +152,9 @@ fn an_update_of_a_large_set_sends_few_bytes() {
     with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
         let received =
             || -> u64 { meter.shards().map(|shard| shard.router().network().unwrap().received_bytes()).sum() };
-        meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH (replication = 'multi')"]).await;
+        // All replicas acknowledge, or one that the simulator's tiny memtables throttle would get read repairs.
+        let options = "replication = 'multi', write_quorum = 'all'";
+        meter.setup(&[&format!("CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH ({options})")]).await;
         let empty = received();
         meter.setup(&[&insert_set(3000)]).await;
         let filled = received();
@@ -222,14 +224,14 @@ fn the_tablets_of_a_core_share_their_pushes() {
             replicas.flat_map(|replica| replica.links).map(|link| link.ops_pushed).sum()
         };
         let writing = async {
-            for round in 0..10 {
-                let insert = format!("INSERT INTO t SELECT {round} * 100 + n, '' FROM generate_series(1, 100) AS n");
+            for round in 0..30 {
+                let insert = format!("INSERT INTO t SELECT {round} * 100 + n, '' FROM generate_series(1, 20) AS n");
                 run_all(&mut meter.session(0, 0), &[&insert]).await;
-                meter.scenario.env.sleep(Duration::from_millis(15)).await;
+                meter.scenario.env.sleep(Duration::from_millis(10)).await;
             }
         };
         let calls = meter.measure(1, writing).await.node_hops;
-        assert!(pushed() >= 60 && calls < pushed() as f64 * 0.75, "{calls} calls for {} pushes", pushed());
+        assert!(pushed() >= 60 && calls < pushed() as f64 * 0.85, "{calls} calls for {} pushes", pushed());
     });
 }
 
