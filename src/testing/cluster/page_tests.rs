@@ -7,7 +7,9 @@ use super::{
     tests::plan,
     workload::number,
 };
-use crate::{base::sqlstate::SqlState, coordinator::Fetch, node::client::run_script, txn::Broken};
+use crate::{
+    base::sqlstate::SqlState, coordinator::Fetch, env::sim::NetworkFaults, node::client::run_script, txn::Broken,
+};
 use futures_lite::future::zip;
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -53,14 +55,18 @@ type Queries = &'static [(&'static str, usize)];
 /// How many results of a query are stale or torn while both tables change together. Not every schedule has a commit between the
 /// two reads of a page.
 fn wrong_pages(shape: Shape, adjust: Adjust, queries: Queries) -> u32 {
-    (1..=6).map(|seed| wrong_pages_of(Plan { adjust, ..plan(seed) }, shape, queries)).sum()
+    (1..=6).map(|seed| wrong_pages_of(Plan { adjust, ..plan(seed) }, shape, queries, 0)).sum()
 }
 
-fn wrong_pages_of(plan: Plan, shape: Shape, queries: Queries) -> u32 {
+fn wrong_pages_of(plan: Plan, shape: Shape, queries: Queries, delayed: u32) -> u32 {
     let wrong = Rc::new(Cell::new(0));
     let count = wrong.clone();
     with_meter_of(plan, shape, move |meter| async move {
         meter.setup(&TABLES).await;
+        if delayed > 0 {
+            let faults = NetworkFaults { delayed, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
+            meter.scenario.machines.simulation.set_network_faults(faults);
+        }
         let (acknowledged, is_done, env) = (Cell::new(0), Cell::new(false), &meter.scenario.env);
         let write = async {
             let mut session = meter.session(0, 0);
@@ -98,7 +104,20 @@ fn a_joined_page_is_one_current_snapshot() {
 fn control_a_page_that_is_joined_to_the_latest_rows_is_torn() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresNewerRows);
     assert!(wrong_pages(THREE_NODES, adjust, &[(JOIN, 5)]) > 0);
-    assert!(wrong_pages(THREE_NODES, adjust, &[(BY_UNIQUE, 1)]) > 0);
+}
+
+/// Reads by key wait for no commit, so a whole one has to fit between two of them. That takes delayed frames.
+#[test]
+fn rows_by_unique_keys_are_torn_only_if_newer_rows_are_accepted() {
+    let queries: Queries = &[
+        ("SELECT a.v, b.v FROM users a, users b WHERE a.code = 0 AND b.code = 1", 1),
+        ("SELECT a.v, b.v FROM users a, users b WHERE a.code = 2 AND b.code = 3", 1),
+        ("SELECT a.v, b.v FROM users a, users b WHERE a.code = 1 AND b.code = 4", 1),
+    ];
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresNewerRows);
+    let wrong = |plan| wrong_pages_of(plan, THREE_NODES, queries, 20_000);
+    let seed = (1..=20).find(|seed| wrong(Plan { adjust, ..plan(*seed) }) > 0).expect("the control was not noticed");
+    assert_eq!(wrong(plan(seed)), 0);
 }
 
 /// Whether a transaction that reads a page and then writes may commit after another one has made a change meanwhile.

@@ -438,13 +438,16 @@ fn a_round_asks_one_follower_and_the_other_soon_if_that_is_silent() {
             }
         };
         let mut slowest: f64 = 0.0;
-        // Whichever of them is asked at first, the other one is when it is cut off.
-        for silent in &machines.all[1..] {
+        // Each heartbeat chooses anew which follower is asked, so it may take several tries to cut that one off.
+        for silent in machines.all[1..].iter().cycle().take(12) {
             rounds(4).await;
             let cost = meter.measure(64, rounds(64)).await;
             assert!(cost.control_messages < 2.5, "{cost:?}");
             machines.simulation.cut(machines.all[0].address, silent.address);
             slowest = slowest.max(meter.measure(1, rounds(4)).await.micros);
+            if slowest >= 5_000.0 {
+                break;
+            }
             machines.simulation.mend_all();
             meter.scenario.env.sleep(Duration::from_millis(20)).await;
         }
