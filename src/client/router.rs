@@ -116,7 +116,7 @@ impl Relay {
     async fn pass_on(&self, body: Bytes, deadline: Duration) -> Result<Bytes> {
         let (_admitted, mut request) = (self.admission.admit(body.len())?, Request::parse(body)?);
         if let Some(items) = batch::unpack(&request)? {
-            return scatter::pass_on(&self.dispatcher, &request, &items, deadline).await;
+            return scatter::pass_on(&self.env, &self.dispatcher, &request, &items, deadline).await;
         }
         request.read_from_any |= self.spreads_reads;
         let delivery = Delivery { node: None, timeout: deadline.saturating_sub(self.env.recently()) };

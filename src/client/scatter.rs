@@ -3,6 +3,7 @@
 use super::dispatch::{Dispatcher, Target};
 use crate::{
     base::join::join_all,
+    env::Env,
     error::{Effect, Result},
     transport::kv::{
         self, BatchItem, ItemEffect, ItemResult, Request,
@@ -12,14 +13,21 @@ use crate::{
 use bytes::Bytes;
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
+/// How long the gets of other cores wait for a slow one, whose keys are then read by single calls.
+const GET_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The body of the response. It fails only if every core has refused its part, so that nothing was done.
 pub(super) async fn pass_on(
+    env: &Env,
     dispatcher: &Rc<Dispatcher>,
     request: &Request,
     items: &[BatchItem],
     deadline: Duration,
 ) -> Result<Bytes> {
     dispatcher.load_map(request, deadline).await?;
+    // The parts end before the client gives up, or one silent node would cost it the results of all others.
+    let time = deadline.saturating_sub(env.recently());
+    let deadline = env.recently() + if request.is_write() { time - time / 8 } else { GET_WAIT_MAX.min(time / 2) };
     let calls = split(dispatcher, &request.namespace, items).into_iter().map(|(target, (packer, places))| {
         let part = Request { call: Some(packer.into_call(request.is_write())), ..request.clone() };
         Box::pin(async move {
