@@ -165,7 +165,8 @@ fn failed_checks(seed: u64, backup: &Backup, nodes: u32, faults: u64) -> Vec<&'s
                  + (SELECT coalesce(sum(amount), 0) FROM receipts WHERE payee = a.id) \
                  - (SELECT coalesce(sum(amount), 0) FROM receipts WHERE payer = a.id)",
             ),
-            ("counters", "SELECT count(*) - 3 FROM multi_counts WHERE n = cardinality(items)"),
+            // Each set begins with one element of padding.
+            ("counters", "SELECT count(*) - 3 FROM multi_counts WHERE n + 1 = cardinality(items)"),
         ];
         let mut client = scenario.client(101);
         for (name, query) in checks {
