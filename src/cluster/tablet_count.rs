@@ -35,6 +35,6 @@ pub(super) fn is_compact(topology: &Topology) -> bool {
 }
 
 /// Tablets are split until there are so many for each core.
-pub(super) fn wanted_per_core(topology: &Topology) -> usize {
+pub fn wanted_per_core(topology: &Topology) -> usize {
     if topology.members.len() == 1 || is_compact(topology) { 1 } else { topology.settings.tablets_per_core }
 }

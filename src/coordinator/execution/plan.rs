@@ -13,6 +13,7 @@ use crate::{
         types::{DataType, TypeCatalog, TypeKind},
     },
     catalog::{Catalog, Index, Privileges, Table, TableStatistics},
+    cluster::tablet_count,
     coordinator::state::{
         connection::Connection, lifecycle::tables_needing, live::Live, plan_cache::SharedPlan,
         settings::PlannerSettings, visibility::Newer,
@@ -347,7 +348,7 @@ impl Statistics for Known<'_> {
         let workers = shard.fragments().workers().len();
         let mode = if is_enabled { self.connection.settings.planner().exchange_mode() } else { ExchangeMode::Off };
         let tablets_per_core =
-            if workers > self.cores { shard.router().topology().settings.tablets_per_core } else { 1 };
+            if workers > self.cores { tablet_count::wanted_per_core(&shard.router().topology()) } else { 1 };
         Parallelism { mode, workers, tablets_per_core, has_network: workers > self.cores }
     }
 

@@ -100,7 +100,8 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
     let budgets = [
         [0.65, 1.3, 0.05, 0.1],
         [1.1, 3.2, 0.05, 0.1],
-        [1.25, 2.5, 0.05, 0.1],
+        // Seven of the ten branches lie on the other core.
+        [1.35, 2.7, 0.05, 0.1],
         [0.65, 1.3, 1.05, 0.1],
         [4.7, 9.5, 2.0, 0.1],
     ];
@@ -111,10 +112,10 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
 fn statements_on_three_nodes_stay_within_their_budgets() {
     let budgets = [
         [0.85, 2.6, 0.1, 0.2],
-        [2.3, 13.0, 0.1, 1.25],
+        [2.3, 10.0, 0.1, 1.25],
         [1.7, 5.0, 0.1, 0.2],
         [0.9, 7.0, 3.2, 0.2],
-        [7.2, 41.0, 11.5, 1.3],
+        [5.5, 35.0, 10.0, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }
