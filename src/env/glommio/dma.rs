@@ -263,6 +263,8 @@ mod tests {
                     file.write_at(0, Buffer::padded(&bytes)).await.unwrap();
                     file.sync().await.unwrap();
                     assert!(file.read_at(0, BYTES).await.unwrap()[..] == bytes[..]);
+                    // A short read is not counted below.
+                    assert!(file.read_at(0, 4096).await.unwrap()[..] == bytes[..4096]);
                     if has_glommio {
                         let queue = glommio::executor().current_task_queue();
                         let counts = glommio::executor().task_queue_io_stats(queue).map(|counts| counts.all_rings());

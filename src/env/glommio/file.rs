@@ -19,6 +19,9 @@ use std::{
     sync::Arc,
 };
 
+/// Shorter reads never go through glommio. It needs a second descriptor, which every SSTable would keep after the read of its footer.
+const DMA_READ_BYTES_MIN: usize = 128 << 10;
+
 /// What does a core's reads, writes and syncs.
 pub(super) enum FileIo {
     Ring(Box<Ring>),
@@ -117,9 +120,11 @@ impl File {
 
     async fn perform_once(&self, request: Request, mut memory: Option<Memory>) -> Completion {
         let class = self.network.runnable.class();
+        let is_short_read = matches!(request, Request::Read { .. })
+            && memory.as_ref().is_some_and(|memory| memory.capacity() < DMA_READ_BYTES_MIN);
         let is_on_trial = trial(if self.sync_writes { "log-dma" } else { "read-dma" });
         if let Some(dma) = &self.dma
-            && (matches!(class, TaskClass::Flush | TaskClass::Compaction) || is_on_trial)
+            && (matches!(class, TaskClass::Flush | TaskClass::Compaction) && !is_short_read || is_on_trial)
             && let Some(completion) = Box::pin(dma.perform(&self.file, request, &mut memory)).await
         {
             return completion;

@@ -40,7 +40,7 @@ fn try_acquire(file: &Arc<File>) -> io::Result<bool> {
     match exclusive.and_then(|()| file.try_lock_shared()) {
         Ok(()) => locked.push((id, Arc::downgrade(file))),
         Err(TryLockError::WouldBlock) => return Ok(false),
-        Err(TryLockError::Error(error)) => return Err(error),
+        Err(TryLockError::Error(error)) => tracing::debug!(%error, "the file system cannot lock a log segment"),
     }
     Ok(true)
 }
