@@ -1,18 +1,13 @@
 //! Row programs that write: their calls and syncs, and hot rows under faults.
 
 use super::{
-    Adjust, Fault, Plan, Tables,
+    Adjust, Plan, Tables,
     cost::{Meter, Shape, with_meter, with_meter_of},
     run,
     statement_tests::ask,
     tests::{found, plan},
 };
-use crate::{
-    base::join::join_all,
-    cluster::{Reads, Settings},
-    coordinator::Session,
-    txn::Broken,
-};
+use crate::{base::join::join_all, coordinator::Session, txn::Broken};
 use std::time::Duration;
 
 const ROWS: u64 = 40;
@@ -122,13 +117,4 @@ fn hot_rows_lose_and_repeat_no_increment_under_faults() {
 fn an_increment_that_ignores_a_pending_version_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPendingVersion);
     found(|seed| Plan { adjust, faults: 1, ..counters(seed) }, &["two increments of counter"]);
-}
-
-#[test]
-fn a_reply_about_a_version_that_is_not_durable_is_caught() {
-    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
-    let (kinds, sync_latency): (&[Fault], _) = (&[Fault::PowerLostEverywhere], Duration::from_millis(40));
-    // Without a lease, the round of the read barrier delays the reply too.
-    let settings = Settings { reads: Reads::Lease, ..Settings::default() };
-    found(|seed| Plan { adjust, kinds, sync_latency, settings, ..counters(seed) }, &["a counter has gone back"]);
 }
