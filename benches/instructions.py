@@ -5,8 +5,9 @@ For each operation it prints instructions, allocations, calls of memcpy, and the
 On one core it fails if a count exceeds that in instructions.json by 5 %. The recorded counts are those of
 `cargo build --release --workspace` on x86-64.
 
-The counts do not depend on a quiet machine. They leave out the kernel, cache misses and waiting, and the node runs on the portable
-back end, since valgrind cannot follow io_uring.
+The counts of reads do not depend on a quiet machine; those of writes can vary by some percent.
+They leave out the kernel, cache misses and waiting, and the node runs on the portable back end,
+since valgrind cannot follow io_uring.
 """
 
 import argparse
@@ -21,12 +22,13 @@ from pathlib import Path
 import callgrind
 import local_node
 from callgrind import Profile
-from workload import NAMES, Workload, operations_in_run, run
+from workload import NAMES, Workload, operations_in_run, run, writes
 
 RECORDED = Path(__file__).with_suffix(".json")
 RISE_MAX = 1.05
-# Timers allocate too, and more often for each operation on a slow machine.
-MARGINS = {"instructions": 0.0, "allocations": 0.75}
+KINDS = ["instructions", "allocations"]
+# Allocations vary with the speed of the machine, and more for an operation that waits for the log.
+READ_MARGIN, WRITE_MARGIN = 0.75, 5.0
 BACKGROUND = re.compile("TableBuilder::add|statistics::(sample|sketch)")
 ATTEMPTS_MAX = 10
 SETTLE_SECONDS = 15
@@ -94,10 +96,11 @@ def report(name: str, profile: Profile, operations: int, top: int) -> dict[str, 
 
 def regressions(counted: Counts, recorded: Counts, kinds: list[str]) -> Iterator[str]:
     for name, counts in counted.items():
+        margins = {"instructions": 0.0, "allocations": WRITE_MARGIN if writes(name) else READ_MARGIN}
         for kind in kinds:
             if name not in recorded:
                 yield f"{name}: no {kind} are recorded"
-            elif counts[kind] >= recorded[name][kind] * RISE_MAX + MARGINS[kind]:
+            elif counts[kind] >= recorded[name][kind] * RISE_MAX + margins[kind]:
                 yield f"{name}: {counts[kind]} {kind}, but {recorded[name][kind]} are recorded"
 
 
@@ -111,7 +114,7 @@ def parse() -> argparse.Namespace:
     add("--operations", type=int, default=1000)
     add("--top", type=int, default=0, help="list this many functions")
     add("--call-graphs", type=Path, metavar="FOLDER", help="write each operation's callers and callees there")
-    add("--compare", nargs="*", choices=MARGINS, default=list(MARGINS), help="other profiles match only in allocations")
+    add("--compare", nargs="*", choices=KINDS, default=KINDS, help="other profiles match only in allocations")
     add("--record", action="store_true", help=f"write the counts to {RECORDED.name} instead of comparing them")
     options = parser.parse_args()
     if options.record and options.cores != 1:

@@ -23,6 +23,10 @@ def run(*command: object, text: str = "") -> None:
         sys.exit(f"{command[0]}: {done.stderr}")
 
 
+def writes(name: str) -> bool:
+    return name == "driver-put" or name in SCRIPTS and any(it in SCRIPTS[name].text for it in ("INSERT", "UPDATE"))
+
+
 def operations_in_run(name: str) -> int:
     return IN_FLIGHT if name in DRIVER else SCRIPTS[name].operations
 
