@@ -111,7 +111,7 @@ def parse() -> argparse.Namespace:
     add("--only", nargs="+", choices=NAMES, default=NAMES, metavar="NAME", help=", ".join(NAMES))
     add("--cores", type=int, default=1, help="counts on several cores vary, and are not compared")
     add("--port", type=int, default=18900, help="the first of 100 ports")
-    add("--operations", type=int, default=1000)
+    add("--operations", type=int, default=400, help="fewer find the cache colder than the recorded ones did")
     add("--top", type=int, default=0, help="list this many functions")
     add("--call-graphs", type=Path, metavar="FOLDER", help="write each operation's callers and callees there")
     add("--compare", nargs="*", choices=KINDS, default=KINDS, help="other profiles match only in allocations")
