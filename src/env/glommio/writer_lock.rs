@@ -1,4 +1,4 @@
-//! Keeps a process from opening a log while a write of the previous process is still under way.
+//! Keeps a process from opening a log while a write of the previous process is still in flight.
 //!
 //! A write on a ring can outlive a killed process, and could then overwrite what the next process has made durable. Such a write
 //! keeps its file open, and with it an `flock` on that file.

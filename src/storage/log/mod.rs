@@ -3,7 +3,7 @@
 //! What it is: an endless sequence of records in recycled segment files. [`Log::append`] puts a record into the batch
 //! that is being filled; one writer task writes batches to the device, one at a time, each durable when the write
 //! completes (O_DSYNC into blocks that were written before, so no metadata moves); [`Log::durable`] waits for that.
-//! What arrives while a write is under way forms the next batch. A busy core first adds what else it has ([`Env::gather`]).
+//! Records that arrive during a write form the next batch. A busy core first adds what else it has ([`Env::gather`]).
 //!
 //! What it does not do: it does not know what a record means, it never acknowledges before the device did, and it never
 //! retries a failed write: that ends the node, for nobody knows what the device kept.

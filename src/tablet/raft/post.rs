@@ -1,6 +1,6 @@
 //! What the groups of a core say to those of another one in one turn travels together: there are many groups, and each says little.
 //!
-//! A `Parcel` (`proto/raft.proto`) has a preface (`hearsay.rs`) and messages of groups, none in a sign of life.
+//! A `Parcel` (`proto/raft.proto`) has a preface (`hearsay.rs`) and messages of groups, none in a keep-alive.
 //!
 //! Invariant: the preface is written when a parcel leaves, so it is never older than a message in it.
 
