@@ -5,29 +5,28 @@ use crate::{
     error::Result,
     rpc::{
         Handling, Response,
-        calls::{ChangeBatch, ChangeByProgram, CommitByProgram, FragmentReply},
-        row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
+        calls::{ChangeByProgram, CommitByProgram, FragmentReply},
+        own_rows::OWN_ROW_BYTES_MAX,
+        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
     },
     sql::program::change::{Applied, CompiledChange},
     tablet::{LockedRow, Tablet, confirm::Vouch},
-    txn::{ReadView, RowChange, TableUse, Writer, interrupted},
+    txn::{ReadView, TableUse, Writer},
 };
 use std::{cell::RefCell, sync::Arc};
 
 /// Programs of other nodes that a core keeps.
 const KNOWN_MAX: usize = 256;
-/// A batch ends after so many bytes of RETURNING.
-const RETURNED_BYTES_MAX: usize = 64 << 10;
 
 /// The programs that other nodes have sent to this core, by id.
 #[derive(Default)]
 pub(super) struct KnownChanges(RefCell<HashMap<[u8; 16], Arc<CompiledChange>>>);
 
 /// A step whose program has been found.
-struct Run {
+pub(super) struct Run {
     tablet: Tablet,
-    change: Arc<CompiledChange>,
-    key: Vec<u8>,
+    pub change: Arc<CompiledChange>,
+    pub key: Vec<u8>,
     arguments: Vec<Value>,
 }
 
@@ -37,7 +36,9 @@ impl KnownChanges {
         let (run, caller) = (self.resolve(tablet, call.step)?, call.writer);
         let writer =
             run.tablet.begin_writer(caller.transaction, caller.view.statement, &caller.view, caller.lock_timeout)?;
-        Ok(Handling::pending(run.change(writer, caller), |it| Response::Fragment(FragmentReply::ChangeByProgram(it))))
+        Ok(Handling::pending(run.change(writer, caller, call.wants_row), |it| {
+            Response::Fragment(FragmentReply::ChangeByProgram(it))
+        }))
     }
 
     /// Starts [`CommitByProgram`].
@@ -62,24 +63,8 @@ impl KnownChanges {
         Ok(Handling::pending(committing, |it| Response::Fragment(FragmentReply::CommitByProgram(it))))
     }
 
-    /// Starts [`ChangeBatch`]. It ends before an unknown program, which that statement sends when it runs by itself.
-    pub fn batch(
-        &self,
-        tablet: Tablet,
-        ChangeBatch { steps, writer: caller }: ChangeBatch,
-    ) -> Result<Handling<Response>> {
-        let first = steps.first().map_or(caller.view.statement, |step| step.statement);
-        let writer = tablet.begin_writer(caller.transaction, first, &caller.view, caller.lock_timeout)?;
-        let resolve = |mut step: BatchStep| {
-            let run = step.change.take().map(|change| self.resolve(tablet.clone(), change)).transpose().ok()?;
-            Some((run, step))
-        };
-        let steps = steps.into_iter().map_while(resolve).collect();
-        let running = run_batch(tablet, (writer, caller), steps);
-        Ok(Handling::pending(running, |it| Response::Fragment(FragmentReply::ChangeBatch(it))))
-    }
-
-    fn resolve(&self, tablet: Tablet, RowStep { change, key, arguments }: RowStep) -> Result<Run> {
+    /// Finds the program of a step.
+    pub fn resolve(&self, tablet: Tablet, RowStep { change, key, arguments }: RowStep) -> Result<Run> {
         let change = match change {
             ChangeRef::Shared(change) => change,
             ChangeRef::Id(id) => self.0.borrow().get(&id).cloned().ok_or_else(unknown_program)?,
@@ -97,62 +82,34 @@ impl KnownChanges {
     }
 }
 
-async fn run_batch(
-    tablet: Tablet,
-    (first, caller): (Writer, Box<RowWriter>),
-    steps: Vec<(Option<Run>, BatchStep)>,
-) -> Result<Vec<StepOutcome>> {
-    let (transactions, snapshot) = (&tablet.transactions, caller.view.snapshot);
-    let (may_move, is_latest) = (caller.may_move, caller.is_latest);
-    // One barrier covers all statements, since the client had sent them before it.
-    tablet.confirm_change(&first, snapshot, Vouch { follower: caller.follower, is_latest }).await?;
-    let (mut outcomes, mut bytes) = (Vec::with_capacity(steps.len()), 0);
-    for (run, BatchStep { statement, tables, writes, .. }) in steps {
-        let writer = Writer { statement, ..first }.using(&tables);
-        let result = match &run {
-            Some(run) => {
-                let mut changing = RowChange { transactions, writer, key: &run.key, snapshot, may_move, is_latest };
-                // The coordinator sends no program that writes to other tablets.
-                changing.run(&tables.uses, |row, writes| Ok(run.apply(row, writes).0)).await
-            }
-            None => transactions.write(&writer, writes, &tables.uses).await.map(|()| Applied::Changed(Vec::new())),
-        };
-        let Ok(Applied::Changed(returned)) = result else { break };
-        bytes += returned.iter().map(Value::heap_bytes).sum::<usize>();
-        outcomes.push(StepOutcome { applied: Applied::Changed(returned), remote: Vec::new(), moved: None });
-        if bytes > RETURNED_BYTES_MAX {
-            break;
-        }
-        tablet.env().yield_if_needed().await;
-    }
-    tablet.recheck_lease().await.map_err(interrupted)?;
-    Ok(outcomes)
-}
-
 impl Run {
-    async fn change(self, writer: Writer, caller: Box<RowWriter>) -> Result<StepOutcome> {
+    async fn change(self, writer: Writer, caller: Box<RowWriter>, wants_row: bool) -> Result<StepOutcome> {
         let (snapshot, vouch) =
             (caller.view.snapshot, Vouch { follower: caller.follower, is_latest: caller.is_latest });
         if self.change.code.looks_first && !Box::pin(self.would_change(&caller.view)).await {
             // The caller will expect its transaction at the leader.
             Box::pin(self.tablet.confirm_change(&writer, snapshot, vouch)).await?;
-            return Ok(StepOutcome { applied: Applied::GaveUp, remote: Vec::new(), moved: None });
+            return Ok(StepOutcome { applied: Applied::GaveUp, remote: Vec::new(), moved: None, row: None });
         }
         let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move: caller.may_move, vouch };
-        let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| Ok(self.apply(row, writes));
-        let ((applied, remote), moved) = self.tablet.change_locked_row(writer, row, apply).await?;
-        Ok(StepOutcome { applied, remote, moved })
+        let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
+            let (applied, remote) = self.apply(row, writes);
+            let own = writes.iter().rfind(|write| wants_row && write.key == self.key).and_then(Write::value);
+            Ok((applied, remote, own.filter(|row| row.len() <= OWN_ROW_BYTES_MAX).map(<[u8]>::to_vec)))
+        };
+        let ((applied, remote, row), moved) = self.tablet.change_locked_row(writer, row, apply).await?;
+        Ok(StepOutcome { applied, remote, moved, row })
     }
 
     /// Whether it would change the row that a view shows. That only decides whether to lock the row, so it needs no read barrier.
-    async fn would_change(&self, view: &ReadView) -> bool {
+    pub async fn would_change(&self, view: &ReadView) -> bool {
         let changes = |row: Option<&[u8]>| matches!(self.apply(row, &mut Vec::new()).0, Applied::Changed(_));
         let found = self.tablet.transactions.get_with(view, &self.key, |row| changes(Some(row))).await;
         found.is_ok_and(|found| found.unwrap_or_else(|| changes(None)))
     }
 
     /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.
-    fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
+    pub fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
         self.tablet.transactions.with_catalog(|catalog| {
             let table = &*self.change.table;
             let Some(keyspace) = catalog.keyspace(table.keyspace) else { return (Applied::GaveUp, Vec::new()) };

@@ -25,11 +25,11 @@ pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
 pub use ops::{DistinctKeys, OpCounts};
-pub(crate) use transaction::outcome_unknown;
 pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
+pub(crate) use transaction::{DeferredRow, outcome_unknown};
 
 use self::{
     liveness::Liveness,

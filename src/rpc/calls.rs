@@ -39,7 +39,8 @@ use crate::{
     rpc::{
         FragmentRequest, Reread, Status, Summary,
         activity::{ActivityReport, ActivityRequest},
-        row_change::{BatchStep, RowStep, RowWriter, StepOutcome},
+        batch::{BatchPart, PartOutcome},
+        row_change::{RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::Applied,
     tablet::{
@@ -99,7 +100,7 @@ family! {
     /// [`ValidateCommit`] that compares only the first rows of a scan under a LIMIT. Needs the feature `integrity_checks`.
     197 ValidateFirstRows { transaction: TransactionId, reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, repeatable;
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
-    /// the row of RETURNING.
+    /// the row of RETURNING. Only older builds send this call and the next.
     36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
     /// [`ChangeRow`] with the caller's follower of the tablet, whose term may stand for the read barrier. With `is_latest` the
     /// snapshot may be old, and the row is changed as it is now.
@@ -111,7 +112,7 @@ family! {
     } -> (Box<Summary>, Option<Batch>), once;
     /// Locks a row and runs a write program on it, and registers the transaction with the tablet. This call and the next need the
     /// feature `row_programs`.
-    84 ChangeByProgram { step: RowStep, writer: Box<RowWriter> } -> StepOutcome, once;
+    84 ChangeByProgram { step: RowStep, writer: Box<RowWriter>, wants_row: bool } -> StepOutcome, once;
     /// Runs a write program on the latest version of a row, and commits later than the caller's `clock`. Replies with the tablet's
     /// clock too. `None` if nothing was done, because the change needs a transaction or a newer `catalog` version.
     85 CommitByProgram {
@@ -120,9 +121,9 @@ family! {
         catalog: u64,
         lock_timeout: Option<Duration>,
     } -> Option<(Applied, Timestamp)>, once;
-    /// Runs statements in order, up to the first that changes no row or would wait for a lock. Replies for those before it. The caller
-    /// rolls the others back. Needs the feature `row_programs`.
-    86 ChangeBatch { steps: Vec<BatchStep>, writer: Box<RowWriter> } -> Vec<StepOutcome>, once;
+    /// Runs statements on the tablets that the core leads, of which the first is addressed. Each tablet stops at the first that
+    /// fails, changes no row or would wait for a lock. Needs the feature `row_programs`.
+    86 ChangeBatch { parts: Vec<BatchPart> } -> Vec<PartOutcome>, once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
@@ -140,6 +141,7 @@ family! {
     } -> Option<(Vec<Version>, bool)>, idempotent;
     /// [`ScanFirst`] for a row program, in either direction. With `wants_rows` each entry of a local index has its row as its value.
     /// The reply has all entries up to the limit (`fragment/range.rs`), or is `None`. Needs the feature `row_programs`.
+    /// With `must_be_latest` it is also `None` if what it reads may have changed after the snapshot.
     80 ReadRange {
         view: ReadView,
         storage: StorageId,
@@ -151,6 +153,7 @@ family! {
         limit: u32,
         reverse: bool,
         wants_rows: bool,
+        must_be_latest: bool,
     } -> Option<Vec<u8>>, idempotent;
 }
 
@@ -263,6 +266,9 @@ family! {
     249 RelayEpoch -> Option<u64>, idempotent;
     /// Fails these lock waits with 40P01.
     42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
+    /// Tells each of `tablets` of the commit at the same position. It travels as a message without a reply, and needs the feature
+    /// `row_programs`.
+    104 AnnounceCommits { tablets: Vec<TabletId>, commits: Vec<(TransactionId, Timestamp)> } -> (), idempotent;
     /// Delivers the rows that a core has written, for the planner's estimates.
     43 AddRowCounts { counts: Proto<RowCounts> } -> (), once;
     /// Makes the core send [`AddRowCounts`] to all cores now.

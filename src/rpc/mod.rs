@@ -12,14 +12,17 @@
 //! Start with [`Router::call`], then `search.rs` for the leader search.
 
 pub(crate) mod activity;
+pub mod batch;
 pub mod calls;
 pub mod codec;
+pub(crate) mod decisions;
 mod handling;
 mod lock_wait;
 pub(crate) mod mailbox;
 mod multi;
 mod multi_get;
 mod network;
+pub(crate) mod own_rows;
 pub(crate) mod peer;
 mod plan;
 pub(crate) mod reads;

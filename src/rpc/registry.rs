@@ -9,6 +9,7 @@
 use super::{
     Request,
     calls::{FragmentCall, TabletRequest},
+    own_rows::{OwnRow, OwnRows},
 };
 use crate::{
     base::{
@@ -17,7 +18,10 @@ use crate::{
     },
     txn::{Expected, ReadView},
 };
-use std::{cell::RefCell, rc::Rc};
+use std::{
+    cell::{Ref, RefCell},
+    rc::Rc,
+};
 
 /// The open transactions of one core.
 #[derive(Default)]
@@ -29,6 +33,7 @@ struct Entry {
     session: Option<i32>,
     /// The tablets that have acknowledged a write or a lock, ascending.
     open_on: Vec<TabletId>,
+    rows: OwnRows,
 }
 
 impl Registry {
@@ -49,6 +54,26 @@ impl Registry {
             && let Err(position) = entry.open_on.binary_search(&tablet)
         {
             entry.open_on.insert(position, tablet);
+        }
+    }
+
+    /// Keeps the only row that a statement has changed.
+    pub(crate) fn keep_row(&self, transaction: TransactionId, row: OwnRow) {
+        if let Some(entry) = self.0.borrow_mut().get_mut(&transaction) {
+            entry.rows.add(row);
+        }
+    }
+
+    /// The value that a reader's own transaction has given to a key, if it is kept here.
+    pub(super) fn own_row(&self, view: &ReadView, key: &[u8]) -> Option<Ref<'_, [u8]>> {
+        let transaction = view.transaction?;
+        Ref::filter_map(self.0.borrow(), |open| open.get(&transaction)?.rows.get(key, view.statement)).ok()
+    }
+
+    /// Precedes a rollback of statements.
+    pub(super) fn drop_rows(&self, transaction: TransactionId) {
+        if let Some(entry) = self.0.borrow_mut().get_mut(&transaction) {
+            entry.rows = OwnRows::default();
         }
     }
 
@@ -103,7 +128,9 @@ impl Registry {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
                 }
                 FragmentCall::ChangeByProgram(call) => mark_read(&mut call.writer.view),
-                FragmentCall::ChangeBatch(call) => mark_read(&mut call.writer.view),
+                FragmentCall::ChangeBatch(call) => {
+                    call.parts.iter_mut().for_each(|it| self.mark_view(&mut it.writer.view, [it.tablet], may_expect));
+                }
                 FragmentCall::CommitByProgram(_)
                 | FragmentCall::ValidateReads(_)
                 | FragmentCall::ValidateCommit(_)

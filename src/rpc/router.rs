@@ -3,7 +3,7 @@
 use super::{
     Handling, NodeOptions, Routed, ToTablet,
     calls::{self, ControlRequest, CoreRequest, MultiReply, MultiRequest},
-    mailbox::{Answer, Ask, NO_REPLY},
+    mailbox::{Answer, Ask},
     multi,
     peer::Peer,
     registry::Registry,
@@ -27,7 +27,7 @@ use crate::{
     storage::lsm::ValueRef,
     tablet::{Call, LocalRead, Started, Tablet, TabletSet, multi::Peers},
     transport::{Class, Transport},
-    txn::{Decision, Expected, ReadView},
+    txn::{Broken, Expected, ReadView},
 };
 use bytes::Bytes;
 use std::{
@@ -116,6 +116,13 @@ impl Router {
         let is_plain = matches!(request, Request::Tablet(_) | Request::Fragment(_));
         let Some(core) = self.local_core(tablet).filter(|_| is_plain) else {
             let router = self.clone();
+            let needs_no_check = is_plain && tablet.as_follower().is_none() && self.floor() == Timestamp::MIN;
+            if needs_no_check && self.0.tablets.get(tablet).is_none() {
+                self.0.traffic.tablet_calls.increment();
+                return Handling::Pending(Box::pin(async move {
+                    search::call(&router, router.require_network()?, tablet, Origin::ThisNode, request).await
+                }));
+            }
             return Handling::Pending(Box::pin(async move { router.send(tablet, Origin::ThisNode, request).await }));
         };
         self.0.traffic.tablet_calls.increment();
@@ -139,25 +146,7 @@ impl Router {
         }
     }
 
-    /// Tells an unreplicated tablet of a commit, and expects no reply. False if it could not be told at once.
-    pub(crate) fn announce_commit(&self, tablet: TabletId, transaction: TransactionId, at: Timestamp) -> bool {
-        let Some(core) = self.local_core(tablet) else { return false };
-        self.0.traffic.tablet_calls.increment();
-        let call = calls::Decide { transaction, decision: Decision::Commit(at), flush: false };
-        if core == self.core() {
-            return self.take_decision(tablet, &call);
-        }
-        let ask = Ask::Call { from: self.core(), number: NO_REPLY, tablet, request: Request::of(call) };
-        self.peer(core)
-            .is_ok_and(|peer| peer.packed(ask, || self.catalog()).is_ok_and(|ask| peer.requests.try_send(ask).is_ok()))
-    }
-
-    /// Applies and logs a decision on a tablet of this core, without waiting for the log.
-    pub(crate) fn take_decision(&self, tablet: TabletId, call: &calls::Decide) -> bool {
-        self.0.tablets.peek(tablet).is_some_and(|here| here.decide_now(call.transaction, call.decision).is_ok())
-    }
-
-    /// [`Tablet::try_read`] if this core serves the tablet.
+    /// [`Tablet::try_read`] if this core serves the tablet, or has a copy of the reader's own write (`own_rows.rs`).
     #[inline]
     pub fn try_read<R>(
         &self,
@@ -166,7 +155,14 @@ impl Router {
         key: &[u8],
         read: impl FnOnce(&[u8]) -> R,
     ) -> Result<LocalRead<R>> {
-        let Some(here) = self.serving(tablet) else { return Ok(LocalRead::WouldWait) };
+        let here = self.serving(tablet);
+        if view.transaction.is_some()
+            && here.as_ref().is_none_or(Tablet::is_replicated)
+            && let Some(row) = self.0.registry.own_row(view, key)
+        {
+            return Ok(LocalRead::Own(Some(read(&row))));
+        }
+        let Some(here) = here else { return Ok(LocalRead::WouldWait) };
         let mut view = *view;
         if view.transaction.is_some() {
             self.set_expected(&mut view, tablet);
@@ -192,6 +188,11 @@ impl Router {
     /// Wraps a call, and states in it what its transaction has left on the tablet, once all nodes can read that.
     fn request_for<C: Call<Family: Routed>>(&self, tablet: TabletId, call: C) -> Request {
         let mut request = Request::of(call);
+        if let Request::Tablet(calls::TabletRequest::Rollback(call)) = &request
+            && !self.0.tablets.own().is_broken(Broken::KeepsUndoneRows)
+        {
+            self.0.registry.drop_rows(call.transaction);
+        }
         self.0.registry.mark(&mut request, tablet, self.is_enabled(Feature::IntegrityChecks));
         request
     }
@@ -205,6 +206,13 @@ impl Router {
     /// which outlasts the upgrade states what it has left with leaders of the older build.
     pub fn note_open(&self, transaction: TransactionId, tablet: TabletId) {
         self.0.registry.note_open(transaction, tablet);
+    }
+
+    /// Moves this node's clock up to a commit before its client is answered. The client's next change may ask for no epoch, and must
+    /// still commit later, on any tablet.
+    #[inline]
+    pub(crate) fn note_commit(&self, at: Timestamp) {
+        self.0.tablets.clock().shared().saw(at);
     }
 
     /// What a call may state if the caller knows by itself whether the transaction is open on the tablet.

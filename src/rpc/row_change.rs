@@ -33,15 +33,6 @@ pub struct RowStep {
     pub arguments: Vec<Value>,
 }
 
-/// A statement in a batch: a program, or else the writes of an INSERT.
-#[derive(Clone, Debug)]
-pub struct BatchStep {
-    pub statement: u32,
-    pub tables: TableUses,
-    pub change: Option<RowStep>,
-    pub writes: Vec<Write>,
-}
-
 /// The statement of an open transaction that runs a step.
 #[derive(Clone, Debug)]
 pub struct RowWriter {
@@ -65,6 +56,8 @@ pub struct StepOutcome {
     pub remote: Vec<Write>,
     /// The later snapshot at which it has read the row.
     pub moved: Option<Timestamp>,
+    /// The new row, if the caller wants it and it is short (`own_rows.rs`).
+    pub row: Option<Vec<u8>>,
 }
 
 /// The refusal of an id.

@@ -14,6 +14,7 @@ use crate::{
         activity::{ActivityReport, ActivityRequest},
         calls::{self, CoreReply, CoreRequest, TabletRequest},
         codec::{self, Place, Refused},
+        decisions,
         mailbox::{Answer, Ask, NO_REPLY},
     },
     tablet::{TabletSet, inspect},
@@ -168,20 +169,13 @@ impl Shard {
         self.0.dispatch.requests.update(|count| count + 1);
         if let (NO_REPLY, Request::Tablet(TabletRequest::Decide(call))) = (number, &request) {
             // The coordinator repeats it with `ConfirmCommits`.
-            self.router().take_decision(tablet, call);
+            decisions::apply(self.router(), tablet, call);
             return;
         }
         let mut responder = Responder { shard: self.clone(), from, number, is_running: false, result: None };
         let class =
             if matches!(request, Request::Tablet(TabletRequest::Load(_))) { TaskClass::Load } else { TaskClass::Query };
-        let seldom_waits = matches!(
-            request,
-            Request::Fragment(_)
-                | Request::Core(CoreRequest::ReadKeys(_))
-                | Request::Tablet(
-                    TabletRequest::BufferWrites(_) | TabletRequest::LockKeys(_) | TabletRequest::GetMany(_)
-                )
-        );
+        let seldom_waits = request.seldom_waits();
         let handling = self.router().start_here(tablet, request);
         match if seldom_waits { handling.advance() } else { handling } {
             Handling::Done(result) => responder.result = Some(result),
@@ -236,6 +230,10 @@ impl Shard {
             }
             CoreRequest::ExchangeSnapshotReports(call) => {
                 CoreReply::ExchangeSnapshotReports(Proto(self.control().exchange_snapshot_reports(&call.reports.0)))
+            }
+            CoreRequest::AnnounceCommits(call) => {
+                decisions::receive(self.router(), self.id(), call);
+                CoreReply::AnnounceCommits(())
             }
             CoreRequest::AbortWaits(call) => {
                 self.kv().abort_waits(&call.waits);

@@ -10,17 +10,19 @@ use crate::{
     env::TaskClass,
     error::{Effect, Error, Result},
     rpc::{
-        FragmentRequest, Origin, Request, Response, Summary,
+        FragmentRequest, Handling, Origin, Request, Response, Summary,
         calls::{self, ControlReply, ControlRequest, CoreReply, CoreRequest},
         codec::{self, Address},
+        decisions,
     },
     transport::{self, Chunks, Class, Handler, Peer, Reply},
 };
 use bytes::Bytes;
 use futures_lite::future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Enough for an answer without rows.
-const SHORT_ANSWER_BYTES: usize = 64;
+/// Enough for most replies with one row.
+const SHORT_ANSWER_BYTES: usize = 256;
 
 /// Takes what comes in.
 pub struct Server(pub Shard);
@@ -38,20 +40,25 @@ impl Server {
 impl Handler for Server {
     fn request(&self, request: transport::Request, reply: Reply) {
         self.note_received(&request.from, &request.body);
-        let shard = self.0.clone();
         if request.class == Class::Bulk {
-            return reply.answer_with(TaskClass::Background, async move {
+            let shard = self.0.clone();
+            let installing = Box::pin(async move {
                 check_member(&shard, &request.from)?;
                 install_snapshot_part(&shard, request.core, request.body).await
             });
+            return reply.answer_with(TaskClass::Background, installing);
         }
-        reply.answer_with(TaskClass::Query, async move {
-            let answer = answer(&shard, &request).await;
-            let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
-            codec::encode_as(Encoding::of(&request.body), &answer, None, &mut bytes)
-                .map_err(|error| error.with_effect(Effect::Unknown))?;
-            Ok(Bytes::from(bytes))
-        });
+        let encoding = Encoding::of(&request.body);
+        let serve = || match start(&self.0, request).unwrap_or_else(|error| Handling::Done(Err(error))) {
+            Handling::Done(answer) => reply.send(encode(encoding, &answer)),
+            Handling::Pending(work) => {
+                reply.answer_with(TaskClass::Query, async move { encode(encoding, &work.await) })
+            }
+        };
+        // This is the connection's task, which must outlive a handler that panics. The dropped `Reply` tells the caller.
+        if catch_unwind(AssertUnwindSafe(serve)).is_err() {
+            tracing::error!("a request of another node failed inside the server");
+        }
     }
 
     fn stream(&self, request: transport::Request, chunks: Chunks) {
@@ -69,6 +76,11 @@ impl Handler for Server {
         self.note_received(from, &body);
         if matches!(class, Class::Control | Class::Entries) {
             self.0.router().deliver(core, body);
+        } else if !body.is_empty()
+            && let Ok((_, rest)) = codec::split_address(&body)
+            && let Ok(Request::Core(CoreRequest::AnnounceCommits(call))) = codec::decode::<Request>(rest, None)
+        {
+            decisions::receive(self.0.router(), core, call);
         }
     }
 }
@@ -87,18 +99,41 @@ fn just_started() -> Error {
     Error::new(SqlState::CANNOT_CONNECT_NOW, "the node has just started")
 }
 
-/// What is rare is boxed: every request would have to have room for it.
-async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
-    let router = shard.router();
-    router.network().ok_or_else(just_started)?;
-    let (Address { tablet, is_forwarded }, rest) = codec::split_address(&asked.body)?;
-    if is_forwarded {
+fn encode(encoding: Encoding, answer: &Result<Response>) -> Result<Bytes> {
+    let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
+    codec::encode_as(encoding, answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
+    Ok(Bytes::from(bytes))
+}
+
+/// Starts the calls for this core's tablets in the order of their arrival, as those of other cores are. Most end without a task.
+fn start(shard: &Shard, asked: transport::Request) -> Result<Handling<Response>> {
+    shard.router().network().ok_or_else(just_started)?;
+    let (address, rest) = codec::split_address(&asked.body)?;
+    if address.is_forwarded {
         check_member(shard, &asked.from)?;
-        let request: Request = read(shard, rest)?;
+    }
+    let request: Request = read(shard, rest)?;
+    let seldom_waits = request.seldom_waits();
+    let is_for_tablets = seldom_waits
+        || !matches!(request, Request::Core(_) | Request::Multi(_) | Request::Control(ControlRequest::Announce(_)));
+    if !is_for_tablets || address.is_forwarded || asked.core != shard.id() || check_member(shard, &asked.from).is_err()
+    {
+        let shard = shard.clone();
+        return Ok(Handling::Pending(Box::pin(async move { answer(&shard, &asked, address, request).await })));
+    }
+    // Before the read barrier, whose messages carry the timestamp to the other replicas.
+    shard.sequencer().shared().saw(request.timestamp());
+    let handling = shard.router().start_here(address.tablet, request);
+    Ok(if seldom_waits { handling.advance() } else { handling })
+}
+
+/// Any other call. What is rare is boxed: every request would have to have room for it.
+async fn answer(shard: &Shard, asked: &transport::Request, address: Address, request: Request) -> Result<Response> {
+    let (router, Address { tablet, is_forwarded }) = (shard.router(), address);
+    if is_forwarded {
         shard.sequencer().shared().saw(request.timestamp());
         return Box::pin(router.send(tablet, Origin::OtherNode, request)).await;
     }
-    let request: Request = read(shard, rest)?;
     let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
     let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
     let is_behind =
@@ -112,7 +147,6 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
             answer.or_else(|error| newer.map(|newer| Response::Control(ControlReply::Announce(newer))).ok_or(error))
         }
         (Ok(()), _) => {
-            // Before the read barrier, whose messages carry the timestamp to the other replicas.
             shard.sequencer().shared().saw(request.timestamp());
             router.send_to_core(asked.core, tablet, request).await
         }

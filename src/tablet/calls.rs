@@ -12,7 +12,7 @@ use crate::{
     cluster::proto::{Median, MedianRequest, Proto},
     txn::{
         Decision, Expected, KeyState, LoadStep, LockRequest, MigrationToken, Outcome, Ownership, Page, ReadView, Span,
-        TableUses, Wanted,
+        TableUse, TableUses, Wanted,
     },
 };
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
@@ -33,6 +33,9 @@ macro_rules! tablet_calls {
         /// With `snapshot` = [`Timestamp::MAX`] the writes are blind: they are ordered after the existing versions, and fail only
         /// where an insert meets a live version, or where a large transaction in flight has written.
         3 CommitOne { snapshot: Timestamp, writes: Vec<Write>, tables: TableUses } -> CommitResult, once;
+        /// [`CommitOne`] for a new row whose foreign keys refer to the user keys `parents` of the same tablet. It gives the writes back
+        /// if a constraint may be violated. Needs the feature `row_programs`.
+        76 CommitChild { snapshot: Timestamp, writes: Vec<Write>, tables: TableUses, parents: Vec<Vec<u8>> } -> CommitResult, once;
         /// Locks keys and buffers writes of an open transaction. The first call registers the transaction with the tablet.
         4 BufferWrites {
             transaction: TransactionId,
@@ -76,8 +79,8 @@ macro_rules! tablet_calls {
             -> (Vec<(TabletId, Timestamp)>, bool), once;
         /// A [`Decide`] to commit, for those of `tablets` that the same core leads. Replies with those that have it durably.
         61 CommitMany { transaction: TransactionId, tablets: Vec<TabletId>, at: Timestamp } -> Vec<TabletId>, repeatable;
-        /// A [`Decide`] to commit for each of several transactions. Only the cores of a single node send it to each other.
-        88 ConfirmCommits { commits: Vec<(TransactionId, Timestamp)> } -> (), idempotent;
+        /// A [`Decide`] to commit for each of several transactions. Needs the feature `row_programs`.
+        88 ConfirmCommits { commits: Vec<(TransactionId, Timestamp)> } -> (), repeatable;
         /// [`BufferWrites`] and [`Prepare`] in one, as the only call of a transaction. It fails instead of waiting.
         62 PrepareWrites {
             transaction: TransactionId,
@@ -86,6 +89,15 @@ macro_rules! tablet_calls {
             tables: TableUses,
             participants: Vec<TabletId>,
         } -> Timestamp, once;
+        /// Inserts a row without a key for a transaction that is open here, and prepares it. The only participant commits instead.
+        /// Needs the feature `row_programs`.
+        105 PrepareWithRow {
+            transaction: TransactionId,
+            statement: u32,
+            write: Write,
+            table: TableUse,
+            participants: Vec<TabletId>,
+        } -> Timestamp, copied;
         /// Drops decisions that are durable on all participants.
         11 Forget { transactions: Vec<TransactionId> } -> (), idempotent;
         /// The state of a transaction here. One that has not prepared yet never will after this call.
@@ -239,6 +251,7 @@ impl TabletRequest {
             | Self::ScanVersions(ScanVersions { view, .. })
             | Self::ScanRange(ScanRange { view, .. }) => view.snapshot,
             Self::ReserveCommit(call) => call.least,
+            Self::ConfirmCommits(call) => Timestamp(call.commits.iter().map(|(id, _)| id.0).max().unwrap_or_default()),
             Self::BufferWrites(BufferWrites { transaction, .. })
             | Self::LockKeys(LockKeys { transaction, .. })
             | Self::PrepareWrites(PrepareWrites { transaction, .. })

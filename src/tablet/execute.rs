@@ -54,7 +54,9 @@ impl Tablet {
         let transactions = &self.transactions;
         let done = |reply| Started::Done(Ok(reply));
         Ok(match request {
-            TabletRequest::Get(_) | TabletRequest::GetVersion(_) => self.start_get(request)?,
+            TabletRequest::Get(_) | TabletRequest::GetVouched(_) | TabletRequest::GetVersion(_) => {
+                self.start_get(request)?
+            }
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
@@ -126,6 +128,14 @@ impl Tablet {
                     Look::Wait(_) | Look::Read => Started::Waiting(request),
                 }
             }
+            TabletRequest::GetVouched(ref call)
+                if self.may_read_at_once_with(Some(call.follower), &call.view, &call.key) =>
+            {
+                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec)? {
+                    Look::Value(value) => done(TabletReply::GetVouched(Lookup::Committed(value))),
+                    Look::Own(_) | Look::Wait(_) | Look::Read => Started::Waiting(request),
+                }
+            }
             // No other leader can change what the transaction itself has written, so that needs no barrier.
             TabletRequest::Get(ref call) if self.is_replicated() && call.view.transaction.is_some() => {
                 match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec) {
@@ -169,8 +179,14 @@ impl Tablet {
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
                 Box::pin(self.execute_in_sync(request)).await
             }
+            Started::Waiting(TabletRequest::CommitChild(call)) => {
+                Box::pin(self.commit_child(call)).await.map(TabletReply::CommitChild)
+            }
             Started::Waiting(TabletRequest::GetVouched(call)) => {
                 Box::pin(self.get_vouched(call)).await.map(TabletReply::GetVouched)
+            }
+            Started::Waiting(TabletRequest::PrepareWithRow(call)) => {
+                Box::pin(self.prepare_with_row(call)).await.map(TabletReply::PrepareWithRow)
             }
             Started::Waiting(TabletRequest::PrepareMany(call)) => {
                 return Box::pin(together::prepare(self, call)).await.map(TabletReply::PrepareMany);
@@ -253,9 +269,7 @@ impl Tablet {
             TabletRequest::LatestTimestamp(call) => {
                 Box::pin(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
             }
-            TabletRequest::ConfirmCommits(call) => {
-                transactions.confirm_commits(&call.commits).await.map(TabletReply::ConfirmCommits)
-            }
+            TabletRequest::ConfirmCommits(call) => self.confirm_commits(call).await.map(TabletReply::ConfirmCommits),
             TabletRequest::Prepare(call) => {
                 transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
             }
@@ -305,6 +319,32 @@ impl Tablet {
             self.read_barrier().await?;
         }
         reply
+    }
+
+    async fn confirm_commits(&self, call: calls::ConfirmCommits) -> Result<(), Failure> {
+        // A deposed leader would take a transaction that has prepared at its successor for a forgotten one.
+        if self.is_replicated() && !call.commits.iter().all(|(id, _)| self.transactions.is_confirmed(*id)) {
+            self.read_barrier().await?;
+        }
+        self.transactions.confirm_commits(&call.commits).await
+    }
+
+    /// It needs no read barrier: the transaction is open here, and its record proves the leadership.
+    async fn prepare_with_row(&self, call: calls::PrepareWithRow) -> Result<Timestamp, Failure> {
+        let calls::PrepareWithRow { transaction, statement, write, table, participants } = call;
+        self.transactions.add_deferred_row((transaction, statement), write, table).await?;
+        match participants.len() {
+            1 => self.transactions.commit(transaction).await,
+            _ => self.transactions.prepare(transaction, participants).await,
+        }
+    }
+
+    async fn commit_child(&self, call: calls::CommitChild) -> Result<CommitResult, Failure> {
+        let calls::CommitChild { snapshot, writes, tables, parents } = call;
+        Ok(match self.transactions.commit_child(snapshot, writes, &tables.uses, &parents).await? {
+            Whole::Committed(at) => CommitResult::Committed(at),
+            Whole::Locked(writes) => CommitResult::Locked(writes),
+        })
     }
 
     async fn commit_one(&self, call: calls::CommitOne) -> Result<CommitResult, Failure> {

@@ -23,6 +23,18 @@ pub enum Broken {
     PreparesAlone,
     /// A core decides a transaction that has participants elsewhere too.
     DecidesForOthers,
+    /// A coordinator announces commits only to the tablets of its own core. Its confirmations must make up for that.
+    LosesAnnouncements,
+    /// A coordinator has commits forgotten without confirming them.
+    ForgetsUnconfirmed,
+    /// It does both.
+    TrustsAnnouncements,
+    /// A coordinator keeps its copies of rows whose statements were rolled back.
+    KeepsUndoneRows,
+    /// A coordinator defers a row without holding its table.
+    DefersWithoutLock,
+    /// A deferred row stays at the coordinator while later statements run.
+    HidesDeferredRow,
     /// A leader keeps its own aborts in the list that it may forget. What calls expect must protect the transactions.
     ForgetsAborts,
     /// A leader ignores what calls expect, as if an older build had sent them.
@@ -55,6 +67,10 @@ pub enum Broken {
     IgnoresPipelineOrder,
     /// A batch of writes does not undo the statements after the first that has failed.
     KeepsBatchAfterConflict,
+    /// Under READ COMMITTED, a read in a batch uses a snapshot from before the locks of earlier statements.
+    ReadsBeforeLocks,
+    /// The plan cache keeps its plans when the catalog changes.
+    KeepsCachedPlans,
     /// A follower serves a read before it has applied the closed timestamp.
     IgnoresFollowerLag,
     /// A multi-leader replica counts an operation for all earlier ones of its origin.
@@ -65,6 +81,8 @@ pub enum Broken {
     AppliesTwice,
     /// A multi-leader replica merges a record that it has rebuilt from a delta without comparing its digest.
     TrustsDeltas,
+    /// A multi-leader replica computes a batch without the records of the commit that is being synced.
+    IgnoresSyncingRecords,
     /// A node removes a replica that was replaced while it was away, with the writes that only this replica has.
     DiscardsEvictedReplicas,
     /// A schema change does not record the storages that it retires, so late writes to them are not listed.

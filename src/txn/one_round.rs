@@ -10,22 +10,73 @@
 //!
 //! No read barrier is needed: this is the transaction's only call here, the record proves the leadership, and the coordinator shows a
 //! refusal to nobody.
+//!
+//! The last row of an open transaction can come with its prepare too (`kv/transaction/deferred_row.rs`).
 
 use super::{
-    Broken, Failure, TableUses, Transactions,
+    Broken, Failure, TableUse, TableUses, Transactions,
+    buffer::Own,
     failure::{conflict, gone},
 };
-use crate::base::{
-    ids::{TabletId, TransactionId},
-    time::Timestamp,
-    write::Write,
+use crate::{
+    base::{
+        ids::{TabletId, TransactionId},
+        time::Timestamp,
+        write::Write,
+    },
+    storage::lsm::Newest,
 };
 use std::time::Duration;
 
 /// How long the writes may take. It affects only how often the coordinator falls back to two rounds.
 const WRITE_MAX: Duration = Duration::from_millis(100);
+/// How long a deferred row waits for a table lock to admit its transaction, which takes the lock's owner one round of calls.
+const ADMISSION_MAX: Duration = Duration::from_secs(5);
 
 impl Transactions {
+    /// Opens a transaction only to make it a writer of a table. False, without an effect, if that would wait or fail.
+    pub(crate) fn hold_table(&self, (transaction, statement): (TransactionId, u32), table: TableUse) -> bool {
+        let hold = || -> Result<(), Failure> {
+            self.check_space()?;
+            let writer = self.begin(transaction, statement, Timestamp::MAX, None)?;
+            writer.open(&mut self.0.state.borrow_mut())?.use_tables(&[table], statement);
+            Ok(())
+        };
+        let is_open = self.0.state.borrow().open.contains_key(&transaction);
+        !is_open && matches!(self.check_tables(None, &[table]), Ok(None)) && hold().is_ok()
+    }
+
+    /// Ends that hold, which does not count as an abort. False if this leader does not have it.
+    pub(crate) fn release_table(&self, transaction: TransactionId) -> bool {
+        self.0.state.borrow_mut().take_open(transaction).is_some()
+    }
+
+    /// Buffers a row with a new id for a transaction that is open here, and may have prepared elsewhere.
+    pub(crate) async fn add_deferred_row(
+        &self,
+        (transaction, statement): (TransactionId, u32),
+        write: Write,
+        table: TableUse,
+    ) -> Result<(), Failure> {
+        self.check_writes(std::slice::from_ref(&write))?;
+        self.0.lsm.throttle().await;
+        self.check_accepts()?;
+        // A handover between the write and the prepare makes the call come again.
+        if self.0.state.borrow().open.get(&transaction).ok_or_else(gone)?.buffer.newest(&write.key) != Own::Nothing {
+            return Ok(());
+        }
+        let writer = self.begin(transaction, statement, Timestamp::MAX, None)?;
+        let writing = async {
+            self.admit(&writer, &[table]).await?;
+            self.write_admitted(&writer, vec![write], Newest::Unknown).await
+        };
+        let written = self.0.env.timeout(ADMISSION_MAX, writing).await;
+        written.unwrap_or_else(|| {
+            self.abort_unilaterally(transaction);
+            Err(conflict())
+        })
+    }
+
     /// Buffers all writes of a new transaction on this tablet, and prepares it. Errors are those of [`Transactions::prepare`].
     pub async fn prepare_writes(
         &self,

@@ -1,7 +1,7 @@
 //! Runs the programs of UPDATE, DELETE and INSERT … ON CONFLICT by primary key, in one call to the row's tablet.
 //!
-//! A statement that is a transaction of its own commits in that call and takes no lock. If another transaction is in its way, it
-//! opens a transaction and waits there, where it can be cancelled.
+//! A statement that is a transaction of its own commits in that call and takes no lock. If another transaction is in its way, or the
+//! tablet has no leader, it opens a transaction and waits there, where it can be cancelled.
 
 use super::one_row::commits_alone;
 use crate::{
@@ -12,11 +12,12 @@ use crate::{
         catch_up::{catch_up_late, has_skipped_clock, reads_latest},
         write::{batch_for, route_writes, send_writes},
     },
-    error::{Error, Result},
+    error::{Effect, Error, Result},
     kv::{outcome_unknown, vouched},
     rpc::{
         Reread,
         calls::{ChangeByProgram, CommitByProgram},
+        own_rows::OwnRow,
         row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, is_unknown_program},
     },
     sql::{
@@ -71,8 +72,8 @@ pub async fn run_by_key(
     applied
 }
 
-/// Whether the statement may commit in its call. No timeout interrupts that call, and in a cluster it may wait long for a leader.
-fn can_commit(execution: &Execution<'_>) -> bool {
+/// Whether the statement may commit in its call. No timeout interrupts that call, and in a cluster a lost leader may leave it unanswered.
+pub fn can_commit(execution: &Execution<'_>) -> bool {
     let connection = &*execution.connection;
     let has_timeout = connection.cancel.deadline().is_some() || connection.cancel.transaction_deadline().is_some();
     commits_alone(execution) && !(has_timeout && connection.core.shard.router().has_other_nodes())
@@ -87,12 +88,11 @@ impl Run<'_> {
         let (clock, catalog) = (router.tablets().clock().now(), execution.state.planned_with);
         let call = CommitByProgram { step: self.step.clone(), clock, catalog, lock_timeout: connection.lock_timeout() };
         // Not raced against a cancel: once it is sent its outcome must be known.
-        let Some((applied, at)) = router.call(self.tablet, call).await.map_err(outcome_unknown)? else {
-            return Ok(None);
-        };
-        // So the session's next change commits later, on any tablet.
-        router.tablets().clock().shared().saw(at);
-        Ok(Some(applied))
+        match router.call(self.tablet, call).await {
+            Ok(reply) => Ok(reply.inspect(|(_, at)| router.note_commit(*at)).map(|(applied, _)| applied)),
+            Err(error) if error.has_lost_leader() && error.effect() == Effect::NotDone => Ok(None),
+            Err(error) => Err(outcome_unknown(error)),
+        }
     }
 
     /// Changes the row in the session's transaction.
@@ -100,11 +100,19 @@ impl Run<'_> {
         if has_skipped_clock(execution, self.statement) {
             Box::pin(catch_up_late(execution, self.statement, &self.context.parameters)).await?;
         }
-        let call = ChangeByProgram { step: self.step.clone(), writer: self.begin(execution) };
-        let StepOutcome { applied, remote, moved } = {
+        let router = execution.connection.core.shard.router();
+        // The caller of a nested statement may write the row again under the same statement number.
+        let wants_row = execution.state.depth == 0 && router.local_core(self.tablet) != Some(router.core());
+        let call = ChangeByProgram { step: self.step.clone(), writer: self.begin(execution), wants_row };
+        let (id, statement) = (call.writer.transaction, call.writer.view.statement);
+        let StepOutcome { applied, remote, moved, row } = {
             let changing = std::pin::pin!(execution.connection.core.shard.router().call(self.tablet, call));
             execution.connection.cancel.race(changing).await?
         };
+        if let Some(value) = row {
+            let row = OwnRow { statement, key: self.step.key.clone(), value };
+            execution.connection.core.shard.router().registry().keep_row(id, row);
+        }
         let transaction = execution.transaction();
         if let Some(moved) = moved {
             transaction.move_snapshot_to(moved);

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// Statements of a transaction whose single rows without a primary key are put near its other rows.
 const NEARBY_STATEMENTS_MAX: u32 = 16;
 /// Row numbers that are tried for that.
-const NEARBY_TRIES_MAX: usize = 8;
+const NEARBY_TRIES_MAX: usize = 16;
 
 /// Counts the insertion of a row, whose own write is the first.
 pub fn count_row(execution: &Execution<'_>, catalog: &Catalog, table: &Table, writes: &[Write]) {

@@ -3,6 +3,7 @@
 
 use super::{
     insert::{count_row, row_id_nearby},
+    parents::{insert_child, parents_of},
     run_change, with_schema,
 };
 use crate::{
@@ -14,14 +15,14 @@ use crate::{
         write::{batch_for, deliver_writes, layout},
     },
     error::{Error, Result},
-    kv::outcome_unknown,
+    kv::{DeferredRow, outcome_unknown},
     rpc::calls::{BufferWrites, CommitOne, CommitResult},
     sql::{
         expr::{Context, Expr, constant},
         plan::{Body, Node, Statement},
         program::InsertProgram,
     },
-    txn::{Expected, TableUse},
+    txn::{Expected, TableUse, TableUses},
 };
 use std::sync::Arc;
 
@@ -53,18 +54,25 @@ pub async fn insert_row(
         Some(row) => row,
         None => Box::pin(execution.evaluate(evaluate)).await?,
     };
-    let Some(returned) = program.results(&row, context) else {
+    let parents = parents_of(program, &row, &context.session.catalog);
+    let (Some(returned), Some(parents)) = (program.results(&row, context), parents) else {
         return Box::pin(insert_by_plan(execution, (statement, table), row, context)).await;
     };
     let (tablet, writes) = writes_of(execution, &context.session.catalog, table, &row)
         .map_err(|error| with_schema(execution, table, error))?;
     count_row(execution, &context.session.catalog, table, &writes);
+    if !parents.is_empty() {
+        Box::pin(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
+        return Ok(changed_one(statement, returned));
+    }
     let may_commit =
         execution.state.last_in_batch && execution.connection.transaction.as_ref().is_none_or(|it| !it.explicit);
     let unsent = match tablet {
         _ if !program.is_plain && execution.state.has_effects() => Ok(Some(writes)),
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
-        Some(tablet) if !may_commit => buffer(execution, table, tablet, writes).await.map(|()| None),
+        Some(tablet) if !may_commit => {
+            buffer(execution, (&context.session.catalog, table), tablet, writes).await.map(|()| None)
+        }
         _ => Ok(Some(writes)),
     };
     if let Some(writes) = unsent.map_err(|error| execution.connection.named(error))? {
@@ -105,20 +113,33 @@ async fn commit(
     let call = CommitOne { snapshot: snapshot.timestamp(), writes, tables: vec![TableUse::of(table)].into() };
     // Not raced against a cancel: once it is sent its outcome must be known.
     Ok(match router.call(tablet, call).await.map_err(outcome_unknown)? {
-        CommitResult::Committed(_) => None,
+        CommitResult::Committed(at) => {
+            router.note_commit(at);
+            None
+        }
         CommitResult::Locked(writes) => Some(writes),
     })
 }
 
 /// Adds writes to the session's transaction.
-async fn buffer(execution: &mut Execution<'_>, table: &Table, tablet: TabletId, writes: Vec<Write>) -> Result<()> {
+async fn buffer(
+    execution: &mut Execution<'_>,
+    (catalog, table): (&Catalog, &Table),
+    tablet: TabletId,
+    mut writes: Vec<Write>,
+) -> Result<()> {
     let lock_timeout = execution.connection.lock_timeout();
+    // Only between the client's statements does the session send a deferred row.
+    let may_defer = table.primary_key.is_none() && execution.state.depth == 0;
     let open = execution.transaction();
     open.begin_statement();
     open.add_contacted([tablet]);
     let uses = Vec::from_iter(open.table_use(table));
-    let tables = if open.has_read_nothing() { uses.into() } else { open.reading_tables(uses) };
+    let tables: TableUses = if open.has_read_nothing() { uses.into() } else { open.reading_tables(uses) };
     let (transaction, snapshot, statement) = (open.id(), open.view().snapshot, open.statement());
+    if may_defer && !tables.follows_locks && DeferredRow::keep(open, (catalog, table), tablet, &mut writes) {
+        return Ok(());
+    }
     let call =
         BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected: Expected::Nothing };
     {

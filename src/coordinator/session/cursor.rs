@@ -131,6 +131,9 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
 }
 
 async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec<Value>) -> Result<Run> {
+    if super::own_writes::has_deferred(session) {
+        super::own_writes::send_deferred(session).await?;
+    }
     // With a transaction, a read of one row takes its snapshot too.
     session.connection.open_transaction();
     let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);

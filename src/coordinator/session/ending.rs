@@ -1,6 +1,6 @@
 //! What a session does between the last statement of a transaction and its commit.
 
-use super::{Session, cursor::read_ahead};
+use super::{Session, cursor::read_ahead, own_writes};
 use crate::{
     coordinator::{ddl::temporary, dml::run_deferred},
     error::Result,
@@ -37,6 +37,9 @@ async fn finish_and_commit(session: &mut Session) -> Result<()> {
 }
 
 async fn finish(session: &mut Session, held: &[String]) -> Result<()> {
+    if own_writes::has_deferred(session) {
+        own_writes::send_deferred(session).await?;
+    }
     for name in held {
         read_ahead(session, name).await?;
     }

@@ -11,6 +11,7 @@ pub(crate) mod ending;
 pub mod lookahead;
 mod own_writes;
 mod planning;
+pub(crate) mod point_reads;
 mod portals;
 pub mod prepared;
 mod progress;
@@ -29,6 +30,7 @@ use super::vacuum;
 use crate::{
     base::{
         batch::Column,
+        hash::HashMap,
         limits,
         sqlstate::SqlState,
         text::Style,
@@ -41,6 +43,7 @@ use crate::{
         state::{
             cancel::Timer,
             connection::{Connection, Notice},
+            plan_cache::PlanHit,
         },
     },
     error::{Error, Result},
@@ -60,7 +63,7 @@ use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
 use run::Run;
-use std::{collections::BTreeMap, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 /// One client's session.
 pub struct Session {
@@ -71,7 +74,7 @@ pub struct Session {
     reported: Vec<(String, String)>,
     /// The version of the settings at that time.
     reported_version: u64,
-    prepared: BTreeMap<String, Box<statements::Definition>>,
+    prepared: HashMap<String, Box<statements::Definition>>,
     /// One of them was too large for the session memory.
     has_oversized: bool,
     portals: Portals,
@@ -79,6 +82,11 @@ pub struct Session {
     /// with nothing in between; it is begun ahead only when something else comes first.
     deferred_portal: Option<String>,
     writes: write_ahead::WriteAhead,
+    reads: point_reads::ReadRun,
+    /// The next statement has begun in `reads`, so its timer runs already.
+    keeps_timer: bool,
+    /// What the plan cache had for the simple query that is about to start.
+    script_plan: Option<PlanHit>,
     /// The timer was started for parsing, and goes on for the statement that follows.
     timed_since_parse: bool,
     /// The statement that `fetch` continues.
@@ -101,11 +109,14 @@ impl Session {
             state: StatementState::of_session(Rc::new(Routines::default())),
             reported: connection.settings.reported(),
             reported_version: connection.settings.values_version(),
-            prepared: BTreeMap::new(),
+            prepared: HashMap::default(),
             has_oversized: false,
             portals: Portals::default(),
             deferred_portal: None,
             writes: Default::default(),
+            reads: Default::default(),
+            keeps_timer: false,
+            script_plan: None,
             timed_since_parse: false,
             run: Run::None,
             running_portal: None,
@@ -319,7 +330,7 @@ impl Session {
     /// Which of the statements behind this portal [`Session::expect_reads`] takes, if any. `sync_follows` is as for
     /// [`Session::expect_sync`].
     pub fn lookahead(&mut self, portal: &str, sync_follows: bool) -> Option<Lookahead> {
-        write_ahead::behind(self, portal).or_else(|| lookahead::behind(self, portal, sync_follows))
+        write_ahead::behind(self, portal, sync_follows)
     }
 
     /// The prepared statement of this name, if it is within reach.
@@ -328,7 +339,7 @@ impl Session {
     }
 
     /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
-    /// Their rows are then read together with that one's. With [`Reach::Writes`] they are writes, which the caller must start next.
+    /// Their rows are then read together with that one's. If the reach includes writes, the caller must start all of them next.
     pub fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
         lookahead::expect(self, reach, reads);
     }
@@ -465,6 +476,9 @@ impl Session {
             self.state.context = found.context.clone();
             self.running_portal = Some(portal_name(portal));
             activity::note_resume(self, &prepared);
+            if own_writes::has_deferred(self) {
+                Box::pin(own_writes::send_deferred(self)).await?;
+            }
             return Ok(Started::Rows(prepared.shared_fields()));
         }
         let Some(values) = found.values.take() else {
@@ -497,7 +511,7 @@ impl Session {
 
     /// Forgets all prepared statements.
     fn forget_statements(&mut self) {
-        self.prepared.clear();
+        self.prepared = HashMap::default();
     }
 
     /// Forgets a portal; it is no error if there is none.

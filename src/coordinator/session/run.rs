@@ -6,6 +6,7 @@
 use super::{
     Session, after_lock,
     cursor::Fetching,
+    own_writes,
     prepared::Prepared,
     protocol::Started,
     read,
@@ -62,10 +63,15 @@ pub enum Run {
 // An `async fn` builds its future in place. The caller would copy one that a plain function returns, and this one is large.
 pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
     forget_last_statement(session);
+    if own_writes::has_deferred(session) && !prepared.parsed().ends_transaction() {
+        Box::pin(own_writes::send_deferred(session)).await?;
+    }
     after_lock::before_statement(session, &prepared).await?;
     session.connection.start_statement();
-    if session.writes.has_results() {
-        return Box::pin(answer_from_batch(session, &prepared)).await;
+    if session.writes.is_active()
+        && let Some(started) = write_ahead::answer(session, &prepared, &values).await?
+    {
+        return Ok(started);
     }
     if !prepared.user_types.is_empty() {
         Box::pin(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
@@ -122,10 +128,7 @@ pub(super) async fn attempt_change(
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;
-        let (rows, batches) = match session.writes.expected.is_empty() {
-            true => run_statement(&mut session.execution(), statement, &context).await?,
-            false => Box::pin(write_ahead::run(session, statement, &context)).await?,
-        };
+        let (rows, batches) = run_statement(&mut session.execution(), statement, &context).await?;
         let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
     };
@@ -137,18 +140,6 @@ pub(super) async fn attempt_change(
     let Some(batches) = batches else { return Ok(Started::Command(tag)) };
     session.run = Run::Rows { batches, tag };
     Ok(Started::Rows(prepared.fields_of(statement)))
-}
-
-/// A change that has run with an earlier one of its pipeline.
-async fn answer_from_batch(session: &mut Session, prepared: &Prepared) -> Result<Started> {
-    let (statement, (rows, batches)) = write_ahead::take(session, prepared)?;
-    let tag = Tag::counted(statement.body.command(), rows);
-    session.finish_command().await?;
-    if statement.fields.is_empty() {
-        return Ok(Started::Command(tag));
-    }
-    session.run = Run::Rows { batches, tag };
-    Ok(Started::Rows(prepared.fields_of(&statement)))
 }
 
 /// CALL, DO, or a query that locks rows or whose functions may write. Gives its tag and its rows.

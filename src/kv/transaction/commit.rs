@@ -7,9 +7,9 @@
 //! answer, the caller gets 40003, and the participants are asked until the outcome is known ([`Kv::resolve`]).
 //!
 //! `by_core.rs` saves calls when a core leads several participants, and `one_round.rs` sends writes together with their prepare.
-//! `catalog_change.rs` commits the transactions that changed the catalog, and `local_commits.rs` has a single node's second phase.
+//! `catalog_change.rs` commits the transactions that changed the catalog, and `second_phase.rs` delivers the decisions.
 
-use super::{Transaction, all, by_core::Groups, local_commits, table_lock::unlock};
+use super::{Transaction, all, by_core::Groups, second_phase, table_lock::unlock};
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
@@ -70,7 +70,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
     if !transaction.table_locks.is_empty() {
         Box::pin(unlock(kv, id, &transaction.lock_tablets, None)).await;
     }
-    committed
+    committed.inspect(|at| kv.router().note_commit(*at))
 }
 
 /// Rolls a transaction back if it has lost a table lock, or if its reads are not valid any more.
@@ -97,7 +97,7 @@ pub(super) fn finish_in_background(
     prepared: &Result<Timestamp>,
 ) {
     match prepared {
-        Ok(at) if local_commits::announce(kv, id, &participants, *at) => {}
+        Ok(at) if second_phase::announce(kv, id, &participants, *at) => {}
         Ok(at) => decide_in_background(kv, id, participants, Decision::Commit(*at)),
         Err(error) if error.effect() == Effect::NotDone => decide_in_background(kv, id, participants, Decision::Abort),
         Err(_) => resolve_in_background(kv, id, participants),

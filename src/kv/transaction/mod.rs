@@ -14,10 +14,10 @@ mod catalog_change;
 mod catalog_copy;
 mod catalog_locks;
 mod commit;
+mod deferred_row;
 mod fence_calls;
 mod inner_reads;
 mod load;
-mod local_commits;
 mod lock;
 mod moves;
 mod one_round;
@@ -27,6 +27,7 @@ mod read_set;
 mod refresh;
 mod retire;
 mod scan;
+mod second_phase;
 mod serializable;
 mod table_lock;
 #[cfg(test)]
@@ -38,12 +39,13 @@ pub use catalog_copy::{CatalogChange, concurrent_change};
 pub use catalog_locks::{CatalogAccess, CatalogLocks};
 pub(super) use commit::Forgettable;
 pub(crate) use commit::outcome_unknown;
+pub(crate) use deferred_row::DeferredRow;
 pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
-pub(super) use local_commits::Unconfirmed;
 pub use ordered::is_conflict;
 pub use read_set::{Mark, ReadSet};
 pub use scan::Scan;
+pub(super) use second_phase::Unconfirmed;
 pub use serializable::Recorder;
 pub use table_lock::Fencing;
 pub use write::WriteBatch;
@@ -67,6 +69,7 @@ use crate::{
     txn::{Decision, Snapshot, TableUse, TableUses, stale_snapshot},
 };
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     mem::take,
     ops::RangeInclusive,
@@ -127,6 +130,7 @@ pub struct Transaction {
     needs_full_commit: bool,
     /// See [`Transaction::rely_on_names`].
     relies_on_names: bool,
+    deferred: RefCell<Option<Box<DeferredRow>>>,
 }
 
 struct Savepoint {
@@ -176,6 +180,7 @@ impl Transaction {
             catalog_statement: 0,
             needs_full_commit: false,
             relies_on_names: false,
+            deferred: RefCell::new(None),
         }
     }
 
@@ -222,6 +227,12 @@ impl Transaction {
         &self.participants
     }
 
+    /// Whether the row of its last statement is still at the coordinator (`deferred_row.rs`).
+    #[inline]
+    pub(crate) fn has_deferred_row(&self) -> bool {
+        self.deferred.borrow().is_some()
+    }
+
     /// Commits: with one log record if one tablet holds all writes, otherwise in two phases. After an error nothing of the
     /// transaction is left, unless the error is 40003: then the outcome is unknown. The future must be run to its end.
     pub async fn commit(mut self) -> Result<()> {
@@ -234,6 +245,7 @@ impl Transaction {
         match self.catalog_change {
             // Boxed: every commit would have to have room for it.
             Some(_) => Box::pin(catalog_change::commit(&mut self)).await,
+            None if self.has_deferred_row() => Box::pin(deferred_row::commit(&mut self)).await.map(drop),
             None => commit::commit_writes(&self).await.map(drop),
         }
     }
@@ -269,6 +281,7 @@ impl Transaction {
 
     async fn abort(&mut self) {
         let tablets = self.known_at();
+        *self.deferred.get_mut() = None;
         self.participants.clear();
         self.contacted.clear();
         commit::decide(&self.kv, self.id, &tablets, Decision::Abort, true).await;
@@ -338,6 +351,7 @@ impl Transaction {
 
     /// Discards the writes of some statements, and their locks unless these are to be kept.
     async fn undo_statements(&self, statements: RangeInclusive<u32>, keep_locks: bool) -> Result<()> {
+        self.deferred.borrow_mut().take_if(|row| statements.contains(&row.statement));
         let call = || calls::Rollback { transaction: self.id, statements: statements.clone(), keep_locks };
         all(self.known_at().into_iter().map(|tablet| self.kv.router().call(tablet, call())).collect()).await.map(drop)
     }

@@ -7,7 +7,10 @@ use super::{
 };
 use crate::{
     error::Result,
-    rpc::row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome},
+    rpc::{
+        batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
+        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
+    },
     sql::program::change::{Action, Applied, Code, CompiledChange, Results},
 };
 use std::sync::Arc;
@@ -16,9 +19,11 @@ const ID: u8 = 1;
 const WHOLE: u8 = 2;
 
 record!(RowStep { change, key, arguments });
-record!(BatchStep { statement, tables, change, writes });
+record!(BatchPart { tablet, writer, steps });
+record!(BatchStep { statement, tables, action });
+record!(PartOutcome { results, is_settled });
 record!(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest });
-record!(StepOutcome { applied, remote, moved });
+record!(StepOutcome { applied, remote, moved, row });
 record!(Code { inserts, filter, action, results, looks_first });
 record!(Results { checks, returning });
 
@@ -26,6 +31,19 @@ choice!(Action, "action of a row program":
     1 Update { positions, values },
     2 Delete,
     3 Keep,
+    4 Lock,
+);
+
+choice!(BatchAction, "statement of a batch":
+    1 Change(step),
+    2 Insert(writes),
+    3 Read(key),
+    4 ReadLatest(key),
+);
+
+choice!(BatchResult, "result in a batch":
+    1 Changed(returned),
+    2 Row(row),
 );
 
 choice!(Applied, "result of a row program":

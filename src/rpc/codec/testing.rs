@@ -295,6 +295,14 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::PrepareMany { transaction, tablets: vec![TabletId(1)], participants: vec![TabletId(2)] }),
         Request::of(calls::CommitMany { transaction, tablets: vec![TabletId(1), TabletId(300)], at: snapshot }),
         Request::of(calls::ConfirmCommits { commits: vec![(transaction, snapshot)] }),
+        Request::of(calls::AnnounceCommits { tablets: vec![TabletId(2)], commits: vec![(transaction, snapshot)] }),
+        Request::of(calls::PrepareWithRow {
+            transaction,
+            statement: 4,
+            write: Write { key: vec![1], kind: WriteKind::Insert(vec![2]) },
+            table: TableUse::new(TableId(7), 8),
+            participants: vec![TabletId(2)],
+        }),
         Request::of(calls::PrepareWrites {
             transaction,
             snapshot,
@@ -426,7 +434,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
                 wants_all: false,
             }),
         }),
-        Request::of(calls::ChangeByProgram { step: step.clone(), writer: Box::new(writer) }),
+        Request::of(calls::ChangeByProgram { step: step.clone(), writer: Box::new(writer), wants_row: true }),
         Request::of(calls::CommitByProgram { step, clock: snapshot, catalog: 5, lock_timeout }),
         Request::of(calls::FetchCatalogDelta { base: 3 }),
         Request::of(calls::InstallLeaderDelta { delta: delta() }),

@@ -11,6 +11,8 @@
 //! Start with [`run`]; a failed run is read from its trace.
 
 #[cfg(test)]
+mod autocommit_tests;
+#[cfg(test)]
 mod backup_tests;
 mod boot;
 mod client;
@@ -63,8 +65,14 @@ mod outcome_tests;
 #[cfg(test)]
 mod page_tests;
 #[cfg(test)]
+mod participant_tests;
+#[cfg(test)]
 mod pending_tests;
+#[cfg(test)]
+mod pipeline_tests;
 mod plan;
+#[cfg(test)]
+mod plan_cache_tests;
 #[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]

@@ -27,12 +27,13 @@ use crate::{
     error::{Effect, NotOwner, Result},
     rpc::{
         FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop, Summary,
+        batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
         calls::{CommitResult, Epoch, LockReport, Lookup, Notification},
         codec::{
             Form, Reader, Writer,
             reader::{broken, unknown},
         },
-        row_change::{BatchStep, ChangeRef, RowStep, RowWriter, StepOutcome},
+        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
     },
     sql::{
         execute::Measurements,
@@ -97,9 +98,13 @@ oneof!(Decision { 1 Commit(at), 2 Abort });
 oneof!(Outcome { 1 Prepared(at), 2 Committed(at), 3 Unknown });
 enumeration!(LoadStep { 1 More, 2 Ready, 3 Keep });
 message!(RowStep { 1 change, 2 key, 3 arguments });
-message!(BatchStep { 1 statement, 2 tables, 3 change, 4 writes });
+message!(BatchPart { 1 tablet, 2 writer, 3 steps });
+message!(BatchStep { 1 statement, 2 tables, 3 action });
+oneof!(BatchAction { 1 Change(step), 2 Insert(writes), 3 Read(key), 4 ReadLatest(key) });
+message!(PartOutcome { 1 results, 2 is_settled });
+oneof!(BatchResult { 1 Changed(returned), 2 Row(row) });
 message!(RowWriter { 1 transaction, 2 view, 3 tables, 4 lock_timeout, 5 may_move, 6 follower, 7 is_latest });
-message!(StepOutcome { 1 applied, 2 remote, 3 moved });
+message!(StepOutcome { 1 applied, 2 remote, 3 moved, 4 row });
 oneof!(Applied { 1 Changed(returned), 2 Unchanged, 3 GaveUp });
 
 // Locks.
