@@ -40,6 +40,7 @@ pub(crate) mod terminal;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod threads;
+mod timeout;
 pub(crate) mod wait;
 pub(crate) mod wakers;
 
@@ -53,7 +54,7 @@ pub use task::Task;
 pub use tasks::Tasks;
 
 use crate::base::fiber;
-use std::{future::Future, io, net::SocketAddr, path::Path, pin::pin, task::Poll, time::Duration};
+use std::{future::Future, io, net::SocketAddr, path::Path, time::Duration};
 
 /// What a task is for. Each class has its own queue on a core; when the core is busy its time is divided by shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -200,16 +201,9 @@ impl Env {
     }
 
     /// Runs `future` for at most `duration`; `None` when the time is up (the future is dropped then).
-    pub async fn timeout<T>(&self, duration: Duration, future: impl Future<Output = T>) -> Option<T> {
-        let mut future = pin!(future);
-        let mut sleep = pin!(self.sleep(duration));
-        std::future::poll_fn(|context| {
-            if let Poll::Ready(value) = future.as_mut().poll(context) {
-                return Poll::Ready(Some(value));
-            }
-            sleep.as_mut().poll(context).map(|()| None)
-        })
-        .await
+    #[inline]
+    pub fn timeout<T>(&self, duration: Duration, future: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+        timeout::Timeout::new(future, self.sleep(duration))
     }
 
     /// Starts a task on this core. A panic inside is caught and logged, and the task then yields `None`.

@@ -14,7 +14,11 @@ use super::{
 };
 use crate::env::{OpenOptions, memory::Memory, signal::oneshot};
 use futures_lite::{FutureExt, future::poll_once};
-use glommio::{GlommioError, io::DmaFile, timer::Timer};
+use glommio::{
+    GlommioError,
+    io::{DmaBuffer, DmaFile},
+    timer::Timer,
+};
 use std::{
     cell::{Cell, OnceCell, RefCell},
     fs::{self, File},
@@ -146,7 +150,7 @@ impl Dma {
             self.probed.borrow_mut().push(device);
         }
         let mut open = glommio::io::OpenOptions::new();
-        open.read(options.read).write(options.write).custom_flags(if options.sync_writes { libc::O_DSYNC } else { 0 });
+        open.read(options.read).write(options.write);
         open.dma_open(&path).await.map_err(os_error)
     }
 }
@@ -157,11 +161,13 @@ pub(super) struct LazyDmaFile {
     options: OpenOptions,
     /// `None` inside if glommio cannot open the file.
     file: OnceCell<Option<DmaFile>>,
+    /// The buffer of the last write, for the next one: the kernel may have to map and clear the pages of a new one.
+    spare: Cell<Option<DmaBuffer>>,
 }
 
 impl LazyDmaFile {
     pub(super) fn new(dma: &Rc<Dma>, options: OpenOptions) -> Rc<LazyDmaFile> {
-        Rc::new(LazyDmaFile { dma: dma.clone(), options, file: OnceCell::new() })
+        Rc::new(LazyDmaFile { dma: dma.clone(), options, file: OnceCell::new(), spare: Cell::new(None) })
     }
 
     /// Does `request` on `file`, unless glommio cannot take it. `memory` is then left to the caller.
@@ -186,7 +192,7 @@ impl LazyDmaFile {
         }
         let (own, mut memory) = (self.clone(), memory.take());
         let operation = async move {
-            let result = call(own.file.get()?.as_ref()?, request, memory.as_mut()).await;
+            let result = call(own.file.get()?.as_ref()?, &own.spare, request, memory.as_mut()).await;
             Some((result, memory))
         };
         Some(
@@ -204,7 +210,12 @@ impl Drop for LazyDmaFile {
     }
 }
 
-async fn call(file: &DmaFile, request: Request, memory: Option<&mut Memory>) -> io::Result<usize> {
+async fn call(
+    file: &DmaFile,
+    spare: &Cell<Option<DmaBuffer>>,
+    request: Request,
+    memory: Option<&mut Memory>,
+) -> io::Result<usize> {
     match (request, memory) {
         (Request::Read { offset, done }, Some(memory)) => {
             let len = (memory.capacity() - done).min(PART_BYTES_MAX);
@@ -215,11 +226,19 @@ async fn call(file: &DmaFile, request: Request, memory: Option<&mut Memory>) -> 
         (Request::Write { offset, done }, Some(memory)) => {
             let rest = &memory.as_bytes()[done..];
             let part = &rest[..rest.len().min(PART_BYTES_MAX)];
-            let mut buffer = file.alloc_dma_buffer(part.len());
+            let fitting = spare.take().filter(|buffer| buffer.len() == part.len());
+            let mut buffer = fitting.unwrap_or_else(|| file.alloc_dma_buffer(part.len()));
             buffer.as_bytes_mut().copy_from_slice(part);
-            file.write_at(buffer, offset).await.map_err(os_error)
+            let buffer = Rc::new(buffer);
+            let written = file.write_rc_at(buffer.clone(), offset).await;
+            spare.set(Rc::into_inner(buffer));
+            written.map_err(os_error)
         }
-        _ => file.fdatasync().await.map(|()| 0).map_err(os_error),
+        _ => {
+            // The file is complete, and may stay open for long.
+            spare.set(None);
+            file.fdatasync().await.map(|()| 0).map_err(os_error)
+        }
     }
 }
 

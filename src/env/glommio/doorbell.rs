@@ -69,9 +69,14 @@ impl Doorbell {
         }
     }
 
+    #[inline]
+    pub(super) fn is_rung(&self) -> bool {
+        self.rung.load(Ordering::Acquire)
+    }
+
     /// On the core: uses the wakers left here; whether there were any. `spare` is empty before and after.
     pub(super) fn answer(&self, spare: &mut Vec<Waker>) -> bool {
-        if !self.rung.load(Ordering::Acquire) {
+        if !self.is_rung() {
             return false;
         }
         let mut state = self.lock();

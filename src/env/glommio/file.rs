@@ -4,6 +4,7 @@ use super::{
     super::{Buffer, OpenOptions, TaskClass, memory::Memory},
     Handle,
     dma::LazyDmaFile,
+    helper::Helper,
     network::Network,
     pool::Pool,
     ring::{Completion, Request, Ring},
@@ -26,7 +27,10 @@ const DMA_READ_BYTES_MIN: usize = 128 << 10;
 pub(super) enum FileIo {
     Ring(Box<Ring>),
     /// It needs nothing of the pump: operations start at once, and their ends come by the doorbell.
-    Pool(Pool),
+    Threads {
+        pool: Pool,
+        log_writer: Helper,
+    },
 }
 
 impl FileIo {
@@ -34,7 +38,7 @@ impl FileIo {
         match self {
             FileIo::Ring(ring) => ring.perform(file, request, memory).await,
             // Boxed, or every future that may read a file would grow by its size.
-            FileIo::Pool(pool) => Box::pin(pool.perform(file, request, memory)).await,
+            FileIo::Threads { pool, .. } => Box::pin(pool.perform(file, request, memory)).await,
         }
     }
 
@@ -62,7 +66,7 @@ pub struct File {
     /// Writes are on the device when they return.
     sync_writes: bool,
     network: Rc<Network>,
-    /// `None` on a core without glommio.
+    /// `None` on a core without glommio, and for the log.
     dma: Option<Rc<LazyDmaFile>>,
 }
 
@@ -122,9 +126,9 @@ impl File {
         let class = self.network.runnable.class();
         let is_short_read = matches!(request, Request::Read { .. })
             && memory.as_ref().is_some_and(|memory| memory.capacity() < DMA_READ_BYTES_MIN);
-        let is_on_trial = trial(if self.sync_writes { "log-dma" } else { "read-dma" });
         if let Some(dma) = &self.dma
-            && (matches!(class, TaskClass::Flush | TaskClass::Compaction) && !is_short_read || is_on_trial)
+            && matches!(class, TaskClass::Flush | TaskClass::Compaction)
+            && !is_short_read
             && let Some(completion) = Box::pin(dma.perform(&self.file, request, &mut memory)).await
         {
             return completion;
@@ -137,12 +141,8 @@ impl File {
         loop {
             let (result, given_back) = match request {
                 Request::Write { offset, done } if self.sync_writes => {
-                    let hand_over = async |memory: Memory| match trial("log-dma") {
-                        true => self.perform_once(request, Some(memory)).await,
-                        false => self.network.hand_over(&self.file, offset, memory, done).await,
-                    };
                     // Boxed, or every future that may read a file would grow by its size.
-                    Box::pin(self.network.write_through(&self.file, offset, memory, done, hand_over)).await
+                    Box::pin(self.network.write_through(&self.file, offset, memory, done)).await
                 }
                 _ => self.perform_once(request, Some(memory)).await,
             };
@@ -169,13 +169,6 @@ impl File {
         let Ok(file) = Arc::try_unwrap(self.file) else { return Ok(()) };
         self.network.helper.run(move || close(file)).await
     }
-}
-
-/// Whether `IO_TRIAL` names a variant, for paired measurements with one binary.
-pub(super) fn trial(variant: &str) -> bool {
-    static CHOSEN: std::sync::LazyLock<String> =
-        std::sync::LazyLock::new(|| std::env::var("IO_TRIAL").unwrap_or_default());
-    !CHOSEN.is_empty() && CHOSEN.contains(variant)
 }
 
 /// The kernel did nothing and asks to be asked again; not to be confused with a failed write.
@@ -211,7 +204,7 @@ impl Handle {
             Ok(file)
         });
         let file = file.await?;
-        let dma = network.dma.as_ref().map(|dma| LazyDmaFile::new(dma, options));
+        let dma = network.dma.as_ref().filter(|_| !options.sync_writes).map(|dma| LazyDmaFile::new(dma, options));
         Ok(File { file, sync_writes: options.sync_writes, network, dma })
     }
 }

@@ -25,6 +25,7 @@ mod kick;
 mod local;
 mod network;
 mod outbox;
+mod polling;
 mod pool;
 mod pump;
 mod quic;
@@ -68,8 +69,8 @@ struct Core {
 
 impl Handle {
     /// Must be called inside the chosen executor, once. Fails when there are no descriptors or threads left.
-    fn new(choice: Choice, glommio_rings: &[RawFd]) -> io::Result<Handle> {
-        Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice, glommio_rings)? })))
+    fn new(choice: Choice, glommio_rings: &[RawFd], is_pinned: bool) -> io::Result<Handle> {
+        Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice, glommio_rings, is_pinned)? })))
     }
 
     pub(super) fn backend(&self) -> IoBackend {
@@ -139,7 +140,9 @@ impl Handle {
             }
         };
         take_turns();
-        drop(self.0.network.writer.run(take_turns));
+        if let file::FileIo::Threads { log_writer, .. } = &self.0.network.files {
+            drop(log_writer.run(take_turns));
+        }
     }
 
     pub(super) fn fill_random(&self, bytes: &mut [u8]) {

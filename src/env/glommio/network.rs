@@ -20,6 +20,7 @@ use super::{
     file::FileIo,
     helper::Helper,
     outbox::{Outbox, Outgoing},
+    polling::Polling,
     pool::Pool,
     ring::Ring,
     runnable::Runnable,
@@ -110,9 +111,10 @@ pub(super) struct Network {
     pub(super) turns: Cell<u64>,
     /// Nobody sends any more what is kept.
     pub(super) ended: Cell<bool>,
-    /// For synchronous writes without a ring ([`super::through`]), and for other slow system calls.
-    pub(super) writer: Helper,
+    /// For slow system calls.
     pub(super) helper: Helper,
+    /// `None` on a core that always sleeps at once.
+    pub(super) polling: Option<RefCell<Polling>>,
     pub(super) clock: Clock,
     pub(super) timers: Rc<Timers>,
     pub(super) alone: RefCell<Alone>,
@@ -145,11 +147,11 @@ impl Drop for Registration {
 }
 
 impl Network {
-    pub(super) fn new(choice: Choice, glommio_rings: &[RawFd]) -> io::Result<Rc<Network>> {
+    pub(super) fn new(choice: Choice, glommio_rings: &[RawFd], is_pinned: bool) -> io::Result<Rc<Network>> {
         let poll = Poll::new()?;
         let registry = Rc::new(poll.registry().try_clone()?);
         let (files, outbox) = if choice.backend == IoBackend::Portable {
-            (FileIo::Pool(Pool::start()?), Outbox::default())
+            (FileIo::Threads { pool: Pool::start()?, log_writer: Helper::start("log-writer")? }, Outbox::default())
         } else {
             let _creating = dma::lock_ring_creation();
             let ring = Ring::new()?;
@@ -177,7 +179,8 @@ impl Network {
             idle_deadline: Cell::new(None),
             turns: Cell::new(0),
             ended: Cell::new(false),
-            writer: Helper::start("log-writer")?,
+            // A shard is unpinned under a CPU quota, which polling would use up. The portable back end's threads need the idle time.
+            polling: (is_pinned && choice.backend != IoBackend::Portable).then(RefCell::default),
             helper: Helper::start("helper")?,
             clock: Clock::new(),
             timers: Rc::default(),
@@ -252,7 +255,29 @@ impl Network {
     }
 
     /// Has the thread wait until something is ready or a timer is due. [`Network::wake_ready`] tells those who wait.
-    pub(super) fn sleep(&self) {
+    pub(super) fn wait(&self) {
+        let Some(polling) = &self.polling else { return self.sleep() };
+        let began = Instant::now();
+        if self.doorbell.is_rung() || self.timers.is_due(began) {
+            return self.take_events(Some(Duration::ZERO));
+        }
+        let has_work = || {
+            self.take_events(Some(Duration::ZERO));
+            !self.events.borrow().is_empty() || self.doorbell.is_rung()
+        };
+        let yield_cpu = || {
+            std::thread::yield_now();
+            Instant::now()
+        };
+        let mut polling = polling.borrow_mut();
+        if !polling.poll(began, has_work, yield_cpu) {
+            self.sleep();
+        }
+        polling.note_wait(began.elapsed());
+    }
+
+    #[inline]
+    fn sleep(&self) {
         self.take_events(if self.doorbell.may_sleep() { self.timers.next_in() } else { Some(Duration::ZERO) });
         self.doorbell.end_sleep();
     }

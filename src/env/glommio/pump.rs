@@ -7,7 +7,7 @@
 //!
 //! So what arrives together is replicated, written and answered together, without a timer. Between turns long work gets the
 //! core. With nothing to do the pump has the thread wait in the kernel by itself: going to sleep through glommio costs a dozen
-//! system calls.
+//! system calls. While work keeps coming at short intervals it polls first ([`super::polling`]).
 //!
 //! Invariants: the core never sleeps while a task could run ([`super::runnable`]), or something is not sent or not handed in. A
 //! turn waits for no long statement, and for short ones only until it is [`LONG`]. Start at [`Network::run`].
@@ -39,7 +39,7 @@ impl Network {
             {
                 self.look();
             } else {
-                self.sleep();
+                self.wait();
                 self.wake_ready();
             }
             if let Some(dma) = self.due_dma() {

@@ -77,7 +77,8 @@ async fn run<F: Future + 'static>(
     body: impl FnOnce(Env) -> F + 'static,
 ) -> Option<F::Output> {
     // Before this thread is bound to a CPU, which those it starts would be, too.
-    let handle = Handle::new(choice, &rings).unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
+    let handle = Handle::new(choice, &rings, cpu.is_some())
+        .unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
     // glommio reads the CPUs from sysfs and so ignores cgroups; the list in `cpu.rs` does not.
     if let Some(cpu) = cpu
         && let Err(error) = super::super::cpu::pin(cpu)

@@ -7,7 +7,7 @@
 //! serves a single writer has nothing else to do meanwhile, so it writes by itself then: [`Alone`] tells when.
 
 use super::{
-    file::{FileIo, trial},
+    file::FileIo,
     network::Network,
     ring::{Completion, Request},
 };
@@ -57,7 +57,8 @@ impl Alone {
     fn note_idle(&mut self, was_idle: bool) {
         self.idle_in_a_row = if was_idle { self.idle_in_a_row + 1 } else { 0 };
         if self.idle_in_a_row >= Alone::IDLE_MIN {
-            *self = Alone { idle_in_a_row: 0, own_left: Alone::OWN_MAX, busy_for: None };
+            // If these hold up no other client, one more idle write confirms that the writer is still alone.
+            *self = Alone { idle_in_a_row: Alone::IDLE_MIN - 1, own_left: Alone::OWN_MAX, busy_for: None };
         }
     }
 
@@ -71,22 +72,13 @@ impl Network {
     /// Waits until no task is left that a client waits for, but only briefly, and not on a core that serves a single writer.
     pub(super) async fn gather(&self) {
         let busy_for = self.alone.borrow().busy_for;
-        if let Some(time) = busy_for
-            && !trial("eager")
-        {
+        if let Some(time) = busy_for {
             self.when_idle(Instant::now() + time.min(GATHER_MAX)).await;
         }
     }
 
-    /// Writes the memory's bytes from `done` on to the file at `offset`: by itself, or by awaiting `hand_over`.
-    pub(super) async fn write_through(
-        &self,
-        file: &Arc<File>,
-        offset: u64,
-        memory: Memory,
-        done: usize,
-        hand_over: impl AsyncFnOnce(Memory) -> Completion,
-    ) -> Completion {
+    /// Writes the memory's bytes from `done` on to the file at `offset`: by itself, or by handing the write over.
+    pub(super) async fn write_through(&self, file: &Arc<File>, offset: u64, memory: Memory, done: usize) -> Completion {
         if self.alone.borrow_mut().writes_itself(memory.as_bytes().len() - done) {
             // Nobody waits for the device who has an answer already, and other nodes can write at the same time.
             if self.has_output() {
@@ -98,22 +90,26 @@ impl Network {
             if self.look() || begun.elapsed() > SLOW {
                 self.alone.borrow_mut().note_others();
             }
+            // A single writer waits for the device, and gains nothing from a core that polls.
+            if let Some(polling) = &self.polling {
+                polling.borrow_mut().note_long_wait();
+            }
             return (result, Some(memory));
         }
         let (before, begun) = (self.runnable.steps(), Instant::now());
-        let outcome = hand_over(memory).await;
+        let outcome = self.hand_over(file, offset, memory, done).await;
         // The one step is this task's.
-        let was_idle = self.runnable.steps() <= before + 1 + 2 * u64::from(trial("log-dma"));
+        let was_idle = self.runnable.steps() <= before + 1;
         let mut alone = self.alone.borrow_mut();
         alone.note_idle(was_idle);
         alone.busy_for = (!was_idle).then(|| begun.elapsed());
         outcome
     }
 
-    pub(super) async fn hand_over(&self, file: &Arc<File>, offset: u64, memory: Memory, done: usize) -> Completion {
+    async fn hand_over(&self, file: &Arc<File>, offset: u64, memory: Memory, done: usize) -> Completion {
         let request = Request::Write { offset, done };
         match &self.files {
-            FileIo::Ring(ring) if !trial("log-thread") => {
+            FileIo::Ring(ring) => {
                 let mut writing = pin!(ring.perform(file, request, Some(memory)));
                 if let Some(completion) = poll_once(&mut writing).await {
                     return completion;
@@ -122,9 +118,9 @@ impl Network {
                 ring.submit();
                 writing.await
             }
-            _ => {
+            FileIo::Threads { log_writer, .. } => {
                 let file = file.clone();
-                self.writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), Some(memory))).await
+                log_writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), Some(memory))).await
             }
         }
     }
@@ -175,9 +171,10 @@ mod tests {
         assert!(!alone.writes_itself(1 << 20), "that takes long");
         assert!((0..Alone::OWN_MAX).all(|_| alone.writes_itself(4096)));
         assert!(!alone.writes_itself(4096), "it looks again");
-        (0..4).for_each(|_| alone.note_idle(true));
+        alone.note_idle(true);
         assert!(alone.writes_itself(4096));
         alone.note_others();
+        (0..3).for_each(|_| alone.note_idle(true));
         assert!(!alone.writes_itself(4096));
     }
 }

@@ -32,6 +32,10 @@ impl Timers {
         waiting.first_key_value().map(|((time, _), _)| time.saturating_duration_since(Instant::now()))
     }
 
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.waiting.borrow().first_key_value().is_some_and(|((time, _), _)| *time <= now)
+    }
+
     /// Wakes those whose time has come.
     pub(super) fn fire(&self, now: Instant) {
         let mut waiting = self.waiting.borrow_mut();

@@ -208,9 +208,15 @@ fn cores_wake_each_other() {
 /// Messages at all distances from the moment at which the receiving core stops looking.
 #[test]
 fn a_core_that_is_about_to_sleep_hears_its_doorbell() {
+    ring_after_pauses(None, |number| number % 97);
+    // A pinned core polls after short waits, so some pauses end about when it gives that up.
+    ring_after_pauses(cpu::available().unwrap().pop(), |number| if number % 8 == 7 { 150 + number % 97 } else { 20 });
+}
+
+fn ring_after_pauses(cpu: Option<usize>, micros: fn(u32) -> u32) {
     let (sender, mut receiver) = queue::bounded::<u32>(16);
     let (answers, answered) = std::sync::mpsc::channel();
-    let core = glommio::start_shard(None, "hears", move |_| async move {
+    let core = glommio::start_shard(cpu, "hears", move |_| async move {
         let mut got = Vec::new();
         while receiver.recv_many(&mut got).await {
             got.drain(..).for_each(|number| answers.send(number).unwrap());
@@ -219,7 +225,7 @@ fn a_core_that_is_about_to_sleep_hears_its_doorbell() {
     .unwrap();
     for number in 0..2000 {
         let start = std::time::Instant::now();
-        while start.elapsed() < Duration::from_micros(u64::from(number % 97)) {}
+        while start.elapsed() < Duration::from_micros(u64::from(micros(number))) {}
         assert!(sender.try_send(number).is_ok());
         assert_eq!(answered.recv_timeout(Duration::from_secs(20)), Ok(number));
     }
@@ -520,7 +526,7 @@ fn who_has_slept_is_in_a_later_turn_and_knows_how_late_it_is() {
 
 #[test]
 fn an_idle_core_sleeps() {
-    let used = glommio::start_shard(None, "idle", |env| async move {
+    let used = glommio::start_shard(cpu::available().unwrap().pop(), "idle", |env| async move {
         env.sleep(Duration::from_millis(300)).await;
         let before = thread_cpu_time();
         env.sleep(Duration::from_millis(500)).await;

@@ -204,8 +204,6 @@ struct Inner {
     wanted: Cell<u64>,
     /// Something is to be written after [`SOON`] at the latest.
     soon: Cell<bool>,
-    /// Position behind the last record of [`Log::append`]. Callers of [`Log::write_out`] have gathered their records themselves.
-    ungathered: Cell<u64>,
     waiters: Waiters,
     /// Segments from the oldest kept one to the last spare, without gaps.
     segments: RefCell<VecDeque<Segment>>,
@@ -270,7 +268,6 @@ impl Log {
             durable: Cell::new(tail.end),
             wanted: Cell::new(tail.end),
             soon: Cell::new(false),
-            ungathered: Cell::new(0),
             waiters: Waiters::default(),
             segments: RefCell::new(found.segments),
             free: RefCell::new(found.free),
@@ -303,7 +300,6 @@ impl Log {
     /// nor makes it durable: see [`Log::durable`]. Call [`Log::room`] before, so that memory stays bounded.
     pub fn append(&self, payload: &[&[u8]]) -> Result<LogPosition> {
         let end = self.append_without_hurry(payload)?;
-        self.0.inner.ungathered.set(end.0);
         self.0.inner.want(end.0);
         Ok(end)
     }

@@ -9,7 +9,7 @@ use std::{pin::pin, rc::Rc};
 pub(super) async fn run(inner: Rc<Inner>) {
     let mut current: Option<Segment> = None;
     loop {
-        if inner.ungathered.get() > inner.durable.get() && inner.appender.borrow().sealed_end() == 0 {
+        if inner.wanted.get() > inner.durable.get() && inner.appender.borrow().sealed_end() == 0 {
             inner.env.gather().await;
         }
         let wanted = inner.stopping.get() || inner.wanted.get() > inner.durable.get();
