@@ -3,6 +3,7 @@
 //! The reader holds a [`FragmentStream`]; the fragment's driver runs in the reader's own task when the rows are on its core,
 //! and in a task of the owning core otherwise, at most a window of batches ahead. Dropping the stream stops the driver.
 
+mod batch;
 mod brought;
 mod driver;
 pub(crate) mod entries;

@@ -80,9 +80,7 @@ impl Fragments {
             FragmentCall::ChangeByProgram(call) => {
                 self.0.changes.change(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
             }
-            FragmentCall::ChangeBatch(call) => {
-                self.0.changes.batch(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
-            }
+            FragmentCall::ChangeBatch(call) => super::batch::start(self.router().tablets(), &self.0.changes, call),
             FragmentCall::CommitByProgram(call) => {
                 self.0.changes.commit(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
             }

@@ -97,7 +97,8 @@ impl Request {
                 call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
             }
             Request::Fragment(FragmentCall::ChangeBatch(call)) => {
-                call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
+                let writer = call.parts.first().map(|part| &part.writer);
+                writer.map_or(Timestamp::MIN, |writer| writer.view.snapshot.max(Timestamp(writer.transaction.0)))
             }
             Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
@@ -125,7 +126,9 @@ impl Request {
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Control(ControlRequest::FenceTablets(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
-            Request::Fragment(FragmentCall::ChangeBatch(call)) => Some(call.writer.transaction),
+            Request::Fragment(FragmentCall::ChangeBatch(call)) => {
+                call.parts.first().map(|part| part.writer.transaction)
+            }
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
             _ => self.row_change().map(|modify| modify.transaction),
         }
@@ -151,6 +154,15 @@ impl Request {
         }
     }
 
+    /// Whether the search for a leader goes on after each route has refused. A change that commits in its call cannot be cancelled, so
+    /// its statement waits in a transaction instead.
+    pub(super) fn awaits_election(&self) -> bool {
+        !matches!(
+            self,
+            Request::Fragment(FragmentCall::CommitByProgram(_)) | Request::Tablet(TabletRequest::CommitChild(_))
+        )
+    }
+
     /// How long the call may wait for other transactions.
     pub(super) fn lock_timeout(&self) -> Duration {
         let timeout = match self {
@@ -159,9 +171,25 @@ impl Request {
                 ControlRequest::DrainWriters(_) | ControlRequest::FenceTablets(_) | ControlRequest::AwaitWriters(_),
             ) => None,
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => call.writer.lock_timeout,
+            Request::Fragment(FragmentCall::ChangeBatch(call)) => {
+                call.parts.first().and_then(|it| it.writer.lock_timeout)
+            }
             _ => self.row_change().map_or(Some(Duration::ZERO), |modify| modify.patience),
         };
         timeout.unwrap_or(Duration::MAX)
+    }
+
+    /// Whether the receiver should run the call up to its first wait before it spawns a task.
+    #[inline]
+    pub(crate) fn seldom_waits(&self) -> bool {
+        use TabletRequest::{BufferWrites, GetMany, GetVouched, LockKeys};
+        matches!(
+            self,
+            Request::Fragment(_)
+                | Request::Core(CoreRequest::ReadKeys(_))
+                | Request::Control(ControlRequest::AllocateEpochWith(_))
+                | Request::Tablet(BufferWrites(_) | LockKeys(_) | GetMany(_) | GetVouched(_))
+        )
     }
 
     /// Whether the call has a field without an encoding.

@@ -123,10 +123,20 @@ impl Tablet {
         {
             return Ok(Lookup::Own(value));
         }
-        let needs_no_round = self.has_majority(Some(follower)) || self.is_confirmed_read(&view);
-        let read = pin!(self.read(&view, vec![key]));
-        let values = if needs_no_round { read.await } else { self.during_barrier(read).await };
-        Ok(Lookup::Committed(values?.pop().flatten()))
+        Ok(Lookup::Committed(self.read_rows(&view, vec![key], Some(follower), false).await?.pop().flatten()))
+    }
+
+    /// The values of keys; of the first ones only if they are long. With `is_confirmed` the caller has passed a read barrier.
+    pub(crate) async fn read_rows(
+        &self,
+        view: &ReadView,
+        keys: Vec<Vec<u8>>,
+        follower: Option<FollowerTerm>,
+        is_confirmed: bool,
+    ) -> Result<Vec<Option<Vec<u8>>>, Failure> {
+        let needs_no_round = is_confirmed || self.has_majority(follower) || self.is_confirmed_read(view);
+        let read = pin!(self.read(view, keys));
+        if needs_no_round { read.await } else { self.during_barrier(read).await }
     }
 
     /// Precedes a statement that reads rows at `snapshot` and changes them.

@@ -12,7 +12,7 @@ use std::{
 const READ: &str = "SELECT 100 / v FROM t WHERE k = $1";
 
 /// Sends the messages at once, and gives the values, errors and other tags up to the last of so many ReadyForQuery.
-fn ask(socket: &mut TcpStream, messages: &[Vec<u8>], mut batches: usize) -> String {
+pub fn ask(socket: &mut TcpStream, messages: &[Vec<u8>], mut batches: usize) -> String {
     socket.write_all(&messages.concat()).unwrap();
     let mut answers = Vec::new();
     while batches > 0 {
@@ -32,12 +32,12 @@ fn ask(socket: &mut TcpStream, messages: &[Vec<u8>], mut batches: usize) -> Stri
     answers.join(" ")
 }
 
-fn parse(name: &str, text: &str) -> Vec<u8> {
+pub fn parse(name: &str, text: &str) -> Vec<u8> {
     message(b'P', format!("{name}\0{text}\0\0\0").as_bytes())
 }
 
 /// Bind and Execute, with one parameter in text or none.
-fn run(statement: &str, parameter: Option<&str>) -> Vec<u8> {
+pub fn run(statement: &str, parameter: Option<&str>) -> Vec<u8> {
     let value = parameter.map(|text| [&(text.len() as u32).to_be_bytes()[..], text.as_bytes()].concat());
     let count = [0, 0, 0, u8::from(value.is_some())];
     let body = [format!("\0{statement}\0").as_bytes(), &count, &value.unwrap_or_default(), &[0, 0]].concat();
@@ -48,11 +48,11 @@ fn reads(keys: &str) -> Vec<u8> {
     keys.split(' ').flat_map(|key| run("read", Some(key))).collect()
 }
 
-fn statement(text: &str) -> Vec<u8> {
+pub fn statement(text: &str) -> Vec<u8> {
     [parse("", text), run("", None)].concat()
 }
 
-fn sync() -> Vec<u8> {
+pub fn sync() -> Vec<u8> {
     message(b'S', b"")
 }
 
@@ -85,7 +85,112 @@ fn check_writes(node: &Node) {
     }
 }
 
+/// A connection that runs scripts on the table `m`.
+struct Mixed(TcpStream);
+
+impl Mixed {
+    fn new(node: &Node) -> Mixed {
+        let statements = [
+            ("get", "SELECT v FROM m WHERE k = $1"),
+            ("div", "SELECT 6 / v FROM m WHERE k = $1"),
+            ("lock", "SELECT v + 100 FROM m WHERE k = $1 FOR UPDATE"),
+            ("bump", "UPDATE m SET v = v + 1 WHERE k = $1"),
+            ("add", "INSERT INTO m VALUES ($1, 0)"),
+            ("drop", "DELETE FROM m WHERE k = $1 RETURNING 6 / v"),
+            ("committed", "BEGIN ISOLATION LEVEL READ COMMITTED"),
+            ("repeatable", "BEGIN"),
+            ("serializable", "BEGIN ISOLATION LEVEL SERIALIZABLE"),
+            ("reading", "BEGIN READ ONLY"),
+            ("hurry", "SET LOCAL lock_timeout = 20"),
+            ("save", "SAVEPOINT s"),
+            ("back", "ROLLBACK TO s"),
+            ("commit", "COMMIT"),
+        ];
+        let mut socket = node.socket();
+        ask(&mut socket, &[startup(), statements.map(|(name, text)| parse(name, text)).concat(), sync()], 2);
+        Mixed(socket)
+    }
+
+    /// A word is a statement with its keys, or a dot for Sync.
+    fn send(&mut self, script: &str) {
+        let messages = |word: &str| match word.split_once(':') {
+            Some((name, keys)) => keys.split(',').flat_map(|key| run(name, Some(key))).collect(),
+            None if word == "." => sync(),
+            None => run(word, None),
+        };
+        self.0.write_all(&Vec::from_iter(script.split(' ').flat_map(messages))).unwrap();
+    }
+
+    /// The values and errors up to so many Sync messages.
+    fn answers(&mut self, syncs: usize) -> String {
+        let all = ask(&mut self.0, &[], syncs).replace("(SELECT 0)", "none");
+        Vec::from_iter(all.split(['(', ')']).step_by(2).flat_map(str::split_whitespace)).join(" ")
+    }
+
+    fn ask(&mut self, script: &str) -> String {
+        self.send(script);
+        self.answers(script.matches('.').count())
+    }
+}
+
+fn check_mixed(node: &Node) {
+    let mut other = node.connect();
+    other.batch_execute("CREATE TABLE m (k INT PRIMARY KEY, v INT)").unwrap();
+    let scripts = [
+        // A read sees the writes before it, and none behind it.
+        ("get:1,2,3,9 bump:1,2 get:1,2,3 bump:3,1 add:9 get:9,1 drop:1 get:1 commit .", "0 0 0 none 1 1 0 0 2 3 none"),
+        ("lock:1,2 bump:1 . lock:1,9,3 get:1 . bump:2 div:2 commit . get:1,2 .", "100 100 101 none 100 1 6 1 1"),
+        // After an error in a read, in RETURNING or in a parameter, a pipelined COMMIT commits nothing.
+        ("div:1 . bump:1,2,3 . commit . get:1,2,3 .", "22012 25P02 0 0 0"),
+        ("bump:1 drop:2 bump:3,4 commit . commit . get:1,2,3,4 .", "22012 0 0 0 0"),
+        ("bump:1,2 get:x bump:3 commit . commit . get:1,2,3 .", "22P02 0 0 0"),
+        ("bump:1,2 save add:9 div:9 bump:1,3,4 . back get:1,9 bump:4 commit . get:1,2,3,4 .", "22012 1 none 1 1 0 1"),
+    ];
+    for begin in ["committed", "repeatable", "serializable"] {
+        for (script, answers) in scripts {
+            other.batch_execute("DELETE FROM m; INSERT INTO m SELECT generate_series(1, 6), 0").unwrap();
+            assert_eq!(Mixed::new(node).ask(&format!("{begin} {script}")), answers, "{begin} {script}");
+        }
+    }
+    let mut client = Mixed::new(node);
+    assert_eq!(client.ask("reading get:5 bump:5,6 . commit ."), "0 25006");
+    // The reads of a batch are validated, and its locks are held.
+    assert_eq!(client.ask("serializable get:5 bump:1,2 ."), "0");
+    other.batch_execute("UPDATE m SET v = 1 WHERE k = 5").unwrap();
+    assert_eq!(client.ask("commit . committed lock:5,6 ."), "40001 101 100");
+    assert_eq!(other.execute("SELECT FROM m FOR KEY SHARE SKIP LOCKED", &[]).unwrap(), 4);
+    assert_eq!(Mixed::new(node).ask("committed hurry bump:5,5 . commit ."), "55P03");
+    client.ask("commit .");
+}
+
+/// A statement that waits for row 1 holds no lock of a later one, and the reads behind it see what the holder has committed.
+fn check_conflicts(node: &Node) {
+    let mut other = node.connect();
+    let scripts = [
+        ("bump:1 get:1,2,3,4,5,6", "8 7 7 7 7 0"),
+        ("lock:1 bump:1 get:1", "107 8"),
+        ("get:2 bump:6,1,2,3,4 get:5,1,2,3,4,6", "0 7 8 8 8 8 1"),
+    ];
+    for (script, answers) in scripts {
+        other.batch_execute("UPDATE m SET v = 0").unwrap();
+        other.batch_execute("BEGIN; SELECT FROM m WHERE k = 1 FOR UPDATE").unwrap();
+        let mut client = Mixed::new(node);
+        client.send(&format!("committed {script} commit ."));
+        let waits = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            other.execute("SELECT FROM pg_locks WHERE NOT granted", &[]).unwrap() > 0
+        };
+        assert!((0..6000).any(waits), "{script}");
+        other
+            .batch_execute("SELECT FROM m WHERE k < 6 FOR UPDATE NOWAIT; UPDATE m SET v = 7 WHERE k < 6; COMMIT")
+            .unwrap();
+        assert_eq!(client.answers(1), answers, "{script}");
+    }
+}
+
 fn check_pipelines(node: &Node) {
+    check_mixed(node);
+    check_conflicts(node);
     check_writes(node);
     let mut other = node.connect();
     let table = "CREATE TABLE t (k INT PRIMARY KEY, v INT); INSERT INTO t SELECT g, g FROM generate_series(0, 300) g";

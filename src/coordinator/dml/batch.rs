@@ -1,168 +1,322 @@
-//! Runs consecutive write programs of a transaction with one call per tablet.
+//! Runs consecutive statements of a transaction, each of which reads, locks or changes one row, with one call per core.
 //!
-//! A batch keeps the longest prefix of statements that have each changed a row, and undoes the others by their numbers. Those run
-//! singly later, so only they wait for locks, report errors, or tell that a row is missing.
+//! A batch keeps the longest prefix of statements that have succeeded, and undoes the others by their numbers. Those run singly
+//! later, and only then report errors or tell that they change no row. No batch commits.
 //!
 //! Why the prefix is what the statements would have done in turn:
-//! - Each reads only the row that it locks and writes, and all its keys are on one tablet, which runs its statements in order.
-//! - The locks last until the transaction ends, so the order in which different tablets took them cannot be seen afterwards.
-//! - No statement waits for a lock while a later one holds any, so a batch adds no deadlock.
+//! - All keys of a statement are on one tablet, which runs its statements in order. So each sees exactly the earlier writes.
+//! - A change reads only the row that it locks. The locks last until the transaction ends, so the order in which different tablets
+//!   took them cannot be seen afterwards.
+//! - No statement waits for a lock while a later one holds any, so a batch adds no deadlock. Only the first statement of a batch
+//!   on one tablet waits at all.
+//! - Under READ COMMITTED a read must see all that earlier statements have seen, and all that the previous holders of their locks
+//!   have committed. `Members::add_read` ends the batch before a read for which that could fail.
 
 use super::one_row::writes_of;
 use crate::{
     base::{features::Feature, ids::TabletId, join::join_all, value::Value},
     catalog::Table,
     coordinator::{
-        execution::{Execution, catch_up::reads_latest, read::reads_raft_only},
+        execution::{
+            Execution,
+            catch_up::{catch_up_late, reads_latest},
+            read_ahead::may_read_keys,
+        },
         state::connection::Connection,
     },
     error::Result,
-    kv::{Level, vouched},
+    kv::{Level, followers::has_followers, vouched},
     rpc::{
         Reread,
-        calls::{ChangeBatch, Rollback},
-        row_change::{BatchStep, ChangeRef, RowStep, RowWriter},
+        batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome, add_step, run_parts},
+        calls::Rollback,
+        row_change::{ChangeRef, RowStep, RowWriter},
     },
     sql::{
         expr::Context,
         plan::Statement,
-        program::{
-            Program,
-            change::{Applied, is_short},
-        },
+        program::{ChangeProgram, InsertProgram, Program, change::is_short, read::Arguments},
     },
-    txn::Broken,
+    txn::{Broken, TableUse},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// How many further ids a row without a key tries, to lie on a tablet that the batch writes anyway.
+const NEARBY_TRIES_MAX: usize = 4;
+
+/// What a batch has done.
+#[derive(Default)]
+pub struct BatchOutcome {
+    /// Of the first statements.
+    pub results: Vec<BatchResult>,
+    /// How many statements were fit to run together.
+    pub planned: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Read,
+    /// It reads a row that an earlier member has locked.
+    LockedRead,
+    Insert,
+    Change,
+}
 
 /// A statement of a batch.
 struct Member<'a> {
+    kind: Kind,
     table: &'a Table,
     tablet: TabletId,
     key: Vec<u8>,
-    /// The values of RETURNING. The coordinator computes those of an INSERT.
+    /// Of a write, until it is sent.
+    action: Option<BatchAction>,
+    /// The values of RETURNING of an INSERT, which the coordinator computes.
     returned: Vec<Value>,
-    reads_row: bool,
-    is_done: bool,
+    result: Option<BatchResult>,
+}
+
+/// The statements of a batch, in their order.
+struct Members<'a> {
+    list: Vec<Member<'a>>,
+    is_read_committed: bool,
+    /// The reads use the snapshot. Otherwise they get the latest rows.
+    reads_snapshot: bool,
+}
+
+/// The program that changes or locks a row by key, if all its work is on that row's tablet.
+fn change_of(program: &Program) -> Option<&ChangeProgram> {
+    let change: &ChangeProgram = match program {
+        Program::Change(change) => change,
+        Program::Read(read) => read.lock.as_ref()?,
+        Program::Insert(_) => return None,
+    };
+    (change.is_plain && !change.change.may_spread).then_some(change)
+}
+
+/// The table of a statement that can be part of a batch.
+fn table_of(statement: &Statement) -> Option<&Table> {
+    let table: &Table = match statement.program.as_ref()? {
+        Program::Insert(insert) if insert.is_plain => &insert.table,
+        Program::Read(read) if read.plain_key().is_some() => &read.chain.source.table,
+        other => &change_of(other)?.change.table,
+    };
+    (!table.id.is_temporary()).then_some(table)
 }
 
 /// Whether a statement is of a kind that can be part of a batch.
 pub fn is_batchable(statement: &Statement) -> bool {
-    match &statement.program {
-        Some(Program::Insert(insert)) => insert.is_plain && !insert.table.id.is_temporary(),
-        Some(Program::Change(program)) => !program.change.may_spread && !program.change.table.id.is_temporary(),
-        _ => false,
-    }
+    table_of(statement).is_some()
 }
 
-/// Whether the session has a transaction that can take a batch.
+/// Whether the session's transaction, or the one that it would open, can take a batch.
 pub fn takes_batches(connection: &Connection) -> bool {
-    connection.transaction.as_ref().is_some_and(|open| !open.failed)
+    connection.transaction.as_ref().is_none_or(|open| !open.failed)
+        && !connection.settings.is_read_only()
         && connection.catalog_change().is_none()
         && connection.core.shard.router().is_enabled(Feature::RowPrograms)
 }
 
-/// Runs the session's running statement together with those that follow it, all with current plans. Gives the values of RETURNING of
-/// those that are done, which may be none.
-pub async fn run_batch(
+/// Runs the session's next statement together with those that follow it, all with current plans. It leaves a single one alone.
+pub async fn run_batch<'a>(
     execution: &mut Execution<'_>,
-    statements: Vec<(&Statement, Vec<Value>)>,
-    context: &Context,
-) -> Result<Vec<Vec<Value>>> {
-    let (view, version) = (execution.read_view(), execution.connection.committed_catalog_version());
+    (first, values): (&'a Statement, &[Value]),
+    following: impl Iterator<Item = (&'a Statement, Vec<Value>)>,
+) -> Result<BatchOutcome> {
+    let version = execution.connection.committed_catalog_version();
+    let mut members = Members::of(execution, std::iter::once((first, values.to_vec())).chain(following));
+    let declined = BatchOutcome { results: Vec::new(), planned: members.list.len() };
+    if declined.planned < 2 {
+        return Ok(declined);
+    }
+    if members.reads_snapshot && reads_latest(execution) {
+        match Box::pin(catch_up_late(execution, first, values)).await {
+            Err(error) if error.is_stale_catalog() => return Ok(declined),
+            caught_up => caught_up?,
+        }
+    }
+    let first = execution.read_view().statement;
+    let is_current = |connection: &Connection| connection.committed_catalog_version() == version;
     // Otherwise each statement has to check that the snapshot shows its table and its row.
-    if execution.connection.lags || !execution.connection.open_transaction().made.is_of(version) {
-        return Ok(Vec::new());
+    let connection = &mut *execution.connection;
+    if connection.lags || !is_current(connection) || !connection.open_transaction().made.is_of(version) {
+        return Ok(declined);
     }
-    let (mut context, mut members) = (context.clone(), Vec::with_capacity(statements.len()));
-    let mut steps: BTreeMap<TabletId, Vec<BatchStep>> = BTreeMap::new();
-    for (statement, values) in statements {
-        context.parameters = values;
-        let Some((member, step)) = add(execution, statement, &context) else { break };
-        steps.entry(member.tablet).or_default().push(step);
-        members.push(member);
+    let (parts, core) = (members.parts(execution), execution.connection.core.clone());
+    let outcomes = execution.connection.cancel.race(run_parts(core.shard.router(), parts)).await?;
+    let settled = members.take_results(outcomes);
+    // The holder of a lock may have changed the tables of the later statements.
+    let done_max = if is_current(execution.connection) { usize::MAX } else { 1 };
+    let done = members.list.iter().take(done_max).take_while(|member| member.result.is_some()).count();
+    let has_effect = |it: &Member<'_>| it.locks() && (it.result.is_some() || !settled.contains(&it.tablet));
+    let tablets = BTreeSet::from_iter(members.list.drain(done..).filter(has_effect).map(|member| member.tablet));
+    if !tablets.is_empty() && !core.shard.transactions().is_broken(Broken::KeepsBatchAfterConflict) {
+        Box::pin(undo(execution, first + done as u32, tablets)).await?;
     }
-    let (core, is_latest) = (execution.connection.core.clone(), reads_latest(execution));
-    let open = execution.transaction();
-    // A snapshot that later statements share cannot follow several tablets.
-    let (transaction, may_move) = (open.id(), open.level() == Level::ReadCommitted);
-    let tablets = Vec::from_iter(steps.keys().copied());
-    let calls = steps.into_iter().map(|(tablet, steps)| {
-        let (follower, lock_timeout) = (vouched::follower(core.shard.kv(), tablet), Some(Duration::ZERO));
-        let is_latest = is_latest && steps.iter().any(|step| step.change.is_some());
-        let writer =
-            RowWriter { transaction, view, tables: Default::default(), lock_timeout, may_move, follower, is_latest };
-        Box::pin(core.shard.router().call(tablet, ChangeBatch { steps, writer: Box::new(writer) }))
-    });
-    let calling = join_all(calls.collect());
-    let replies = execution.connection.cancel.race(async { Ok(calling.await) }).await?;
-    for (tablet, reply) in tablets.into_iter().zip(replies) {
-        let own = members.iter_mut().filter(|member| member.tablet == tablet);
-        for (member, outcome) in own.zip(reply.unwrap_or_default()) {
-            if let Applied::Changed(returned) = outcome.applied {
-                member.returned.extend(returned);
-                member.is_done = true;
+    Ok(BatchOutcome { results: members.keep(execution), planned: declined.planned })
+}
+
+impl Member<'_> {
+    fn locks(&self) -> bool {
+        matches!(self.kind, Kind::Insert | Kind::Change)
+    }
+}
+
+impl<'a> Members<'a> {
+    /// As many of the first statements as may run together.
+    fn of(execution: &mut Execution<'_>, statements: impl Iterator<Item = (&'a Statement, Vec<Value>)>) -> Members<'a> {
+        let is_read_committed = execution.connection.open_transaction().kv.level() == Level::ReadCommitted;
+        let list = Vec::with_capacity(statements.size_hint().0);
+        let mut members = Members { list, is_read_committed, reads_snapshot: !is_read_committed };
+        let mut context = execution.context(Vec::new());
+        execution.state.context = None;
+        for (statement, values) in statements {
+            Arc::make_mut(&mut context).parameters = values;
+            if members.add(execution, statement, &context).is_none() {
+                break;
+            }
+        }
+        execution.state.context = Some(context);
+        members
+    }
+
+    fn push(&mut self, kind: Kind, table: &'a Table, (tablet, key): (TabletId, Vec<u8>), action: Option<BatchAction>) {
+        self.list.push(Member { kind, table, tablet, key, action, returned: Vec::new(), result: None });
+    }
+
+    /// `None` if the batch has to end before the statement.
+    fn add(&mut self, execution: &Execution<'_>, statement: &'a Statement, context: &Context) -> Option<()> {
+        let (table, kv) = (table_of(statement)?, execution.connection.core.shard.kv());
+        let keyspace = context.session.catalog.keyspace(table.keyspace).filter(|it| !has_followers(kv, it))?;
+        match statement.program.as_ref()? {
+            Program::Insert(program) => self.add_insert(execution, program, context),
+            Program::Read(program) if program.lock.is_none() => {
+                let row = program.plain_key()?.locate(Arguments::of(&context.parameters), keyspace)?;
+                self.add_read(execution.connection, table, row)
+            }
+            // The snapshot of the later statements follows the lock.
+            Program::Read(_) if !self.is_read_committed => None,
+            other => {
+                let program = change_of(other)?;
+                let (tablet, key, arguments) = program.bind(context, keyspace)?;
+                // A lock that runs by itself uses another program, so no other node would ever learn this one.
+                let name = if matches!(other, Program::Read(_)) { ChangeRef::Whole } else { ChangeRef::Shared };
+                let step = RowStep { change: name(program.change.clone()), key: key.clone(), arguments };
+                self.push(Kind::Change, table, (tablet, key), Some(BatchAction::Change(step)));
+                Some(())
             }
         }
     }
-    let done = members.iter().take_while(|member| member.is_done).count();
-    if done < members.len() && !core.shard.transactions().is_broken(Broken::KeepsBatchAfterConflict) {
-        undo(execution, view.statement + done as u32, &members[done..]).await?;
-    }
-    let keep = |member: Member<'_>| {
-        execution.count_op(&context.session.catalog, member.table, &member.key);
-        let open = execution.transaction();
-        open.add_participants([member.tablet]);
-        if member.reads_row {
-            open.note_undoable_read(member.tablet, || Reread::Key(member.key));
+
+    fn add_insert(&mut self, execution: &Execution<'_>, program: &'a InsertProgram, context: &Context) -> Option<()> {
+        let (table, row) = (&*program.table, program.plain_row(context).filter(|row| is_short(row))?);
+        let encode = || writes_of(execution, &context.session.catalog, table, &row).ok();
+        let (returned, (mut tablet, mut writes)) = (program.results(&row, context)?, encode()?);
+        let written = || self.list.iter().filter(|member| member.locks()).map(|member| Some(member.tablet));
+        // `writes_of` knows only the tablets of earlier batches and statements.
+        if table.primary_key.is_none() && execution.connection.kv()?.participants().is_empty() && written().count() > 0
+        {
+            for _ in 0..NEARBY_TRIES_MAX {
+                if written().all(|other| other != tablet) {
+                    (tablet, writes) = encode()?;
+                }
+            }
         }
-        member.returned
-    };
-    Ok(members.into_iter().take(done).map(keep).collect())
+        self.push(Kind::Insert, table, (tablet?, writes.first()?.key.clone()), Some(BatchAction::Insert(writes)));
+        self.list.last_mut().map(|member| member.returned = returned)
+    }
+
+    /// Under READ COMMITTED a read joins in three cases:
+    /// - An earlier member has locked its row, which therefore stays as it is.
+    /// - All earlier members are on its tablet. It reads the latest row after them.
+    /// - All earlier members only read. Together they read a snapshot that is taken after all have arrived.
+    fn add_read(
+        &mut self,
+        connection: &Connection,
+        table: &'a Table,
+        (tablet, key): (TabletId, Vec<u8>),
+    ) -> Option<()> {
+        may_read_keys(connection).then_some(())?;
+        let is_locked = self.list.iter().any(|member| member.locks() && member.key == key);
+        if self.is_read_committed && !is_locked && self.list.iter().any(|member| member.tablet != tablet) {
+            let ignores_locks = connection.core.shard.transactions().is_broken(Broken::ReadsBeforeLocks);
+            if self.list.iter().any(Member::locks) && !ignores_locks {
+                return None;
+            }
+            self.reads_snapshot = true;
+        }
+        self.push(if is_locked { Kind::LockedRead } else { Kind::Read }, table, (tablet, key), None);
+        Some(())
+    }
+
+    /// Numbers the statements, and sorts them by tablet.
+    fn parts(&mut self, execution: &mut Execution<'_>) -> Vec<BatchPart> {
+        let (view, is_latest, core) =
+            (execution.read_view(), reads_latest(execution), execution.connection.core.clone());
+        // A snapshot that later statements share cannot move, and a wait for a lock would leave it outdated.
+        let may_move = self.is_read_committed;
+        let may_wait = may_move && self.list.windows(2).all(|pair| pair[0].tablet == pair[1].tablet);
+        let lock_timeout = if may_wait { execution.connection.lock_timeout() } else { Some(Duration::ZERO) };
+        let reads_snapshot = self.reads_snapshot || core.shard.transactions().is_broken(Broken::ReadsBeforeLocks);
+        let (open, mut parts) = (execution.transaction(), Vec::new());
+        for member in &mut self.list {
+            open.begin_statement();
+            let (tables, action) = if let Some(action) = member.action.take() {
+                open.add_contacted([member.tablet]);
+                (open.reading_tables(open.table_use(member.table).into_iter().collect()), action)
+            } else {
+                let is_latest = !reads_snapshot || may_move && member.kind == Kind::LockedRead;
+                let key = member.key.clone();
+                let action = if is_latest { BatchAction::ReadLatest(key) } else { BatchAction::Read(key) };
+                (vec![TableUse::of(member.table)].into(), action)
+            };
+            add_step(&mut parts, member.tablet, BatchStep { statement: open.statement(), tables, action }, || {
+                let (transaction, follower) = (open.id(), vouched::follower(core.shard.kv(), member.tablet));
+                RowWriter { transaction, view, tables: Default::default(), lock_timeout, may_move, follower, is_latest }
+            });
+        }
+        for part in &mut parts {
+            part.writer.is_latest &= part.steps.iter().any(|step| !matches!(step.action, BatchAction::Insert(_)));
+        }
+        parts
+    }
+
+    /// Gives the members their results. Returns the tablets on which those without a result have left nothing.
+    fn take_results(&mut self, outcomes: Vec<(TabletId, PartOutcome)>) -> Vec<TabletId> {
+        let settled = outcomes.iter().filter(|(_, outcome)| outcome.is_settled).map(|(tablet, _)| *tablet).collect();
+        for (tablet, outcome) in outcomes {
+            let own = self.list.iter_mut().filter(|member| member.tablet == tablet);
+            own.zip(outcome.results).for_each(|(member, result)| member.result = Some(result));
+        }
+        settled
+    }
+
+    /// Records in the transaction what the members have done, and gives their results.
+    fn keep(self, execution: &mut Execution<'_>) -> Vec<BatchResult> {
+        let (catalog, mut results) = (execution.connection.catalog(), Vec::with_capacity(self.list.len()));
+        let mut last_written = None;
+        for member in self.list {
+            execution.count_op(&catalog, member.table, &member.key);
+            let (open, tablet) = (execution.transaction(), member.tablet);
+            if member.locks() && last_written.replace(tablet) != Some(tablet) {
+                open.add_participants([tablet]);
+            }
+            match member.kind {
+                Kind::Read if !self.is_read_committed => open.note_read(tablet, member.key),
+                Kind::Change => open.note_undoable_read(tablet, || Reread::Key(member.key)),
+                Kind::Read | Kind::LockedRead | Kind::Insert => {}
+            }
+            let inserted = (member.kind == Kind::Insert).then_some(BatchResult::Changed(member.returned));
+            results.extend(inserted.or(member.result));
+        }
+        results
+    }
 }
 
-/// Makes the step of a statement and numbers it. `None` if it has to run by itself.
-fn add<'a>(
-    execution: &mut Execution<'_>,
-    statement: &'a Statement,
-    context: &Context,
-) -> Option<(Member<'a>, BatchStep)> {
-    if !is_batchable(statement) || !reads_raft_only(execution.connection, statement) {
-        return None;
-    }
-    let catalog = &*context.session.catalog;
-    let (table, tablet, change, writes, returned) = match statement.program.as_ref()? {
-        Program::Insert(program) => {
-            let row = program.plain_row(context).filter(|row| is_short(row))?;
-            let (tablet, writes) = writes_of(execution, catalog, &program.table, &row).ok()?;
-            (&*program.table, tablet?, None, writes, program.results(&row, context)?)
-        }
-        Program::Change(program) => {
-            let table = &*program.change.table;
-            let (tablet, key, arguments) = program.bind(context, catalog.keyspace(table.keyspace)?)?;
-            let step = RowStep { change: ChangeRef::Shared(program.change.clone()), key, arguments };
-            (table, tablet, Some(step), Vec::new(), Vec::new())
-        }
-        Program::Read(_) => return None,
-    };
-    let key = change.as_ref().map(|step| &step.key).or(writes.first().map(|write| &write.key))?.clone();
-    let open = execution.transaction();
-    open.begin_statement();
-    open.add_contacted([tablet]);
-    let tables = open.reading_tables(open.table_use(table).into_iter().collect());
-    let member = Member { table, tablet, key, returned, reads_row: change.is_some(), is_done: false };
-    Some((member, BatchStep { statement: open.statement(), tables, change, writes }))
-}
-
-/// Discards the writes and locks of the last members, also of a call that is still on its way.
-async fn undo(execution: &mut Execution<'_>, first: u32, members: &[Member<'_>]) -> Result<()> {
+/// Discards the writes and locks of the statements from `first` on, also of a call that is still on its way.
+async fn undo(execution: &mut Execution<'_>, first: u32, tablets: BTreeSet<TabletId>) -> Result<()> {
     let open = execution.transaction();
     let (transaction, last) = (open.id(), open.statement());
-    let (tablets, connection) =
-        (BTreeSet::from_iter(members.iter().map(|member| member.tablet)), &*execution.connection);
+    let connection = &*execution.connection;
     let call = || Rollback { transaction, statements: first..=last, keep_locks: false };
     let calls = tablets.into_iter().map(|tablet| Box::pin(connection.core.shard.router().call(tablet, call())));
     let calling = join_all(calls.collect());

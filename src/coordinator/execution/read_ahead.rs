@@ -11,30 +11,39 @@
 //! - Outside of one, a read must not see an older state than the read before it. So the rows end with the first one that does not
 //!   predate the batch (`kv/reads.rs`), and the others are read again.
 
-use super::{Execution, catch_up::reads_latest, pipelined::QueriesAhead, program};
+use super::{
+    Execution,
+    catch_up::reads_latest,
+    pipelined::QueriesAhead,
+    program::{self, Mode, Reads, Run, Stop},
+};
 use crate::{
-    base::{ids::TabletId, join::join_all, time::Timestamp, value::Value},
+    base::{batch::Batch, features::Feature, ids::TabletId, time::Timestamp, value::Value},
     catalog::Catalog,
     coordinator::state::connection::Connection,
-    error::Result,
+    error::{Error, Result},
     kv::{
         Level,
         followers::has_followers,
         reads::{self, BATCH_KEYS_MAX, Fetched},
     },
-    rpc::Router,
+    rpc::{
+        Router,
+        batch::{BatchAction, BatchResult, BatchStep, add_step, run_parts},
+        reads::follower_term,
+        row_change::RowWriter,
+    },
     sql::{
         execute::memory::Held,
         plan::Statement,
         program::{ReadProgram, read::Arguments},
     },
     tablet::reads::{BatchView, REPLY_BYTES},
-    txn::{Broken, ReadView, SchemaVersion, TableUse},
+    txn::{Broken, ReadView, TableUse},
 };
 use std::{collections::VecDeque, time::Duration};
 
-/// For a transaction that has written: the most tables in a batch, and how long the first statement waits for it.
-const TABLES_MAX: usize = 4;
+/// For a transaction that has written: how long the first statement waits for a batch.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The reads that follow the running statement, and their rows.
@@ -204,32 +213,54 @@ pub async fn fetch(execution: &mut Execution<'_>, program: &ReadProgram, values:
     execution.connection.cancel.check()
 }
 
-/// Reads keys as a transaction that has written sees them, with a call for each table and tablet, all at once. A key gets `None` if
-/// it has to be read by itself.
+/// Reads keys as a transaction that has written sees them, with one call to each core. A key gets `None` if it has to be read by itself.
 async fn fetch_for_writer(
     router: &Router,
     view: ReadView,
     tables: &[TableUse],
     keys: &[(TabletId, Vec<u8>)],
 ) -> Vec<Option<Fetched>> {
-    let mut groups: Vec<(TableUse, Vec<usize>)> = Vec::new();
-    for (place, table) in tables.iter().enumerate() {
-        match groups.iter().position(|(known, _)| known == table) {
-            Some(group) => groups[group].1.push(place),
-            None if groups.len() < TABLES_MAX => groups.push((*table, vec![place])),
-            None => break,
-        }
+    let (mut fetched, mut parts) = (vec![None; keys.len()], Vec::new());
+    let Some(transaction) = view.transaction.filter(|_| router.is_enabled(Feature::RowPrograms)) else {
+        return fetched;
+    };
+    for (table, (tablet, key)) in tables.iter().zip(keys) {
+        let (tables, action) = (vec![*table].into(), BatchAction::Read(key.clone()));
+        add_step(&mut parts, *tablet, BatchStep { statement: view.statement, tables, action }, || {
+            let (tables, lock_timeout, follower) =
+                (Default::default(), Some(Duration::ZERO), follower_term(router, *tablet));
+            RowWriter { transaction, view, tables, lock_timeout, may_move: false, follower, is_latest: false }
+        });
     }
-    let calls = groups.iter().map(|(table, places)| {
-        let schema = view.schema.map(|schema| SchemaVersion { table: Some(*table), ..schema });
-        let keys = Vec::from_iter(places.iter().map(|place| keys[*place].clone()));
-        Box::pin(async move { router.get_prefix(ReadView { schema, ..view }, &keys).await.unwrap_or_default() })
-    });
-    let mut fetched = vec![None; keys.len()];
-    for ((_, places), values) in groups.iter().zip(join_all(calls.collect()).await) {
-        for (place, value) in places.iter().zip(values) {
-            fetched[*place] = Some(Fetched { value, changed: Timestamp::MAX, predates: false });
+    for (tablet, outcome) in run_parts(router, parts).await.unwrap_or_default() {
+        let places = (0..keys.len()).filter(|place| keys[*place].0 == tablet);
+        for (place, result) in places.zip(outcome.results) {
+            if let BatchResult::Row(value) = result {
+                fetched[place] = Some(Fetched { value, changed: Timestamp::MAX, predates: false });
+            }
         }
     }
     fetched
+}
+
+/// The result of a [`plain_read`] whose row a batch has read and recorded.
+pub async fn result_of_row(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    parameters: &[Value],
+    row: Option<Vec<u8>>,
+) -> Result<Batch> {
+    let not_plain = || Error::internal("a batch has read for a statement that is no point read");
+    let program = plain_read(statement).ok_or_else(not_plain)?;
+    let source = &program.chain.source;
+    if program.chain.steps.is_empty() {
+        let mut batch = source.batch(1);
+        return row.iter().try_for_each(|row| source.push(row, &mut batch)).map(|()| batch);
+    }
+    let context = program.evaluates.then(|| execution.context(parameters.to_vec()));
+    let (shard, catalog) = (&execution.connection.core.shard, execution.connection.catalog());
+    let (view, mode, reads) = (ReadView::at(Timestamp::MAX), Mode::Ahead(row), Reads::default());
+    let mut run = Run { shard, catalog: &catalog, parameters, context: context.as_deref(), view, mode, reads };
+    let rows = execution.connection.cancel.race(Box::pin(async { Ok(run.rows(program).await) })).await?;
+    rows.map_err(|stop| if let Stop::Failed(error) = stop { error } else { not_plain() })
 }

@@ -26,8 +26,10 @@ pub enum Reach {
     Batch,
     /// Short queries that each have a Sync directly behind them.
     Autocommit,
-    /// Changes of one row each (`write_ahead.rs`). Outside a transaction block they end at the next Sync.
+    /// Statements that read, lock or change one row by key (`write_ahead.rs`). Outside a transaction block they end at the next Sync.
     Writes { is_block: bool },
+    /// The same behind a read. If there are none, [`Reach::Keys`] applies.
+    Mixed { is_block: bool },
 }
 
 /// What to look for behind the next statement.
@@ -37,7 +39,7 @@ pub struct Lookahead {
     pub reads_max: usize,
 }
 
-/// See [`Session::lookahead`].
+/// What to look for behind a portal, if it is a read that may begin a batch of reads.
 pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) -> Option<Lookahead> {
     let (connection, ahead) = (&session.connection, &mut session.state.ahead);
     let shard = &connection.core.shard;
@@ -66,8 +68,8 @@ pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) ->
 
 /// Whether a statement is of a kind that can be read for.
 pub(super) fn is_within(reach: Reach, prepared: &Prepared) -> bool {
-    if matches!(reach, Reach::Writes { .. }) {
-        return super::write_ahead::is_write(prepared);
+    if matches!(reach, Reach::Writes { .. } | Reach::Mixed { .. }) {
+        return super::write_ahead::is_member(prepared);
     }
     if reach == Reach::Keys {
         return plain_read(&prepared.plan().last()).is_some();
@@ -79,12 +81,13 @@ pub(super) fn is_within(reach: Reach, prepared: &Prepared) -> bool {
 }
 
 /// See [`Session::expect_reads`].
-pub(super) fn expect(session: &mut Session, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
-    if matches!(reach, Reach::Writes { .. }) {
-        session.writes.expected = reads;
-        return;
-    }
-    if reach != Reach::Keys {
+pub(super) fn expect(session: &mut Session, reach: Reach, mut reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+    if matches!(reach, Reach::Writes { .. } | Reach::Mixed { .. }) {
+        session.writes.expect(matches!(reach, Reach::Mixed { .. }), &mut reads);
+        if reads.is_empty() {
+            return;
+        }
+    } else if reach != Reach::Keys {
         let connection = &session.connection;
         let queries =
             reads.into_iter().map_while(|(prepared, values)| ExpectedQuery::of(connection, prepared.plan(), values));

@@ -69,8 +69,6 @@ pub(super) async fn run_with_retries(
         let is_stale = error.is_stale_catalog();
         Box::pin(retry.recover(session, error)).await?;
         session.state.ops.restart();
-        // The whole batch was undone with its first statement.
-        session.writes.clear();
         session.connection.notices.truncate(notices);
         if is_stale {
             statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
@@ -88,6 +86,16 @@ async fn plan_and_change(session: &mut Session, prepared: &Prepared, values: Vec
 async fn cause_of(session: &mut Session, error: Error, is_read: bool) -> Error {
     let error = own_writes::explain(session, error).await;
     if is_read { error } else { after_lock::explain(session, error).await }
+}
+
+/// Whether another attempt may help a read outside a transaction.
+pub(super) fn may_read_again(session: &Session, error: &Error) -> bool {
+    error.is_stale_catalog() || error.is_retryable() || awaits_leader(session, error)
+}
+
+fn awaits_leader(session: &Session, error: &Error) -> bool {
+    let running_for = session.connection.core.shard.env().now().saturating_sub(session.began);
+    (error.has_lost_leader() || error.is_damaged_replica()) && running_for < LEADERLESS_MAX
 }
 
 /// The retry state of one statement.
@@ -223,15 +231,14 @@ impl Retry {
     }
 
     fn may_help(&self, session: &Session, error: &Error) -> bool {
-        let running_for = session.connection.core.shard.env().now().saturating_sub(session.began);
-        let awaits_leader = (error.has_lost_leader() || error.is_damaged_replica()) && running_for < LEADERLESS_MAX;
+        let awaits_leader = awaits_leader(session, error);
         match self.is_read {
             true if session.state.closed.is_some()
                 && (awaits_leader || error.state() == SqlState::SNAPSHOT_TOO_OLD) =>
             {
                 true
             }
-            true => error.is_stale_catalog() || self.is_autocommit && (error.is_retryable() || awaits_leader),
+            true => error.is_stale_catalog() || self.is_autocommit && may_read_again(session, error),
             false => error.is_retryable() || awaits_leader && error.effect() == Effect::NotDone,
         }
     }

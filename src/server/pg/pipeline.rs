@@ -17,12 +17,17 @@ use std::rc::Rc;
 
 /// Before `portal` is started with a limit of `rows_max`: tells the session of the reads that are waiting directly behind it.
 pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal: &str, rows_max: usize) {
-    let Some(Lookahead { reach, reads_max }) = backend.lookahead(portal, input.next_tag() == Some(tag::SYNC)) else {
+    let Some(Lookahead { mut reach, reads_max }) = backend.lookahead(portal, input.next_tag() == Some(tag::SYNC))
+    else {
         return;
     };
     let mut reads = Vec::new();
     if allows_limit(reach, rows_max) {
         // The first message that is anything else ends the look.
+        let _ = look(input, backend, (reach, reads_max), &mut reads);
+    }
+    if reads.is_empty() && matches!(reach, Reach::Mixed { .. }) {
+        reach = Reach::Keys;
         let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
     if !reads.is_empty() {
@@ -32,7 +37,7 @@ pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal:
 
 /// A query with a limit of rows is not run to its end.
 fn allows_limit(reach: Reach, rows_max: usize) -> bool {
-    matches!(reach, Reach::Keys | Reach::Writes { .. }) || rows_max == 0
+    matches!(reach, Reach::Keys | Reach::Writes { .. } | Reach::Mixed { .. }) || rows_max == 0
 }
 
 fn look<B: Backend>(
@@ -42,12 +47,13 @@ fn look<B: Backend>(
     reads: &mut Vec<(Rc<B::Prepared>, Vec<Value>)>,
 ) -> Option<()> {
     let (style, mut messages, mut bound) = (backend.style(), input.waiting().peekable(), None);
+    let ends_at_sync =
+        matches!(reach, Reach::Batch | Reach::Writes { is_block: false } | Reach::Mixed { is_block: false });
     while reads.len() < reads_max {
         match messages.next()? {
             (tag::DESCRIBE | tag::FLUSH, _) => {}
             // It closes the portal.
-            (tag::SYNC, _) if bound.is_none() && !matches!(reach, Reach::Batch | Reach::Writes { is_block: false }) => {
-            }
+            (tag::SYNC, _) if bound.is_none() && !ends_at_sync => {}
             // Many drivers parse the same text again for each execution. That makes a new plan, which only a row can do without.
             (tag::PARSE, body) if bound.is_none() && reach == Reach::Keys => {
                 let parse = message::parse(body).ok().filter(|parse| parse.name.is_empty())?;

@@ -39,6 +39,8 @@ pub enum Action {
     Delete,
     /// ON CONFLICT DO NOTHING.
     Keep,
+    /// FOR UPDATE.
+    Lock,
 }
 
 /// A change without its table.
@@ -113,7 +115,7 @@ impl CompiledChange {
     pub fn new(table: Arc<Table>, code: Code) -> CompiledChange {
         let (assigned, values): (&[usize], &[Expr]) = match &code.action {
             Action::Update { positions, values } => (positions, values),
-            Action::Delete | Action::Keep => (&[], &[]),
+            Action::Delete | Action::Keep | Action::Lock => (&[], &[]),
         };
         let mut read = BTreeSet::new();
         let expressions = values.iter().chain(&code.filter).chain(&code.results.checks).chain(&code.results.returning);
@@ -185,6 +187,7 @@ impl CompiledChange {
         }
         match &code.action {
             Action::Keep => return Some(Applied::Unchanged),
+            Action::Lock => writes.push(Write { key: key.to_vec(), kind: WriteKind::Lock }),
             Action::Delete if is_whole => writes.extend(Layout::new(table, keyspace).delete(key, &values).ok()?),
             Action::Delete => writes.push(Write { key: key.to_vec(), kind: WriteKind::Delete }),
             Action::Update { positions, values: expressions } => {

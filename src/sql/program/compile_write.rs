@@ -3,7 +3,8 @@
 use super::{
     KeyFormat, Program,
     change::{Action, Code, CompiledChange, Results},
-    is_plain,
+    is_plain, is_repeatable,
+    parent::Parent,
     scalar::{is_leaf, is_supported},
     write::{ChangeProgram, InsertProgram},
 };
@@ -13,17 +14,18 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Index, Table},
+    catalog::{Catalog, Index, Table},
     sql::{
         expr::{
             Expr,
             evaluate::own_volatility,
             function::{Function, Volatility},
+            functions::locks::waits_for_update,
         },
         modify::unique_positions,
         plan::{
             Gather, Node, Scan, Targets,
-            expressions::{any, column, columns, is_free_of_columns, move_columns, size, substitute},
+            expressions::{any, column, columns, is_free_of_columns, is_volatile, move_columns, size, substitute},
             write::{ChangeSource, Conflict, RowProgram, WritePlan},
         },
         statement::{Body, MultiUse, Statement},
@@ -35,7 +37,7 @@ use std::sync::Arc;
 const PARTS_MAX: usize = 512;
 
 /// The program of INSERT, UPDATE or DELETE, if it can have one.
-pub(super) fn compile(statement: &Statement) -> Option<Program> {
+pub(super) fn compile(statement: &Statement, catalog: &Catalog) -> Option<Program> {
     if statement.multi_use != MultiUse::None || !statement.subplans.is_empty() {
         return None;
     }
@@ -44,7 +46,7 @@ pub(super) fn compile(statement: &Statement) -> Option<Program> {
         Some(Results { checks: Vec::new(), returning: placed(list.iter().flatten(), &live)? })
     };
     match &statement.body {
-        Body::Insert(plan) => insert(&plan.table, &plan.input, returned(&plan.table, &plan.returning)?),
+        Body::Insert(plan) => insert(&plan.table, &plan.input, returned(&plan.table, &plan.returning)?, Vec::new()),
         Body::Update(plan) => {
             let (scan, key) = lookup(&plan.input, &plan.input.input)?;
             let values = placed(plan.assignments.iter().map(|(_, value)| value), &scan.columns)?;
@@ -55,13 +57,13 @@ pub(super) fn compile(statement: &Statement) -> Option<Program> {
             let row = lookup(&plan.input, &plan.input.input)?;
             by_key(row, Action::Delete, returned(&plan.table, &plan.returning)?, false)
         }
-        Body::Write(plan) => of_pipeline(plan),
+        Body::Write(plan) => of_pipeline(plan, catalog),
         _ => None,
     }
 }
 
-/// The program of a change that needs the write pipeline only for CHECK constraints or ON CONFLICT.
-fn of_pipeline(plan: &WritePlan) -> Option<Program> {
+/// The program of a change that needs the write pipeline only for CHECK constraints, ON CONFLICT or the parents of a new row.
+fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
     let change = plan.change.as_ref().filter(|change| plan.prelude.is_empty() && change.view_checks.is_none())?;
     let (rules, table) = (&*change.rules, &change.rules.table);
     let computes = rules.domains.is_some() || rules.generated.is_some();
@@ -74,13 +76,20 @@ fn of_pipeline(plan: &WritePlan) -> Option<Program> {
         returning: inlined(change.returning.as_ref(), &rules.live)?,
     };
     match (&change.source, &change.conflict) {
-        (ChangeSource::Insert, _) if !table.foreign_keys.is_empty() => None,
-        (ChangeSource::Insert, None) if change.may_load => insert(table, &plan.input, results),
-        (ChangeSource::Insert, Some(conflict)) => upsert((table, &rules.live), &plan.input, conflict, results),
+        (ChangeSource::Insert, None) if change.may_load => {
+            insert(table, &plan.input, results, Parent::all_of(table, catalog)?)
+        }
+        (ChangeSource::Insert, Some(conflict)) if table.foreign_keys.is_empty() => {
+            upsert((table, &rules.live), &plan.input, conflict, results)
+        }
         (ChangeSource::Update(positions), None) => {
             let (gather, outer) = below_projection(&plan.input)?;
             let Node::Gather(gather) = gather else { return None };
             let (scan, inner) = below_projection(&gather.input)?;
+            // The outer projection may name a random value twice.
+            if outer.is_some() && inner.into_iter().flatten().any(is_volatile) {
+                return None;
+            }
             let (scan, key) = lookup(gather, scan).filter(|(scan, _)| scan.table.id == table.id)?;
             let mut values = outer.map_or_else(|| columns(gather.types.iter().copied()), <[Expr]>::to_vec);
             values.drain(..values.len().checked_sub(positions.len())?);
@@ -92,10 +101,30 @@ fn of_pipeline(plan: &WritePlan) -> Option<Program> {
     }
 }
 
-/// The input and the expressions of a projection, which must be plain. Any other operator stands for itself.
+/// The program of a query that locks one row FOR UPDATE.
+pub(super) fn lock(statement: &Statement) -> Option<Arc<ChangeProgram>> {
+    let Body::Query(node) = &statement.body else { return None };
+    let (Node::Filter { input, predicate }, Some(outputs)) = below_projection(node)? else { return None };
+    let (Node::Gather(gather), outer) = below_projection(input).filter(|_| waits_for_update(predicate))? else {
+        return None;
+    };
+    let (scan, inner) = below_projection(&gather.input)?;
+    let ((scan, key), mut values) = (lookup(gather, scan)?, outputs.to_vec());
+    for inputs in [outer, inner].into_iter().flatten() {
+        values.iter_mut().for_each(|value| substitute(value, inputs));
+        values.iter().all(is_plain).then_some(())?;
+    }
+    let returning = placed(&values, &scan.columns).filter(|values| !values.is_empty())?;
+    match by_key((scan, key), Action::Lock, Results { checks: Vec::new(), returning }, true)? {
+        Program::Change(program) => Some(program),
+        _ => None,
+    }
+}
+
+/// The input and the expressions of a projection, which must have no side effects. Any other operator stands for itself.
 fn below_projection(node: &Node) -> Option<(&Node, Option<&[Expr]>)> {
     let Node::Project { input, expressions } = node else { return Some((node, None)) };
-    expressions.iter().all(is_plain).then_some((&**input, Some(&expressions[..])))
+    expressions.iter().all(is_repeatable).then_some((&**input, Some(&expressions[..])))
 }
 
 /// The scan and the key of a fragment that reads one row by its primary key.
@@ -105,7 +134,7 @@ fn lookup<'a>(gather: &'a Gather, fragment: &'a Node) -> Option<(&'a Scan, &'a [
 }
 
 fn is_scalar(expr: &Expr) -> bool {
-    is_leaf(expr) || is_plain(expr) && !any(expr, &|part| !is_supported(part))
+    is_leaf(expr) || is_repeatable(expr) && !any(expr, &|part| !is_supported(part))
 }
 
 /// Copies of expressions in which column `n` has become `positions[n]`. `None` if a program cannot evaluate them.
@@ -139,10 +168,19 @@ fn only_row(table: &Table, input: &Node) -> Option<Vec<Expr>> {
     values.collect()
 }
 
-fn insert(table: &Arc<Table>, input: &Node, results: Results) -> Option<Program> {
+fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Parent>) -> Option<Program> {
     let values = only_row(table, input)?;
-    let is_plain = values.iter().all(is_scalar);
-    Some(Program::Insert(Arc::new(InsertProgram { table: table.clone(), values, is_plain, results })))
+    results.checks.iter().chain(&results.returning).all(is_plain).then_some(())?;
+    let is_scalar = values.iter().all(is_scalar);
+    let is_plain = is_scalar && parents.is_empty() && values.iter().all(is_plain);
+    Some(Program::Insert(Arc::new(InsertProgram {
+        table: table.clone(),
+        values,
+        is_scalar,
+        is_plain,
+        results,
+        parents,
+    })))
 }
 
 fn upsert(
@@ -186,10 +224,14 @@ fn assigns_reference(table: &Table, positions: &[usize]) -> bool {
 
 /// Splits a change into what the coordinator and the tablet compute. `constants` has the row to insert, or else `key` is given.
 fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[Expr]) -> Option<Program> {
+    // A program that gives up would give a random condition a second chance.
+    if code.filter.iter().chain(&code.results.checks).chain(key).any(is_volatile) {
+        return None;
+    }
     let values: &mut [Expr] = match &mut code.action {
         Action::Update { positions, .. } if assigns_reference(table, positions) => return None,
         Action::Update { values, .. } => values,
-        Action::Delete | Action::Keep => &mut [],
+        Action::Delete | Action::Keep | Action::Lock => &mut [],
     };
     let (Results { checks, returning }, mut parts) = (&mut code.results, 0);
     for expression in values.iter_mut().chain(&mut code.filter).chain(checks).chain(returning) {
@@ -205,7 +247,8 @@ fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[E
         if code.inserts { table.key_positions().collect() } else { (arguments..constants.len()).collect() };
     let format = KeyFormat::new(table, IndexId::PRIMARY).filter(|format| format.width() == key.len())?;
     let change = Arc::new(CompiledChange::new(table.clone(), code));
-    Some(Program::Change(Arc::new(ChangeProgram { change, constants, arguments, key, format })))
+    let is_plain = !constants.iter().any(is_volatile);
+    Some(Program::Change(Arc::new(ChangeProgram { change, is_plain, constants, arguments, key, format })))
 }
 
 /// Moves the parts that name no column to `arguments`, which follow the `width` columns of the row.

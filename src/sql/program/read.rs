@@ -41,6 +41,10 @@ pub struct ReadProgram {
     pub(crate) is_point: bool,
     /// It has no side effects, and reads neither subqueries nor multi-leader tables.
     pub(crate) is_plain: bool,
+    /// It reads one row by its primary key, and one of its filters locks that row. It is not plain then.
+    pub(crate) locks: bool,
+    /// For FOR UPDATE by primary key: what the batch of a pipeline runs in its place.
+    pub(crate) lock: Option<Arc<super::ChangeProgram>>,
 }
 
 /// Rows of one table, and what is done with them.
@@ -59,11 +63,13 @@ pub(crate) struct Source {
     /// The stored columns to read, and for each its type and its value in rows that are older than it.
     pub positions: Vec<usize>,
     pub stored: Vec<(DataType, Value)>,
+    /// The user key follows as a last column.
+    pub with_key: bool,
     /// Present if the entries have all of these columns.
     pub covered: Option<Covered>,
     /// The expressions of [`Input::Computed`].
     pub computed: Vec<Expr>,
-    /// The scan that a transaction remembers. `None` for a read by primary key, of which it remembers the key.
+    /// The scan that a transaction remembers. `None` for a plain read by primary key, of which it remembers the key.
     pub reread: Option<Arc<Node>>,
 }
 
@@ -139,6 +145,7 @@ impl ReadProgram {
     pub(super) fn name(&self) -> &'static str {
         let has_join = self.chain.steps.iter().any(|step| matches!(step, Step::Join(_)));
         match (self.range().map(|range| range.limit.is_some()), has_join) {
+            _ if self.locks => "lock by key",
             (None, true) => "join by key",
             (None, false) if self.chain.source.index == IndexId::PRIMARY => "read by key",
             (None, false) => "read by unique index",
@@ -147,6 +154,11 @@ impl ReadProgram {
             (Some(false), false) => "short range",
             (Some(false), true) => "short range with a join by key",
         }
+    }
+
+    /// Whether each LIMIT and OFFSET is valid and lets some row through.
+    pub(crate) fn has_valid_limits(&self, parameters: &[Value]) -> bool {
+        !self.chain.steps.iter().any(|step| matches!(step, Step::Limit(limit) if limit.rows(parameters).is_none()))
     }
 
     /// The range that it begins with. Without one it gives one row at most.

@@ -1,7 +1,7 @@
 //! Programs that write one row, as the coordinator runs them. `compile_write.rs` makes them.
 
 use super::{
-    KeyFormat,
+    KeyFormat, Parent,
     change::{Action, CompiledChange, Results, is_short},
     scalar::{Scope, constants, in_one_slice},
 };
@@ -18,7 +18,11 @@ pub struct InsertProgram {
     pub table: Arc<Table>,
     /// By stored position. They may call sequences and volatile functions.
     pub values: Vec<Expr>,
-    /// They call neither.
+    /// Computing them has no side effects.
+    pub(super) is_scalar: bool,
+    /// Its foreign keys, in the order in which they are checked.
+    pub parents: Vec<Parent>,
+    /// It has no volatile value and no foreign key.
     pub is_plain: bool,
     pub(super) results: Results,
 }
@@ -26,7 +30,7 @@ pub struct InsertProgram {
 impl InsertProgram {
     /// The row, if that takes no waiting and has no side effects.
     pub fn plain_row(&self, context: &Context) -> Option<Vec<Value>> {
-        if self.is_plain { constants(&self.values, context) } else { None }
+        if self.is_scalar { constants(&self.values, context) } else { None }
     }
 
     /// Checks the row's CHECK constraints, and gives the values of RETURNING. After `None` the general plan must insert it.
@@ -42,6 +46,8 @@ impl InsertProgram {
 #[derive(Debug)]
 pub struct ChangeProgram {
     pub change: Arc<CompiledChange>,
+    /// It has no volatile value.
+    pub is_plain: bool,
     /// All that does not depend on the row: the arguments of the change, and then the values that only the key needs.
     pub(super) constants: Vec<Expr>,
     pub(super) arguments: usize,
@@ -63,6 +69,7 @@ impl ChangeProgram {
     pub fn name(&self) -> &'static str {
         match self.change.code.action {
             _ if self.change.code.inserts => "upsert by key",
+            Action::Lock => "lock by key",
             Action::Delete => "delete by key",
             Action::Update { .. } | Action::Keep => "update by key",
         }

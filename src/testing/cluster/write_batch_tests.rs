@@ -1,16 +1,17 @@
-//! The writes of a pipeline as one batch: its calls, and orders under faults.
+//! A pipeline of reads and writes as one batch: its calls, and orders under faults.
 
 use super::{
     Adjust, Plan, START_MAX,
     commit_tests::{ask_until_answered, seeds, small, strike, with_faults},
     cost::{Shape, with_meter_of},
     machines::Door,
+    pipeline_tests::pipeline_of,
     statement_tests::ask,
     tests::with_table_of,
 };
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
-    coordinator::{Lookahead, Session, Startup},
+    base::sqlstate::SqlState,
+    coordinator::{Session, Startup},
     env::TaskClass,
     error::Result,
     txn::Broken,
@@ -23,53 +24,62 @@ use std::{
 
 const ROWS: i32 = 12;
 const BEGINS: [&str; 2] = ["BEGIN", "BEGIN ISOLATION LEVEL READ COMMITTED"];
-const SETUP: [&str; 3] = [
+/// A row of `mirror` changes only under the lock of the previous item, with that item.
+const SETUP: [&str; 5] = [
     "CREATE TABLE IF NOT EXISTS stock (k INT PRIMARY KEY, taken INT)",
+    "CREATE TABLE IF NOT EXISTS mirror (k INT PRIMARY KEY, taken INT)",
     "CREATE TABLE IF NOT EXISTS lines (id INT, k INT, PRIMARY KEY (id, k))",
     "INSERT INTO stock SELECT generate_series(0, 11), 0 ON CONFLICT DO NOTHING",
+    "INSERT INTO mirror SELECT generate_series(0, 11), 0 ON CONFLICT DO NOTHING",
+];
+const STATEMENTS: [(&str, &str); 6] = [
+    ("lock", "SELECT taken FROM stock WHERE k = $1 FOR UPDATE"),
+    ("take", "UPDATE stock SET taken = taken + 1 WHERE k = $1 RETURNING taken"),
+    ("see", "SELECT taken FROM stock WHERE k = $1"),
+    ("add", "INSERT INTO lines VALUES ($1 / 100, $1 % 100) RETURNING k"),
+    ("peek", "SELECT taken FROM mirror WHERE k = $1"),
+    ("follow", "UPDATE mirror SET taken = taken + 1 WHERE k = $1 RETURNING taken"),
 ];
 
 async fn connect(door: &Door) -> Result<Session> {
     let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
     let mut session = door.coordinator.open_session(startup)?;
-    session.prepare("take", "UPDATE stock SET taken = taken + 1 WHERE k = $1", &[]).await?;
-    session.prepare("add", "INSERT INTO lines VALUES ($1, $2)", &[]).await?;
+    for (name, text) in STATEMENTS {
+        session.prepare(name, text, &[]).await?;
+    }
     Ok(session)
 }
 
-/// Takes each item and adds its line, as the listener runs a pipeline that has arrived whole, or else statement by statement.
-async fn order(session: &mut Session, id: i32, items: &[i32], is_pipelined: bool) -> Result<()> {
-    let both = |&k: &i32| [("take", vec![Value::Int4(k)]), ("add", vec![Value::Int4(id), Value::Int4(k)])];
-    let statements = Vec::from_iter(items.iter().flat_map(both));
-    for (place, (name, values)) in statements.iter().enumerate() {
-        session.bind("", name, values.clone()).await?;
-        if is_pipelined && let Some(Lookahead { reach, reads_max }) = session.lookahead("", false) {
-            let following = statements[place + 1..].iter().take(reads_max);
-            let following = following.map_while(|it| Some((session.plain_read(it.0, reach)?, it.1.clone()))).collect();
-            session.expect_reads(reach, following);
-        }
-        session.expect_sync(false);
-        session.start_portal("").await?;
-    }
-    Ok(())
+/// Takes each item, reads it back and adds its line.
+fn order(id: i32, items: impl IntoIterator<Item = i32>) -> impl Iterator<Item = (&'static str, i32)> {
+    items.into_iter().flat_map(move |k| [("take", k), ("see", k), ("add", 100 * id + k)])
 }
 
 #[test]
-fn pipelined_writes_take_one_call_for_each_tablet() {
-    const WARM_UP: i32 = 4;
-    for (shape, tablets) in [(Shape::Single { cores: 2 }, 2.0), (Shape::Cluster { nodes: 3, cores: 1 }, 3.0)] {
-        with_meter_of(small(1), shape, move |meter| async move {
+fn a_pipeline_takes_one_call_for_each_core() {
+    // Other nodes learn the programs, and the pause after those batches ends.
+    const WARM_UP: i32 = 6;
+    for (shape, cores) in [(Shape::Single { cores: 2 }, 2.0), (Shape::Cluster { nodes: 3, cores: 1 }, 3.0)] {
+        let mut plan = small(1);
+        plan.settings.tablets_per_core = 3;
+        with_meter_of(plan, shape, move |meter| async move {
             meter.setup(&SETUP).await;
-            let (mut session, items) = (connect(&meter.door(0, 0)).await.unwrap(), Vec::from_iter(0..ROWS));
+            let mut session = connect(&meter.door(0, 0)).await.unwrap();
             for id in 0..WARM_UP + 4 {
-                let (begin, is_pipelined) = (BEGINS[id as usize % 2], id < WARM_UP + 2);
-                ask(&mut session, begin).await.unwrap();
-                let cost =
-                    meter.measure(1, async { order(&mut session, id, &items, is_pipelined).await.unwrap() }).await;
+                let is_pipelined = (2..WARM_UP + 2).contains(&id);
+                let locks = (0..ROWS).filter(|_| id % 2 == 1).map(|k| ("lock", k));
+                let statements = Vec::from_iter((0..ROWS).map(|k| ("peek", k)).chain(locks).chain(order(id, 0..ROWS)));
+                ask(&mut session, BEGINS[id as usize % 2]).await.unwrap();
+                let running = async {
+                    for pipeline in statements.chunks(if is_pipelined { statements.len() } else { 1 }) {
+                        pipeline_of(&mut session, pipeline, true).await.unwrap();
+                    }
+                };
+                let cost = meter.measure(1, running).await;
                 ask(&mut session, "COMMIT").await.unwrap();
                 // The second phase of the commit must not count for the next order. A heartbeat still may.
                 meter.scenario.env.sleep(Duration::from_millis(300)).await;
-                let is_batched = cost.calls - cost.oracle_calls < 1.5 * tablets;
+                let is_batched = cost.calls - cost.oracle_calls < 1.5 * cores;
                 assert!(id < WARM_UP || is_batched == is_pipelined, "{shape:?}, order {id}: {cost:?}");
             }
         });
@@ -79,13 +89,22 @@ fn pipelined_writes_take_one_call_for_each_tablet() {
 /// The orders whose commits were acknowledged.
 type Told = Rc<RefCell<Vec<i32>>>;
 
-async fn place_order(door: Door, id: i32, items: [i32; 3], told: Told) -> Result<()> {
+/// Gives what is wrong with the rows that a committed order has read.
+async fn place_order(door: Door, id: i32, items: [i32; 3], told: Told) -> Result<Option<String>> {
     let mut session = connect(&door).await?;
     ask(&mut session, BEGINS[id as usize % 2]).await?;
-    order(&mut session, id, &items, true).await?;
+    let locks = usize::from(id % 8 < 2);
+    let statements = std::iter::repeat_n(("lock", items[0]), locks).chain(order(id, items));
+    let statements = Vec::from_iter(statements.chain([("peek", items[0] + 1), ("follow", items[0] + 1)]));
+    let seen = pipeline_of(&mut session, &statements, false).await?;
     ask(&mut session, "COMMIT").await?;
     told.borrow_mut().push(id);
-    Ok(())
+    let (locked, seen) = seen.split_at(locks);
+    if seen[..9].chunks(3).any(|item| item[0] != item[1]) {
+        return Ok(Some(format!("order {id} has missed its own write: {seen:?}")));
+    }
+    let is_current = locked.iter().chain([&seen[9]]).all(|before| before + 1 == seen[0]) && seen[10] == seen[0];
+    Ok((!is_current).then(|| format!("order {id} has read a row from before its lock: {locked:?} {seen:?}")))
 }
 
 /// Orders arrive in bursts, so that they meet each other's locks. Each must be whole, and each line must have taken one item.
@@ -103,8 +122,10 @@ fn violations(plan: Plan) -> Vec<String> {
                     let checked = async move {
                         // All orders lock their rows in the same order, and no two have the same lines.
                         let wrong = [SqlState::DEADLOCK_DETECTED, SqlState::UNIQUE_VIOLATION];
-                        let error = placing.await.err().filter(|error| wrong.contains(&error.state()));
-                        found.borrow_mut().extend(error.map(|error| format!("order {id} has failed: {error}")));
+                        let violation = placing.await.unwrap_or_else(|error| {
+                            wrong.contains(&error.state()).then(|| format!("order {id} has failed: {error}"))
+                        });
+                        found.borrow_mut().extend(violation);
                     };
                     door.env.spawn(TaskClass::Query, checked).detach();
                 }
@@ -135,6 +156,13 @@ fn batches_that_meet_locks_and_faults_take_effect_once() {
     for seed in seeds(0..2) {
         assert_eq!(violations(with_faults(seed)), Vec::<String>::new(), "seed {seed}");
     }
+}
+
+#[test]
+fn a_read_from_before_the_locks_of_its_batch_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ReadsBeforeLocks);
+    let found = violations(Plan { adjust, faults: 0, ..small(0) });
+    assert!(found.iter().any(|it| it.contains("from before its lock")), "{found:?}");
 }
 
 #[test]

@@ -151,6 +151,13 @@ pub(crate) fn locked_table(expr: &Expr) -> Option<TableId> {
     function.entry().filter(|entry| entry.signature.name == LOCK_ROW).map(|_| TableId(*table as u32))
 }
 
+/// Whether a condition is such a call for FOR UPDATE without NOWAIT or SKIP LOCKED.
+pub(crate) fn waits_for_update(expr: &Expr) -> bool {
+    let Expr::Call { arguments, .. } = expr else { return false };
+    let is = |place: usize, wanted: i64| matches!(arguments.get(place), Some(Expr::Literal { value: Value::Int8(it), .. }) if *it == wanted);
+    locked_table(expr).is_some() && is(2, RowLockMode::Update as i64) && is(3, LockWait::Wait as i64)
+}
+
 /// Whether such a call skips a row that it cannot lock.
 pub(crate) fn skips_locked(expr: &Expr) -> bool {
     let Expr::Call { arguments, .. } = expr else { return false };

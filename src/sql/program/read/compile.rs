@@ -11,7 +11,7 @@ use crate::{
     sql::{
         actor::Need,
         execute::output_types,
-        expr::Expr,
+        expr::{Expr, functions::locks::locked_table},
         plan::{Bound, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting},
         program::{KeyFormat, Operand, is_plain},
         spans::key_columns,
@@ -30,9 +30,13 @@ pub(crate) fn plain_query(statement: &Statement) -> Option<&Node> {
     let Body::Query(node) = &statement.body else { return None };
     let calls_or_locks = |need: &Need| match need {
         Need::Table(_, privileges) | Need::ThroughView(_, _, privileges) => privileges.contains(Privileges::UPDATE),
-        need => matches!(need, Need::Routine { .. }),
+        need => is_routine(need),
     };
     (reads_only_tables(statement) && !statement.needs.iter().any(calls_or_locks)).then_some(node)
+}
+
+fn is_routine(need: &Need) -> bool {
+    matches!(need, Need::Routine { .. })
 }
 
 fn reads_only_tables(statement: &Statement) -> bool {
@@ -45,18 +49,35 @@ fn reads_only_tables(statement: &Statement) -> bool {
 
 /// The program of a query, if it can have one. A point read always can.
 pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadProgram> {
-    let mut compiler = Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true };
+    let mut compiler =
+        Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true, locks: false };
     let (chain, is_point) = match &statement.body {
         Body::PointRead(read) => (compiler.point(read)?, true),
-        _ => (compiler.chain(plain_query(statement)?, Above::default())?, false),
+        Body::Query(node) if reads_only_tables(statement) && !statement.needs.iter().any(is_routine) => {
+            (compiler.chain(node, Above::default())?, false)
+        }
+        _ => return None,
     };
-    let Compiler { evaluates, has_scans, is_plain, .. } = compiler;
+    let Compiler { evaluates, has_scans, is_plain, locks, .. } = compiler;
+    let has_join = chain.steps.iter().any(|step| matches!(step, Step::Join(_)));
+    if locks && has_join || !is_point && locks == plain_query(statement).is_some() {
+        return None;
+    }
     let is_plain = is_plain && reads_only_tables(statement);
     let is_bounded = match &chain.access {
         Access::Range(range) => range.is_closed || range.limit.is_some(),
         Access::Key(_) => true,
     };
-    (is_point || is_plain && is_bounded).then_some(ReadProgram { chain, evaluates, has_scans, is_point, is_plain })
+    let lock = if locks { crate::sql::program::compile_write::lock(statement) } else { None };
+    (is_point || is_plain && is_bounded).then_some(ReadProgram {
+        lock,
+        chain,
+        evaluates,
+        has_scans,
+        is_point,
+        is_plain: is_plain && !locks,
+        locks,
+    })
 }
 
 struct Compiler<'a> {
@@ -65,6 +86,7 @@ struct Compiler<'a> {
     evaluates: bool,
     has_scans: bool,
     is_plain: bool,
+    locks: bool,
 }
 
 /// What the operators above a node say about it.
@@ -76,6 +98,8 @@ struct Above<'p> {
     slot: Option<usize>,
     /// Its rows go straight to a limit on the coordinator, which makes that of a fragment needless.
     is_limited: bool,
+    /// A filter locks its rows.
+    is_locked: bool,
 }
 
 impl Compiler<'_> {
@@ -84,7 +108,7 @@ impl Compiler<'_> {
         let inputs = read.key.iter().map(|value| self.input(value, &mut computed)).collect();
         let access = Access::Key(KeyRead { format: KeyFormat::new(&table, index)?, inputs });
         let (positions, stored) = (read.positions.clone(), read.stored.clone());
-        let source = Source { table, index, positions, stored, covered: None, computed, reread: None };
+        let source = Source { table, index, positions, stored, with_key: false, covered: None, computed, reread: None };
         let mut chain = Chain { source, access, steps: Vec::new() };
         read.project.iter().for_each(|expressions| self.project(&mut chain, expressions));
         Some(chain)
@@ -96,6 +120,13 @@ impl Compiler<'_> {
         match node {
             Node::Scan(scan) => self.scan(scan, above),
             Node::Gather(gather) => self.chain(&gather.input, Above { targets: Some(&gather.targets), ..above }),
+            Node::Filter { input, predicate } if locked_table(predicate).is_some() => {
+                let mut chain =
+                    self.chain(input, Above { is_locked: true, ..unlimited }).filter(|it| it.source.with_key)?;
+                (self.locks, self.evaluates) = (true, true);
+                chain.steps.push(Step::Filter(predicate.clone()));
+                Some(chain)
+            }
             Node::Filter { input, predicate } => {
                 let mut chain = self.chain(input, unlimited)?;
                 chain.steps.push(Step::Filter(self.evaluated(predicate)));
@@ -150,9 +181,6 @@ impl Compiler<'_> {
     }
 
     fn scan(&mut self, scan: &Scan, above: Above<'_>) -> Option<Chain> {
-        if scan.with_key {
-            return None;
-        }
         let (table, index, mut computed) = (scan.table.clone(), scan.index, Vec::new());
         let is_unique = index == IndexId::PRIMARY || table.index(index).is_some_and(Index::is_immediate);
         let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. }));
@@ -167,12 +195,17 @@ impl Compiler<'_> {
             Some((column.data_type, column.missing_value().ok()?))
         });
         let (stored, is_range) = (stored.collect::<Option<_>>()?, matches!(access, Access::Range(_)));
+        let (with_key, is_row) = (scan.with_key, !is_range && index == IndexId::PRIMARY);
+        if with_key && !(above.is_locked && is_row) {
+            return None;
+        }
         let covered = if scan.covered { Some(Covered::new(scan).ok()?) } else { None };
         let steps = Vec::from_iter(scan.filter.iter().map(|filter| Step::Filter(self.evaluated(filter))));
         self.is_plain.then_some(())?;
-        let reread = (is_range || index != IndexId::PRIMARY).then(|| Arc::new(Node::Scan(scan.clone())));
+        let reread = (!is_row || with_key).then(|| Arc::new(Node::Scan(scan.clone())));
         self.has_scans |= reread.is_some();
-        let source = Source { table, index, positions: scan.columns.clone(), stored, covered, computed, reread };
+        let source =
+            Source { table, index, positions: scan.columns.clone(), stored, with_key, covered, computed, reread };
         (!is_range || has_short_defaults(&source)).then_some(Chain { source, access, steps })
     }
 
@@ -218,6 +251,7 @@ impl Compiler<'_> {
             has_filter: scan.filter.is_some(),
             has_lookups: !scan.covered && scan.table.index(scan.index).is_some_and(Index::is_global),
             pause: 0.into(),
+            oracle_runs: 0.into(),
             doublings: 0.into(),
         })
     }
