@@ -99,6 +99,11 @@ impl TabletId {
     /// The first that is not some core's home tablet.
     pub const FIRST_REPLICATED: TabletId = TabletId(1 << 16);
 
+    /// The tablets of a new cluster: the system tablet, and then so many others.
+    pub(crate) fn of_new_cluster(others: u32) -> impl Iterator<Item = TabletId> {
+        (0..=others).map(|number| TabletId(TabletId::FIRST_REPLICATED.0 + number))
+    }
+
     /// The tablet of a core that nobody else has.
     pub const fn home(shard: ShardId) -> TabletId {
         TabletId(shard.0 as u32)

@@ -203,7 +203,13 @@ impl Keyspace {
     /// The partition that has a position.
     #[inline]
     pub fn pid_at(&self, position: &[u8]) -> usize {
-        self.partitions.partition_point(|partition| partition.start.as_slice() <= position).saturating_sub(1)
+        // The first word nearly always decides, which saves a call of memcmp for each step.
+        let head = |bytes: &[u8]| bytes.first_chunk().map(|head| u64::from_be_bytes(*head));
+        let is_reached = |partition: &Partition| match (head(&partition.start), head(position)) {
+            (Some(start), Some(own)) if start != own => start < own,
+            _ => partition.start.as_slice() <= position,
+        };
+        self.partitions.partition_point(is_reached).saturating_sub(1)
     }
 
     /// The tablet that has a position.

@@ -167,7 +167,7 @@ impl Catalog {
     /// The system tablet and so many others, for programs of earlier releases.
     #[doc(hidden)]
     pub fn tablets_of_cluster(tablets: u32) -> impl Iterator<Item = TabletId> {
-        (0..=tablets).map(|number| TabletId(CLUSTER_SYSTEM_TABLET.0 + number))
+        TabletId::of_new_cluster(tablets)
     }
 
     /// The catalog of a new cluster with these tablets.

@@ -12,9 +12,7 @@ pub fn first_topology(members: Vec<Member>, copies: usize, settings: Settings) -
     let (per_core, weight) =
         if starts_compact { (1, settings.tablets_per_core) } else { (settings.tablets_per_core, 1) };
     let count = per_core as u32 * members.iter().map(|member| u32::from(member.cores)).sum::<u32>();
-    // The first is the system tablet.
-    let tablets = (0..=count).map(|number| TabletId(TabletId::FIRST_REPLICATED.0 + number));
-    let mut topology = Topology::first(members, tablets, copies);
+    let mut topology = Topology::first(members, TabletId::of_new_cluster(count), copies);
     // The largest tablet is split first, and its weight must tell that for as many splits in both layouts.
     topology.tablets.values_mut().for_each(|tablet| tablet.partitions *= weight as u16);
     Topology { settings: Settings { starts_compact, ..settings }, ..topology }

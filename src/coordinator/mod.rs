@@ -47,6 +47,7 @@ pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
 };
+pub(crate) use session::point_reads::{PointAnswer, PointReads};
 pub use session::{
     Session,
     lookahead::{Lookahead, Reach},

@@ -113,6 +113,19 @@ pub enum Utility {
 }
 
 impl Utility {
+    /// Whether it begins or ends a transaction or a savepoint.
+    pub fn is_transaction_control(&self) -> bool {
+        matches!(
+            self,
+            Utility::Begin { .. }
+                | Utility::Commit { .. }
+                | Utility::Rollback { .. }
+                | Utility::Savepoint(_)
+                | Utility::ReleaseSavepoint(_)
+                | Utility::RollbackTo(_)
+        )
+    }
+
     /// Whether it only concerns the session and its transaction: it reads no table.
     pub fn is_brief(&self) -> bool {
         !matches!(

@@ -68,6 +68,7 @@ mod partitions;
 mod pipelines;
 mod plan_cache;
 mod plans;
+mod point_reads;
 mod preemption;
 mod protocol;
 mod pruning;

@@ -147,6 +147,12 @@ impl CachedPlan {
         Ref::map(self.plan.borrow(), |plan| &*plan.statement)
     }
 
+    /// The same, for a caller that may keep it.
+    #[inline]
+    pub fn last_shared(&self) -> Ref<'_, Arc<Statement>> {
+        Ref::map(self.plan.borrow(), |plan| &plan.statement)
+    }
+
     /// Whether the newest plan may run ahead of its turn in a pipeline.
     pub fn is_short(&self) -> bool {
         let plan = self.plan.borrow();
@@ -195,10 +201,16 @@ impl CachedPlan {
     /// The same for a session that sees this version of the shared catalog, and whose snapshot is not older.
     #[inline]
     pub fn cached_at(&self, connection: &Connection, version: u64) -> Option<Arc<Statement>> {
+        self.is_valid_at(connection, version).then(|| self.plan.borrow().statement.clone())
+    }
+
+    /// Whether [`CachedPlan::cached_at`] has a plan.
+    #[inline]
+    pub fn is_valid_at(&self, connection: &Connection, version: u64) -> bool {
         let plan = self.plan.borrow();
         let is_current =
             matches!(plan.catalog, CatalogStamp::Committed(own) if own == version) && plan.newer.is_empty();
-        (is_current && plan.suits(connection)).then(|| plan.statement.clone())
+        is_current && plan.suits(connection)
     }
 
     async fn replan(&self, connection: &Connection) -> Result<Arc<Statement>> {

@@ -150,7 +150,9 @@ fn own_objects(session: &Session) -> OwnObjects {
         Value::Timestamptz(env.wall_micros() - age - UNIX_TO_2000_MICROS)
     };
     let text = |prepared: &Prepared| Value::text(prepared.parsed().redacted());
-    let statements = session.prepared.iter().filter(|(name, _)| !name.is_empty()).map(|(name, prepared)| {
+    let mut named = Vec::from_iter(session.prepared.iter().filter(|(name, _)| !name.is_empty()));
+    named.sort_unstable_by_key(|(name, _)| *name);
+    let statements = named.into_iter().map(|(name, prepared)| {
         let types = Value::array(prepared.parameters.iter().map(DataType::oid).map(Value::Oid).collect());
         let (is_from_sql, runs) = (prepared.history.is_from_sql, prepared.history.runs.get());
         let plans = [Value::Int8(runs as i64), Value::Int8(0)];

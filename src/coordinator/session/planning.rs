@@ -2,14 +2,17 @@
 
 use super::{Session, prepared::Prepared};
 use crate::{
-    coordinator::{execution::plan::CachedPlan, state::plan_cache::PlanKey},
+    coordinator::{
+        execution::plan::CachedPlan,
+        state::plan_cache::{PlanHit, PlanKey, SharedPlan},
+    },
     error::Result,
     sql::{
         parse::{Parsed, Script, Tree},
         plan::Body,
-        utility::Utility,
     },
 };
+use std::rc::Rc;
 
 /// The statement of a Parse message or of PREPARE. For `fixes_clock` see [`crate::sql::BindContext::fixes_clock`].
 pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fixes_clock: bool) -> Result<Prepared> {
@@ -27,19 +30,22 @@ pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fix
 }
 
 /// A simple query that need not be parsed, because the cache has its only statement.
-pub(super) fn cached_script(session: &Session, text: &str) -> Option<Script> {
-    let core = &session.connection.core;
-    let shared = core.plans.get(core, &PlanKey::of(&session.connection, text, &[], false)?)?;
-    Some(Script::of_one(Parsed::clone(&shared.parsed)))
+pub(super) fn cached_script(session: &mut Session, text: &str) -> Option<Script> {
+    let (core, key) = (&session.connection.core, PlanKey::of(&session.connection, text, &[], false)?);
+    let shared = core.plans.get(core, &key)?;
+    let script = Script::of_one(Parsed::clone(&shared.parsed));
+    session.script_plan = Some(PlanHit::new(key, shared));
+    Some(script)
 }
 
 /// A statement of a simple query. The client learns its columns only when it has started, so a new plan may change them.
-pub(super) async fn prepare_simple(session: &Session, parsed: &Parsed, is_alone: bool) -> Result<Prepared> {
-    let key = if is_alone { PlanKey::of(&session.connection, parsed.script_text(), &[], false) } else { None };
-    match key.as_ref().and_then(|key| cached(session, key, false)) {
-        Some(prepared) => Ok(prepared),
-        None => Box::pin(plan(session, key, parsed.clone(), &[], false)).await,
+pub(super) async fn prepare_simple(session: &mut Session, parsed: &Parsed, is_alone: bool) -> Result<Prepared> {
+    let shared = session.script_plan.take().and_then(|hit| hit.plan_of(&session.connection, parsed));
+    if let Some(prepared) = shared.and_then(|shared| adopt(session, &shared, false)) {
+        return Ok(prepared);
     }
+    let key = if is_alone { PlanKey::of(&session.connection, parsed.script_text(), &[], false) } else { None };
+    Box::pin(plan(session, key, parsed.clone(), &[], false)).await
 }
 
 /// Fails in a failed transaction, and sends the parser's notices. The binder raises none.
@@ -51,10 +57,13 @@ pub(super) fn accept(session: &mut Session, parsed: &Parsed) -> Result<()> {
 
 fn cached(session: &Session, key: &PlanKey<'_>, fixes_clock: bool) -> Option<Prepared> {
     let core = &session.connection.core;
-    let shared = core.plans.get(core, key)?;
-    let plan = CachedPlan::from_shared(&session.connection, &shared, fixes_clock)?;
-    core.metrics.plan_hits.increment();
-    Some(Prepared::from_shared(session, plan, &shared))
+    adopt(session, &core.plans.get(core, key)?, fixes_clock)
+}
+
+fn adopt(session: &Session, shared: &Rc<SharedPlan>, fixes_clock: bool) -> Option<Prepared> {
+    let plan = CachedPlan::from_shared(&session.connection, shared, fixes_clock)?;
+    session.connection.core.metrics.plan_hits.increment();
+    Some(Prepared::from_shared(session, plan, shared))
 }
 
 async fn plan(
@@ -78,15 +87,7 @@ async fn plan(
 /// Other statements seldom recur, name objects of their session, or may contain a password. EXPLAIN shows current estimates.
 fn is_cached_kind(prepared: &Prepared) -> bool {
     match &prepared.plan().last().body {
-        Body::Utility(utility) => matches!(
-            utility,
-            Utility::Begin { .. }
-                | Utility::Commit { .. }
-                | Utility::Rollback { .. }
-                | Utility::Savepoint(_)
-                | Utility::ReleaseSavepoint(_)
-                | Utility::RollbackTo(_)
-        ),
+        Body::Utility(utility) => utility.is_transaction_control(),
         Body::Define(_) | Body::Explain(_) => false,
         _ => !matches!(prepared.parsed().tree(), Tree::Routine(_)),
     }

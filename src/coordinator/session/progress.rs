@@ -194,6 +194,9 @@ impl Session {
 
     /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.
     pub(super) fn begin_running(&mut self) -> Result<()> {
+        if std::mem::take(&mut self.keeps_timer) {
+            return self.connection.cancel.check();
+        }
         self.began = self.connection.core.shard.env().now();
         self.timed_since_parse = false;
         self.connection.cancel.begin();
@@ -281,6 +284,7 @@ impl Session {
         if error.state() == SqlState::INSUFFICIENT_PRIVILEGE {
             self.connection.core.audit(&self.connection.event(AuditKind::Denied, error.message()));
         }
+        (self.keeps_timer, self.script_plan) = (false, None);
         self.connection.core.metrics.statement_errors.increment();
         self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
         self.abandon_statement().await;

@@ -20,6 +20,7 @@ use crate::{
         parse::Parsed,
         plan::{Field, Statement},
     },
+    txn::Broken,
 };
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -62,6 +63,48 @@ struct Scope {
     settings: Rc<PlannerSettings>,
 }
 
+impl Scope {
+    /// `None` if the session can share no plan now.
+    fn of(connection: &Connection, fixes_clock: bool) -> Option<Scope> {
+        let (catalog, shard) = (connection.shared_catalog_version()?, &connection.core.shard);
+        if connection.definer.is_some() || !connection.newer().is_empty() {
+            return None;
+        }
+        let catalog = if shard.transactions().is_broken(Broken::KeepsCachedPlans) { 0 } else { catalog };
+        Some(Scope {
+            versions: (catalog, shard.router().topology().version),
+            database: connection.database,
+            login: connection.login_role(),
+            fixes_clock,
+            settings: connection.settings.planner().clone(),
+        })
+    }
+
+    /// Whether the session still has this scope. The catalog may change whenever it yields.
+    fn is_current(&self, connection: &Connection) -> bool {
+        Scope::of(connection, self.fixes_clock).is_some_and(|now| now == *self)
+    }
+}
+
+/// A plan that a session has looked up ahead of its use.
+pub struct PlanHit {
+    plan: Rc<SharedPlan>,
+    scope: Scope,
+}
+
+impl PlanHit {
+    /// Keeps the result of [`PlanCache::get`] for a key without parameter types.
+    pub fn new(key: PlanKey<'_>, plan: Rc<SharedPlan>) -> PlanHit {
+        PlanHit { plan, scope: key.scope }
+    }
+
+    /// The plan, if `parsed` is a copy of its statement and the session still has the same key.
+    pub fn plan_of(self, connection: &Connection, parsed: &Parsed) -> Option<Rc<SharedPlan>> {
+        let is_same = std::ptr::eq(self.plan.parsed.script_text(), parsed.script_text());
+        (is_same && self.scope.is_current(connection)).then_some(self.plan)
+    }
+}
+
 /// Identifies a plan in the cache.
 pub struct PlanKey<'a> {
     text: &'a str,
@@ -73,26 +116,12 @@ pub struct PlanKey<'a> {
 impl<'a> PlanKey<'a> {
     /// `None` if the session can share no plan for this text now.
     pub fn of(connection: &Connection, text: &'a str, parameter_oids: &'a [u32], fixes_clock: bool) -> Option<Self> {
-        let catalog = connection.shared_catalog_version()?;
-        let is_long = text.len() + size_of_val(parameter_oids) > TEXT_BYTES_MAX;
-        if is_long || connection.definer.is_some() || !connection.newer().is_empty() {
+        if text.len() + size_of_val(parameter_oids) > TEXT_BYTES_MAX {
             return None;
         }
-        let scope = Scope {
-            versions: (catalog, connection.core.shard.router().topology().version),
-            database: connection.database,
-            login: connection.login_role(),
-            fixes_clock,
-            settings: connection.settings.planner().clone(),
-        };
+        let scope = Scope::of(connection, fixes_clock)?;
         let hash = FixedState.hash_one((text, parameter_oids, &scope));
         Some(PlanKey { text, parameter_oids, scope, hash })
-    }
-
-    /// Whether the session still has this key. Planning yields, so the catalog may change meanwhile.
-    fn is_current(&self, connection: &Connection) -> bool {
-        PlanKey::of(connection, self.text, self.parameter_oids, self.scope.fixes_clock)
-            .is_some_and(|now| now.scope == self.scope)
     }
 }
 
@@ -160,7 +189,7 @@ impl PlanCache {
 
     /// Offers the plan that a session has made after a miss. The cache calls `plan` if the statement has recurred.
     pub fn offer(&self, connection: &Connection, key: PlanKey<'_>, plan: impl FnOnce() -> SharedPlan) {
-        if !self.has_seen(key.hash) || !key.is_current(connection) {
+        if !self.has_seen(key.hash) || !key.scope.is_current(connection) {
             return;
         }
         let (core, plan) = (&connection.core, Rc::new(plan()));

@@ -9,7 +9,7 @@
 
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{Coordinator, Lookahead, Principal, Reach, TlsInfo},
+    coordinator::{Coordinator, Lookahead, PointReads, Prepared, Principal, Reach, TlsInfo},
     env::Keepalive,
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
@@ -144,6 +144,14 @@ pub(super) trait Backend {
     }
     /// Tells of the reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
     fn expect_reads(&mut self, _reach: Reach, _reads: Vec<(Rc<Self::Prepared>, Vec<Value>)>) {}
+    /// Begins a run of reads that need no portals, if this statement can be its first.
+    fn begin_point_reads(&mut self, _first: &Rc<Self::Prepared>) -> Option<(PointReads<'_>, Rc<Prepared>)> {
+        None
+    }
+    /// The run that was begun.
+    fn point_reads(&mut self) -> Option<PointReads<'_>> {
+        None
+    }
     fn close_statement(&mut self, name: &str);
     fn close_portal(&mut self, name: &str);
 

@@ -257,6 +257,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.input.take_whole().inspect(|frame| self.turn += weight_of(frame))
     }
 
+    /// Takes the messages of a statement that was answered without its frames.
+    #[inline]
+    pub fn skip_statement(&mut self, bytes: usize) {
+        self.input.skip(bytes);
+        // Bind and Execute.
+        self.turn += 2;
+    }
+
     /// The next message, sending what is buffered before waiting for it. `idle`: this is a good moment to end.
     /// `interrupted` ends the wait.
     pub async fn next_frame<W: Watcher>(

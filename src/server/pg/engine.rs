@@ -6,7 +6,9 @@
 use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Tag, Watcher};
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{self, Coordinator, Lookahead, Memory, Parsed, Prepared, Principal, Reach, Script, Session},
+    coordinator::{
+        self, Coordinator, Lookahead, Memory, Parsed, PointReads, Prepared, Principal, Reach, Script, Session,
+    },
     env::Keepalive,
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
@@ -223,6 +225,17 @@ impl Backend for Session {
 
     fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
         Session::expect_reads(self, reach, reads);
+    }
+
+    #[inline]
+    fn begin_point_reads(&mut self, first: &Rc<Prepared>) -> Option<(PointReads<'_>, Rc<Prepared>)> {
+        let mut run = PointReads(self);
+        run.begin(first).then(|| (run, first.clone()))
+    }
+
+    #[inline]
+    fn point_reads(&mut self) -> Option<PointReads<'_>> {
+        Some(PointReads(self))
     }
 
     fn close_statement(&mut self, name: &str) {

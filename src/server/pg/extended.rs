@@ -8,7 +8,7 @@ use super::{
     input::Frame,
     message::{self, Format, Target, tag},
     output::Output,
-    pipeline,
+    pipeline, point_reads,
     session::{Done, Session},
     values::{self, ResultFormats},
 };
@@ -18,7 +18,7 @@ use std::pin::pin;
 
 /// The parameters of a Bind of up to this length are read without giving other connections a turn.
 pub(super) const SHORT_BIND_BYTES: usize = 1 << 10;
-const TEXT: ResultFormats = ResultFormats::All(Format::Text);
+pub(super) const TEXT: ResultFormats = ResultFormats::All(Format::Text);
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     pub(super) async fn parse(&mut self, frame: &Frame) -> Result<(), Failure> {
@@ -36,9 +36,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     }
 
     pub(super) async fn bind(&mut self, frame: &Frame) -> Result<(), Failure> {
-        let body = self.connection.input.body(frame)?;
-        let bind = message::bind(body)?;
+        let mut body = self.connection.input.body(frame)?;
+        let mut bind = message::bind(body)?;
         let prepared = self.backend.statement(bind.statement).await?;
+        if body.len() <= SHORT_BIND_BYTES
+            && let Some(run) = self.backend.begin_point_reads(&prepared)
+            && self.requests.collect(run, &bind, &self.connection.input)
+        {
+            if point_reads::answer(self).await? {
+                return Ok(());
+            }
+            // The Execute behind it has kept the frame in its place.
+            body = self.connection.input.body(frame)?;
+            bind = message::bind(body)?;
+        }
         let formats = match prepared.fields().map_or(0, <[_]>::len) {
             0 => TEXT, // there is nothing to format, so nothing can be wrong with the formats
             columns => ResultFormats::new(bind.result_formats, columns)?,
@@ -125,7 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
 
 /// RowDescription or NoData. Many drivers ask for it with every Execute, so the statement keeps the usual form.
 #[inline]
-fn describe_rows(output: &mut Output, prepared: &impl Description, formats: &ResultFormats) {
+pub(super) fn describe_rows(output: &mut Output, prepared: &impl Description, formats: &ResultFormats) {
     let Some(fields) = prepared.fields() else { return output.no_data() };
     if *formats != TEXT {
         return output.row_description(fields, |column| formats.get(column));

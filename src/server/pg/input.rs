@@ -32,7 +32,7 @@ const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
 /// Longest SASL message. Those of SCRAM have about 150 bytes.
 const SASL_BYTES_MAX: usize = 1024;
 /// Bytes of a frame's tag and length.
-const HEADER_BYTES: usize = 5;
+pub const HEADER_BYTES: usize = 5;
 
 /// What all connections of a core may hold in large messages.
 pub struct Budget {
@@ -248,9 +248,22 @@ impl Input {
         self.whole().map(|(tag, _)| tag)
     }
 
+    /// The messages that are not taken yet, of which the last may be incomplete.
+    #[inline]
+    pub fn unread(&self) -> &[u8] {
+        if self.refused.is_some() { &[] } else { self.pending() }
+    }
+
+    /// Takes whole messages of this total length, which the caller has read from [`Input::unread`].
+    #[inline]
+    pub fn skip(&mut self, bytes: usize) {
+        debug_assert!(bytes <= self.unread().len());
+        self.start += bytes;
+    }
+
     /// The tag and the body of each whole message that is here and not taken yet. Their lengths are checked when they are taken.
     pub fn waiting(&self) -> impl Iterator<Item = (u8, &[u8])> {
-        let mut rest = if self.refused.is_some() { &[][..] } else { self.pending() };
+        let mut rest = self.unread();
         std::iter::from_fn(move || {
             let (&[tag, length @ ..], after) = rest.split_first_chunk::<HEADER_BYTES>()?;
             let bytes = usize::try_from(i32::from_be_bytes(length)).ok()?.checked_sub(4)?;

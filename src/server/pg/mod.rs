@@ -22,6 +22,7 @@ pub(crate) mod input;
 pub(crate) mod message;
 mod output;
 mod pipeline;
+mod point_reads;
 pub(crate) mod routine;
 mod sasl;
 mod serve;

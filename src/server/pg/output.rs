@@ -205,6 +205,12 @@ impl Output {
         });
     }
 
+    /// CommandComplete of a query with one row or none.
+    #[inline]
+    pub fn select_complete(&mut self, has_row: bool) {
+        self.bytes.extend_from_slice(if has_row { b"C\0\0\0\x0dSELECT 1\0" } else { b"C\0\0\0\x0dSELECT 0\0" });
+    }
+
     pub fn parameter_description(&mut self, types: &[DataType]) {
         self.message(b't', |bytes| {
             bytes.extend_from_slice(&(types.len() as u16).to_be_bytes());

@@ -12,6 +12,7 @@ use super::{
     connection::{Connection, Failure},
     input::Frame,
     message::{self, Format, tag},
+    point_reads::Requests,
     values::{Columns, ResultFormats, needs_no_style, write_rows},
 };
 use crate::{
@@ -46,7 +47,8 @@ pub(super) struct Session<'a, S, B: Backend> {
     /// The tag of a statement that ran but of which the transaction may end with the next message.
     pub(super) unsaid: Option<Tag>,
     /// The extended protocol is in use and the Sync that ends its implicit transaction is yet to come.
-    in_batch: bool,
+    pub(super) in_batch: bool,
+    pub(super) requests: Requests,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
@@ -63,6 +65,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             skipping: false,
             unsaid: None,
             in_batch: false,
+            requests: Requests::default(),
         }
     }
 

@@ -56,20 +56,26 @@ impl ResultFormats {
 
 /// Decodes the parameters of a Bind.
 pub fn parameters(bind: &Bind<'_>, types: &[DataType], style: &Style) -> Result<Vec<Value>> {
+    let mut values = Vec::with_capacity(types.len());
+    push_parameters(bind, types, style, &mut values).map(|()| values)
+}
+
+/// The same into a buffer.
+#[inline]
+pub fn push_parameters(bind: &Bind<'_>, types: &[DataType], style: &Style, values: &mut Vec<Value>) -> Result<()> {
     if bind.parameter_count != types.len() {
         let (given, name, required) = (bind.parameter_count, bind.statement, types.len());
         return Err(violation(format!(
             "bind message supplies {given} parameters, but prepared statement \"{name}\" requires {required}"
         )));
     }
-    let mut values = Vec::with_capacity(types.len());
     for (position, (value, data_type)) in bind.parameters().zip(types).enumerate() {
         values.push(match value {
             None => Value::Null,
             Some(bytes) => parameter(bytes, bind.parameter_formats.get(position)?, *data_type, style)?,
         });
     }
-    Ok(values)
+    Ok(())
 }
 
 /// Whether every session reads and writes a type alike. A session's style costs a clock reading and a share of the catalog.
@@ -91,6 +97,7 @@ fn plain_integer(bytes: &[u8], data_type: DataType) -> Option<Value> {
     if data_type.kind == TypeKind::Int8 { Some(Value::Int8(number)) } else { number.try_into().ok().map(Value::Int4) }
 }
 
+#[inline]
 fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -> Result<Value> {
     // A numeric of a few bytes may have a hundred thousand digits.
     fiber::charge(bytes.len() + if data_type.kind == TypeKind::Numeric { 10_000 } else { 100 });
@@ -118,24 +125,36 @@ pub struct Columns<'a> {
 
 /// Writes rows of a batch from `row` on until the output is full; gives the first row that was not written.
 pub fn write_rows(output: &mut Output, batch: &Batch, mut row: usize, columns: &Columns<'_>) -> Result<usize> {
-    let &Columns { fields, formats, style } = columns;
+    let fields = columns.fields;
     if batch.columns.len() != fields.len() {
         let (columns, fields) = (batch.columns.len(), fields.len());
         return Err(Error::internal(format!("a result has {columns} columns but was described with {fields}")));
     }
     while row < batch.rows && !output.is_full() {
-        let start = output.start(b'D');
-        let bytes = output.bytes_mut();
-        bytes.extend_from_slice(&(batch.columns.len() as u16).to_be_bytes());
-        for (position, (column, field)) in batch.columns.iter().zip(fields).enumerate() {
-            write_value(bytes, column, row, field, formats.get(position), style);
-        }
-        output.finish(start)?;
+        write_row(output, |field| &batch.columns[field], row, columns)?;
         row += 1;
     }
     Ok(row)
 }
 
+/// Writes one row. `column_of` gives the column of each field.
+#[inline]
+pub fn write_row<'c>(
+    output: &mut Output,
+    column_of: impl Fn(usize) -> &'c Column,
+    row: usize,
+    &Columns { fields, formats, style }: &Columns<'_>,
+) -> Result<()> {
+    let start = output.start(b'D');
+    let bytes = output.bytes_mut();
+    bytes.extend_from_slice(&(fields.len() as u16).to_be_bytes());
+    for (position, field) in fields.iter().enumerate() {
+        write_value(bytes, column_of(position), row, field, formats.get(position), style);
+    }
+    output.finish(start)
+}
+
+#[inline]
 fn write_value(bytes: &mut Vec<u8>, column: &Column, row: usize, field: &Field, format: Format, style: &Style) {
     if column.is_null(row) {
         bytes.extend_from_slice(&(-1i32).to_be_bytes());

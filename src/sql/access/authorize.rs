@@ -68,13 +68,7 @@ pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Resu
 /// itself, or skip the tables of other owners.
 fn is_about_session(utility: &Utility) -> bool {
     match utility {
-        Utility::Begin { .. }
-        | Utility::Commit { .. }
-        | Utility::Rollback { .. }
-        | Utility::Savepoint(_)
-        | Utility::ReleaseSavepoint(_)
-        | Utility::RollbackTo(_)
-        | Utility::SetTransaction(_)
+        Utility::SetTransaction(_)
         | Utility::SetSessionCharacteristics(_)
         | Utility::Set { .. }
         | Utility::Reset(_)
@@ -86,18 +80,7 @@ fn is_about_session(utility: &Utility) -> bool {
         | Utility::Unlisten(_)
         | Utility::Accepted(_)
         | Utility::Empty => true,
-        Utility::ShowListing(_)
-        | Utility::Copy(_)
-        | Utility::Lock { .. }
-        | Utility::Listen(_)
-        | Utility::Notify { .. }
-        | Utility::SetConstraints { .. }
-        | Utility::Prepare { .. }
-        | Utility::Execute { .. }
-        | Utility::Declare { .. }
-        | Utility::Fetch { .. }
-        | Utility::Vacuum { .. }
-        | Utility::Analyze { .. } => false,
+        other => other.is_transaction_control(),
     }
 }
 

@@ -4,6 +4,7 @@ use super::{
     commit_tests::seeds,
     cost::{Meter, Shape, with_meter},
     machines::Door,
+    pipeline_tests::{pipeline, pipeline_of},
     statement_tests::ask,
     tests::{adjust_raft, key_in, plan, with_machines_of},
     workload::number,
@@ -12,11 +13,10 @@ use super::{
 use crate::{
     base::{
         ids::NodeId,
-        value::Value,
         write::{Write, WriteKind},
     },
     cluster::{Reads, Settings},
-    coordinator::{Fetch, Lookahead, Session, Startup},
+    coordinator::{Session, Startup},
     env::sim::NetworkFaults,
     error::Result,
     kv::reads::fetch,
@@ -89,35 +89,6 @@ async fn write_chain(mut client: Client, told: Rc<Acknowledged>) {
     }
 }
 
-/// Runs prepared statements with a key each, as the listener does with a pipeline that has arrived whole. Gives the first column.
-async fn pipeline_of(session: &mut Session, reads: &[(&str, i32)], syncs_each: bool) -> Result<Vec<i64>> {
-    let mut values = Vec::new();
-    for (place, (name, key)) in reads.iter().enumerate() {
-        session.bind("", name, vec![Value::Int4(*key)]).await?;
-        let following = &reads[place + 1..];
-        let sync_follows = syncs_each || following.is_empty();
-        if let Some(Lookahead { reach, reads_max }) = session.lookahead("", sync_follows) {
-            let bound = |(name, key): &(&str, i32)| Some((session.plain_read(name, reach)?, vec![Value::Int4(*key)]));
-            let following = following.iter().take(reads_max).map_while(bound).collect();
-            session.expect_reads(reach, following);
-        }
-        session.expect_sync(sync_follows);
-        session.start_portal("").await?;
-        while let Fetch::Batch(batch) = session.fetch(0).await? {
-            values.extend((0..batch.rows).map(|row| number(&batch.row(row), 0)));
-        }
-        if sync_follows {
-            session.end_batch().await?;
-        }
-    }
-    Ok(values)
-}
-
-/// The statement `read` once for each key.
-async fn pipeline(session: &mut Session, keys: &[i32]) -> Result<Vec<i64>> {
-    pipeline_of(session, &Vec::from_iter(keys.iter().map(|key| ("read", *key))), false).await
-}
-
 async fn numbers(session: &mut Session, text: &str) -> Result<Vec<i64>> {
     let (rows, _) = run_script(session, text).await?;
     Ok(rows.iter().flat_map(|row| (0..row.len()).map(|column| number(row, column))).collect())
@@ -130,6 +101,8 @@ enum Reader {
     Scan,
     Short,
     Pipeline,
+    /// The same through portals, as if the reads had expressions.
+    Portals,
     Queries,
     Closed,
     /// A pipeline under READ COMMITTED, every other time after a write.
@@ -143,6 +116,7 @@ impl Reader {
         Reader::Scan,
         Reader::Short,
         Reader::Pipeline,
+        Reader::Portals,
         Reader::Queries,
         Reader::Closed,
         Reader::Committed,
@@ -206,8 +180,11 @@ impl Reader {
             }
             Reader::Closed if key % 2 == 0 => (join, STALENESS),
             Reader::Closed => ("SELECT v FROM twins".into(), STALENESS),
-            Reader::Pipeline => {
-                let seen = pipeline(session, &Vec::from_iter((0..ROWS).rev())).await?;
+            Reader::Pipeline | Reader::Portals => {
+                let seen = match self {
+                    Reader::Pipeline => pipeline(session, &Vec::from_iter((0..ROWS).rev())).await?,
+                    _ => pipeline_of(session, &Vec::from_iter((0..ROWS).rev().map(|key| ("read", key))), false).await?,
+                };
                 told.require(seen.is_sorted(), "a pipeline read out of order", &seen);
                 let is_current =
                     seen.len() == chain.len() && seen.iter().rev().zip(&chain).all(|(seen, at)| seen >= at);
@@ -378,6 +355,7 @@ fn a_join_of_newer_rows_is_found_out() {
 fn a_pipeline_out_of_order_is_found_out() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPipelineOrder);
     check_control(adjust, &[Reader::Pipeline], Trouble::Faults, "out of order");
+    check_control(adjust, &[Reader::Portals], Trouble::Faults, "out of order");
 }
 
 #[test]

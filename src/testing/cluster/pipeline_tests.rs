@@ -1,0 +1,90 @@
+//! Drives pipelines of reads as the listener does. `read_tests.rs` checks them under faults.
+
+use super::{
+    cost::{Shape, with_meter},
+    statement_tests::ask,
+    workload::number,
+};
+use crate::{
+    base::{sqlstate::SqlState, value::Value},
+    coordinator::{Fetch, Lookahead, PointReads, Session},
+    error::Result,
+};
+
+/// The first column for the first of these keys; `None` if the first read has to go through a portal.
+async fn answer_run(session: &mut Session, name: &str, keys: &[i32]) -> Result<Option<Vec<Option<i64>>>> {
+    let first = session.statement(name).await?;
+    let mut run = PointReads(session);
+    if !run.begin(&first) {
+        return Ok(None);
+    }
+    let add = |key: &i32| run.statement(name).and_then(|prepared| run.add(prepared, &[Value::Int4(*key)]));
+    if keys.iter().map_while(add).count() > 0 && !run.try_read() {
+        run.read().await;
+    }
+    let next = || Some(run.answer()?.row.map(|row| row?.column(0).value(0).as_integer()));
+    let answers: Result<Vec<_>> = std::iter::from_fn(next).collect();
+    run.finish();
+    session.end_batch().await?;
+    Ok(Some(answers?).filter(|answers| !answers.is_empty()))
+}
+
+/// Runs prepared statements with a key each, as the listener does with a pipeline that has arrived whole. Gives the first column.
+pub(super) async fn pipeline_of(session: &mut Session, reads: &[(&str, i32)], syncs_each: bool) -> Result<Vec<i64>> {
+    let mut values = Vec::new();
+    for (place, (name, key)) in reads.iter().enumerate() {
+        session.bind("", name, vec![Value::Int4(*key)]).await?;
+        let following = &reads[place + 1..];
+        let sync_follows = syncs_each || following.is_empty();
+        if let Some(Lookahead { reach, reads_max }) = session.lookahead("", sync_follows) {
+            let bound = |(name, key): &(&str, i32)| Some((session.plain_read(name, reach)?, vec![Value::Int4(*key)]));
+            let following = following.iter().take(reads_max).map_while(bound).collect();
+            session.expect_reads(reach, following);
+        }
+        session.expect_sync(sync_follows);
+        session.start_portal("").await?;
+        while let Fetch::Batch(batch) = session.fetch(0).await? {
+            values.extend((0..batch.rows).map(|row| number(&batch.row(row), 0)));
+        }
+        if sync_follows {
+            session.end_batch().await?;
+        }
+    }
+    Ok(values)
+}
+
+/// The statement `read` once for each key. As in the listener, a run of point reads takes as many as it can.
+pub(super) async fn pipeline(session: &mut Session, mut keys: &[i32]) -> Result<Vec<i64>> {
+    let mut values = Vec::new();
+    while let Some(answers) = answer_run(session, "read", keys).await? {
+        keys = &keys[answers.len()..];
+        values.extend(answers.into_iter().flatten());
+    }
+    values.extend(pipeline_of(session, &Vec::from_iter(keys.iter().map(|key| ("read", *key))), false).await?);
+    Ok(values)
+}
+
+#[test]
+fn a_run_answers_all_its_reads_and_obeys_the_statement_timeout() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let fill = "INSERT INTO r SELECT g, -g FROM generate_series(0, 31) g";
+        meter.setup(&["CREATE TABLE r (k INT PRIMARY KEY, v INT)", fill, "ANALYZE"]).await;
+        let (mut session, keys) = (meter.session(0, 0), Vec::from_iter(0..32));
+        // Finds the leaders.
+        meter.statements(&mut session, 32, |key| format!("SELECT v FROM r WHERE k = {key}")).await;
+        ask(&mut session, "SET statement_timeout = 100").await.unwrap();
+        session.prepare("read", "SELECT v FROM r WHERE k = $1", &[]).await.unwrap();
+        // The first runs end early, because the core does not know the leaders' clocks yet.
+        let mut answers = None;
+        for _ in 0..6 {
+            answers = answer_run(&mut session, "read", &keys).await.unwrap();
+        }
+        assert_eq!(answers, Some(Vec::from_iter((0..32_i64).map(|key| Some(-key)))));
+        let machines = &meter.scenario.machines;
+        for other in &machines.all[1..] {
+            machines.simulation.cut(machines.all[0].address, other.address);
+        }
+        let error = answer_run(&mut session, "read", &keys).await.unwrap_err();
+        assert_eq!(error.state(), SqlState::QUERY_CANCELED);
+    });
+}
