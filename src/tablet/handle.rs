@@ -74,12 +74,18 @@ impl Tablet {
     /// catalog nor the key's owner is in doubt.
     #[inline]
     pub fn may_read_at_once(&self, view: &ReadView, key: &[u8]) -> bool {
-        let is_sole_voter = || {
+        self.may_read_at_once_with(None, view, key)
+    }
+
+    /// The same where the caller's replica may complete the majority.
+    #[inline]
+    pub(super) fn may_read_at_once_with(&self, follower: Option<FollowerTerm>, view: &ReadView, key: &[u8]) -> bool {
+        let is_confirmed = || {
             view.transaction.is_none()
-                && self.has_majority(None)
+                && self.has_majority(follower)
                 && view.schema.is_none_or(|schema| self.transactions.accepts_catalog(schema.catalog))
         };
-        (!self.is_replicated() || is_sole_voter()) && matches!(self.transactions.try_check_read(view, key), Ok(true))
+        (!self.is_replicated() || is_confirmed()) && matches!(self.transactions.try_check_read(view, key), Ok(true))
     }
 
     /// Lends the value of a key to `read`, if that needs no wait. `read` must not write to the tablet.
@@ -120,6 +126,11 @@ impl Tablet {
     /// Closes a timestamp (`kv/closed.rs`), and returns the log index that a replica must have applied to be read at it.
     pub async fn close_timestamp(&self, at: Timestamp) -> Result<u64> {
         let index = self.transactions.close_timestamp(at).await.map_err(|failure| self.error(failure))?;
+        if let Replication::Raft(replicas) = &self.replication
+            && let Some(replica) = replicas.replica(self.id)
+        {
+            replica.group.borrow_mut().widen_next_round();
+        }
         // Its messages carry the timestamp to any later leader, and the commit index to the followers.
         self.read_barrier().await?;
         self.transactions.check_leads().map(|()| index).map_err(|failure| self.error(failure))

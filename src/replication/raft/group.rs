@@ -252,6 +252,7 @@ impl Group {
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
         if let Role::Leader(mut led) = std::mem::replace(&mut self.role, Role::Follower) {
             led.fail_reads(&mut self.core);
+            self.core.log.release();
             self.core.out.events.push(Event::SteppedDown { term: self.core.term });
         }
         if term > self.core.term {
@@ -350,6 +351,22 @@ impl Group {
         }
         leader.check_proposal(core, command.len())?;
         Ok(core.append_own(Payload::Command(command)))
+    }
+
+    /// The same for a command that is not worth messages and syncs of its own. It is sent and written with the next other entry,
+    /// at [`Group::release`], or at the next tick. An appointed leader holds nothing back, because its followers are read.
+    pub fn propose_held(&mut self, command: Bytes) -> Result<EntryId, Refusal> {
+        let may_hold = !self.core.log.has_unwritten() && !self.is_appointed();
+        let id = self.propose(command)?;
+        if may_hold {
+            self.core.log.hold();
+        }
+        Ok(id)
+    }
+
+    /// Has the next duties send and write the commands of [`Group::propose_held`].
+    pub fn release(&mut self) {
+        self.core.log.release();
     }
 
     /// Changes the members; more than one voter at once by way of a joint membership, which is left by itself.

@@ -29,8 +29,8 @@ pub(super) struct Leader {
     idle_ticks: u32,
     /// More is committed than followers were told.
     announce: bool,
-    /// What was committed when heartbeats last went to all.
-    heartbeat_commit: Index,
+    /// The next round of reads goes to all followers.
+    pub is_next_round_wide: bool,
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Leader {
             check_elapsed: 0,
             idle_ticks: 0,
             announce: false,
-            heartbeat_commit: Index(0),
+            is_next_round_wide: false,
         };
         leader.follow_membership(core, leader.noop);
         leader.peers.iter_mut().for_each(|peer| peer.recently_active = false);
@@ -89,6 +89,8 @@ impl Leader {
     /// One tick. False: it has not heard from a majority, and must step down.
     pub fn tick(&mut self, core: &mut Core) -> bool {
         self.lease.tick();
+        core.log.release();
+        self.peers.iter_mut().for_each(|peer| peer.is_probed = false);
         self.check_elapsed += 1;
         if self.check_elapsed >= core.options.election_ticks {
             self.check_elapsed = 0;
@@ -155,7 +157,7 @@ impl Leader {
             self.reads.round += 1;
             self.lease.ask(self.reads.round);
         }
-        self.heartbeat_commit = core.log.commit();
+        self.is_next_round_wide = false;
         self.peers.iter_mut().for_each(|peer| peer.is_quick = false);
         self.send_round(core, |_| true);
     }
@@ -198,7 +200,8 @@ impl Leader {
     fn send_append(&mut self, core: &mut Core, at: usize, even_empty: bool) -> bool {
         let peer = &mut self.peers[at];
         let options = &core.options;
-        if !peer.may_send(options.inflight_appends_max, options.inflight_bytes_max) {
+        let is_held = !even_empty && core.log.holds_from(peer.next);
+        if is_held || !peer.may_send(options.inflight_appends_max, options.inflight_bytes_max) {
             return false;
         }
         let Some(previous) = core.log.id_at(peer.next.previous()) else {
@@ -217,6 +220,8 @@ impl Leader {
         peer.sent(last, entries.iter().map(|entry| entry.size()).sum());
         let stride = if entries.is_empty() { 1 } else { options.commit_stride };
         let (id, commit) = (peer.id, Index(core.log.commit().0 / stride * stride));
+        // The followers could commit held entries, and reads would then wait for the leader to write them.
+        core.log.release();
         core.send(id, Body::Append { previous, commit, everywhere: core.everywhere, entries });
         true
     }
@@ -254,7 +259,10 @@ impl Leader {
         peer.is_quick |= is_quick;
         peer.round = peer.round.max(round.min(self.reads.round));
         peer.answered(core.options.inflight_appends_max, core.options.inflight_bytes_max);
-        if peer.matched < last {
+        // An empty append finds out whether those in flight were lost. Rounds of reads must not each cost one.
+        let is_limited = core.options.narrow_rounds && core.appointed.is_none() && peer.flow == Flow::Replicate;
+        if peer.matched < last && !(is_limited && peer.is_probed) {
+            peer.is_probed = true;
             self.send_append(core, at, true);
         }
         self.confirm(core);
@@ -334,6 +342,7 @@ impl Leader {
             // It has one election timeout to succeed.
             self.check_elapsed = 0;
         }
+        core.log.release();
         self.hand_over(core);
         Ok(())
     }
@@ -373,10 +382,10 @@ impl Leader {
         if core.options.is_broken(Broken::ReadWithoutQuorum) {
             return self.answer_reads(core, self.reads.round);
         }
-        // A lease is renewed by heartbeats to all, and readers of followers wait to hear of commits.
+        // A lease is renewed by heartbeats to all.
         let is_narrow = core.options.narrow_rounds
             && !core.options.lease_reads
-            && self.heartbeat_commit == core.log.commit()
+            && !self.is_next_round_wide
             && self.has_quick_majority(core);
         if is_narrow { self.send_round(core, |peer| peer.is_quick) } else { self.heartbeat(core) }
     }

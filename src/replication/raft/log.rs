@@ -35,6 +35,8 @@ pub(super) struct Log {
     durable: Index,
     /// What was given out to be written is void from here on.
     cut: Option<Index>,
+    /// The entries after `written` are a leader's own, and it neither writes nor sends them yet.
+    is_holding: bool,
 }
 
 /// Why entries could not be merged.
@@ -126,6 +128,22 @@ impl Log {
         self.bytes += entry.size();
         self.uncommitted_bytes += entry.size();
         self.entries.push_back(entry);
+        self.release();
+    }
+
+    /// Holds back all unwritten entries, until the next one is appended.
+    pub fn hold(&mut self) {
+        self.is_holding = true;
+    }
+
+    /// Ends [`Log::hold`].
+    pub fn release(&mut self) {
+        self.is_holding = false;
+    }
+
+    /// Whether all entries from `index` on are held back.
+    pub fn holds_from(&self, index: Index) -> bool {
+        self.is_holding && index > self.written
     }
 
     /// Takes over a leader's entries that follow `previous`, which is not before what is committed. Cuts off what
@@ -197,13 +215,14 @@ impl Log {
 
     /// Whether entries wait to be given out for writing, or a cut does.
     pub fn has_unwritten(&self) -> bool {
-        self.cut.is_some() || self.written < self.last().index
+        self.cut.is_some() || (!self.is_holding && self.written < self.last().index)
     }
 
     /// Gives out what is to be written: where to cut before, and the entries.
     pub fn take_unwritten(&mut self) -> (Option<Index>, Vec<Entry>) {
         let first = self.position(self.written.next()).unwrap_or(self.entries.len());
         self.written = self.last().index;
+        self.release();
         (self.cut.take(), self.entries.range(first..).cloned().collect())
     }
 

@@ -18,8 +18,8 @@ pub struct Options {
     /// Answer reads without a round of messages while a majority has promised not to elect anybody else. This rests on
     /// clocks: whoever reads must ask [`super::Group::lease_holds`] again after reading. Needs `check_quorum`.
     pub lease_reads: bool,
-    /// While nothing new is committed, a round of reads asks only the majority that answered the last heartbeats first. If one of
-    /// these fails, the reads wait for the next heartbeats or for [`super::Group::widen_round`].
+    /// A round of reads asks only the majority that answered the last heartbeats first. If one of these fails, the reads wait for
+    /// the next heartbeats or for [`super::Group::widen_round`]. A follower is probed for lost appends once a tick at most.
     pub narrow_rounds: bool,
     /// A group that had nothing to do for so long sleeps; 0: never.
     pub sleep_ticks: u32,

@@ -40,6 +40,8 @@ pub(super) struct Progress {
     pub round: u64,
     /// It was among the first majority to answer since heartbeats last went to all.
     pub is_quick: bool,
+    /// Since the last tick, an append has followed its answer to a heartbeat.
+    pub is_probed: bool,
     window: Window,
 }
 
@@ -62,6 +64,7 @@ impl Progress {
             described: Index(u64::MAX),
             round: 0,
             is_quick: false,
+            is_probed: false,
             window: Window::default(),
         }
     }

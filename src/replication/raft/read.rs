@@ -80,6 +80,13 @@ impl Group {
         }
     }
 
+    /// The next round of reads tells all followers what is committed.
+    pub fn widen_next_round(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.is_next_round_wide = true;
+        }
+    }
+
     /// Whether the entries that this replica has applied make it a voter.
     pub fn is_applied_voter(&self) -> bool {
         self.core.members.at(self.core.log.applied()).is_voter(self.core.id)

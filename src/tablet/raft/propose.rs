@@ -30,11 +30,14 @@ impl txn::Group for Proposer {
         if replica.group.borrow().status().term != self.term {
             return Err(refused(raft::Refusal::NotLeader { leader: None }));
         }
-        let proposed = replica.group.borrow_mut().propose(Bytes::from(record)).map_err(refused)?;
+        let proposed = replica.group.borrow_mut().propose_held(Bytes::from(record)).map_err(refused)?;
         Ok(proposed.index.0)
     }
 
     fn hurry(&self) {
+        if let Some(replica) = self.replica.upgrade() {
+            replica.group.borrow_mut().release();
+        }
         (self.push)();
     }
 

@@ -12,7 +12,7 @@ fn the_structures_are_small() {
     assert!(size_of::<Message>() <= 128, "{}", size_of::<Message>());
 }
 
-fn three(options: Options) -> Vec<Group> {
+pub(super) fn three(options: Options) -> Vec<Group> {
     let members = Arc::new(Membership::new(&[1, 2, 3].map(ReplicaId::first), &[]));
     let options = Arc::new(options);
     (1..=3u32)
@@ -88,10 +88,16 @@ fn entries_are_kept_until_all_have_them() {
 
 /// Carries out all duties once; tells whether there were any.
 fn settle(groups: &mut [Group], duties: &mut Duties) -> bool {
+    settle_with(groups, duties, |_| {})
+}
+
+/// The same after `inspect` has seen, and perhaps changed, the duties of each replica.
+pub(super) fn settle_with(groups: &mut [Group], duties: &mut Duties, mut inspect: impl FnMut(&mut Duties)) -> bool {
     let mut messages: Vec<Message> = Vec::new();
     let mut any = false;
     for group in groups.iter_mut() {
         any |= group.take(duties);
+        inspect(duties);
         messages.append(&mut duties.messages);
         if let Some(write) = duties.write.take() {
             group.persisted(write.number);

@@ -4,6 +4,7 @@
 
 mod bytes;
 mod checks;
+mod cost;
 mod golden;
 mod memory;
 mod node;

@@ -26,7 +26,7 @@ fn plans() -> [(&'static str, Plan); 7] {
         narrow_rounds: true,
         ..Plan::new(3).options
     };
-    let quiet = Plan { options: quiet, spares: 1, membership_changes: 4, ..Plan::new(3) };
+    let quiet = Plan { options: quiet, holds: true, spares: 1, membership_changes: 4, ..Plan::new(3) };
     let lease = Options { lease_reads: true, ..Plan::new(3).options };
     let lease =
         Plan { options: lease, in_step: true, spares: 1, membership_changes: 4, transfers: 5, ..stormy.clone() };
@@ -91,14 +91,15 @@ fn found(plan: &Plan, broken: Broken) -> String {
 fn controls_fail() {
     let plain = Options { pre_vote: false, check_quorum: false, ..Plan::new(3).options };
     let stormy = Plan { options: plain, crashes: 15, partitions: 10, lost: 100, ..Plan::new(3) };
+    let holding =
+        Plan { options: Options { narrow_rounds: true, ..stormy.options.clone() }, holds: true, ..stormy.clone() };
+    // Or a follower finds that it has lost what it had acknowledged.
+    let lost = ["completeness", "safety", "matching", "cut off", "not at rest", "has lost"];
     let controls = [
         (&stormy, Broken::VotesNotPersisted, &["election safety"][..]),
-        // Or a follower finds that it has lost what it had acknowledged.
-        (
-            &stormy,
-            Broken::AckBeforeDurable,
-            &["completeness", "safety", "matching", "cut off", "not at rest", "has lost"],
-        ),
+        (&stormy, Broken::AckBeforeDurable, &lost[..]),
+        (&holding, Broken::AckBeforeDurable, &lost[..]),
+        (&holding, Broken::ReadWithoutQuorum, &["a read saw"]),
         (&stormy, Broken::ReadWithoutQuorum, &["a read saw"]),
     ];
     for (plan, broken, expected) in controls {

@@ -29,6 +29,8 @@ pub struct Plan {
     pub flushes: u64,
     /// All clocks tick together.
     pub in_step: bool,
+    /// Two of three proposals are held back.
+    pub holds: bool,
 }
 
 impl Plan {
@@ -57,6 +59,7 @@ impl Plan {
             transfers: 2,
             flushes: 10,
             in_step: false,
+            holds: false,
         }
     }
 }
@@ -179,9 +182,11 @@ impl Simulation {
     pub fn propose(&mut self, at: usize) -> Result<(), String> {
         self.next_command += 1;
         let command = self.next_command.to_string();
+        let is_held = self.plan.holds && !self.next_command.is_multiple_of(3);
         self.each(at, |node| {
+            let group = node.group.as_mut().unwrap();
             // A refusal is an answer, too.
-            let _ = node.group.as_mut().unwrap().propose(command.into());
+            let _ = if is_held { group.propose_held(command.into()) } else { group.propose(command.into()) };
         })
     }
 
