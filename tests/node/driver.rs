@@ -213,6 +213,16 @@ pub fn make_client_certificates(certs: &Path) {
 
 /// Sends bodies with the certificate `app`, claiming to be the first node of the cluster.
 pub fn send_raw(port: u16, certs: &Path, bodies: Vec<(Class, Vec<u8>)>) -> Vec<Result<kv::Response>> {
+    send_raw_within(PATIENCE, port, certs, bodies)
+}
+
+/// The same with a timeout for each.
+pub fn send_raw_within(
+    timeout: Duration,
+    port: u16,
+    certs: &Path,
+    bodies: Vec<(Class, Vec<u8>)>,
+) -> Vec<Result<kv::Response>> {
     let credentials = Some(certificates::load_client(certs, "app").unwrap());
     block_on(move |env| async move {
         let (own, metrics) = (SocketAddr::from(([127, 0, 0, 1], 0)), Registry::new().shard(0));
@@ -225,7 +235,7 @@ pub fn send_raw(port: u16, certs: &Path, bodies: Vec<(Class, Vec<u8>)>) -> Vec<R
         );
         let mut answers = Vec::new();
         for (class, body) in bodies {
-            let answer = transport.call(NodeId(2), ShardId(0), class, Bytes::from(body), PATIENCE).await;
+            let answer = transport.call(NodeId(2), ShardId(0), class, Bytes::from(body), timeout).await;
             answers.push(answer.map(|answer| kv::Response::decode(answer).unwrap()));
         }
         let fragment = transport.stream(NodeId(2), ShardId(0), Class::Fragments, Bytes::new(), PATIENCE).await;

@@ -1,7 +1,7 @@
 //! The driver's batches: what they save, that their items are independent, and their bounds.
 
 use crate::{
-    driver::{Router, connect, send_raw, start_single, text},
+    driver::{Router, connect, send_raw, send_raw_within, start_single, text},
     harness::{Folder, Node, free_ports},
     key_value::state,
     partitions::eventually,
@@ -10,6 +10,7 @@ use distdb::{
     Result,
     base::join::join_all,
     client::KvClient,
+    error::Effect,
     transport::{
         Class,
         kv::{self, BatchItem, Call},
@@ -17,7 +18,7 @@ use distdb::{
 };
 use futures_lite::future::{block_on, poll_once};
 use prost::Message;
-use std::{collections::BTreeSet, path::Path, pin::pin};
+use std::{cell::Cell, collections::BTreeSet, path::Path, pin::pin, time::Duration};
 
 const IN_FLIGHT: usize = 128;
 
@@ -100,6 +101,34 @@ fn frames_per_operation<T, F: Future<Output = Result<T>>>(node: &Node, calls: im
     (frames(node) - before) as f64 / IN_FLIGHT as f64
 }
 
+/// The same under steady load: each caller sends its next operation when the last one is answered.
+fn frames_in_closed_loop<T>(node: &Node, keys: &[String], rounds: usize, call: impl AsyncFn(&str) -> Result<T>) -> f64 {
+    let (before, call, next) = (frames(node), &call, &Cell::new(0));
+    let callers = keys.iter().map(|_| {
+        Box::pin(async move {
+            while next.get() < rounds * keys.len() {
+                call(&keys[next.replace(next.get() + 1) % keys.len()]).await.unwrap();
+            }
+        })
+    });
+    block_on(join_all(callers.collect()));
+    (frames(node) - before) as f64 / next.get() as f64
+}
+
+#[test]
+fn a_steady_load_shares_frames() {
+    let (folder, port) = (Folder::new(), free_ports(2));
+    let (node, certs) = start_single(&folder, port);
+    let (client, keys) = (connect(port, &certs).async_client(""), keys("", IN_FLIGHT));
+    block_on(client.get_many(&keys));
+    let puts = frames_in_closed_loop(&node, &keys, 30, async |key| client.put(key, key).await);
+    let gets = frames_in_closed_loop(&node, &keys, 30, async |key| client.get(key).await);
+    println!("frames per put and get: {puts}, {gets}");
+    assert!(puts <= 0.2 && gets <= 0.2);
+    // The control: these are never batched.
+    assert!(frames_in_closed_loop(&node, &keys, 2, async |key| client.get_record(key).await) >= 2.0);
+}
+
 #[test]
 fn operations_in_flight_share_frames() {
     let (folder, port) = (Folder::new(), free_ports(2));
@@ -174,4 +203,31 @@ fn batches_are_bounded_in_both_directions() {
         let response = send_raw(port, &certs, vec![body(request(Call::GetBatch, &gets))]).remove(0);
         assert_eq!(items_done(response), 10, "so many values fit in 1 MiB");
     }
+}
+
+/// A client that runs into its own timeout gets an error with an unknown effect, and no result of any item.
+#[test]
+fn a_router_ends_the_parts_for_a_silent_node_before_its_client_gives_up() {
+    let (folder, port) = (Folder::new(), free_ports(2));
+    let (node, certs) = start_single(&folder, port);
+    let router = Router::start(port, &certs);
+    let while_stopped = |call: fn(kv::BatchRequest) -> Call| {
+        let bodies = vec![body(request(call, &[item("k", None)]))];
+        eventually("the router reaches the node", || send_raw(router.1, &certs, bodies.clone())[0].is_ok());
+        node.signal("-STOP");
+        // The router would take longer than this to find its connection dead.
+        let response = send_raw_within(Duration::from_secs(2), router.1, &certs, bodies).remove(0);
+        node.signal("-CONT");
+        response
+    };
+    // A loaded machine may delay the router's answer, so each has several tries.
+    eventually("the router refuses the gets", || {
+        while_stopped(Call::GetBatch).is_err_and(|error| error.effect() == Effect::NotDone)
+    });
+    eventually("the router reports the write as unknown", || {
+        let Ok(kv::Response { result: Some(kv::Outcome::Batch(batch)), .. }) = while_stopped(Call::WriteBatch) else {
+            return false;
+        };
+        matches!(batch.results[0].effect, Some(kv::ItemEffect::Unknown(_)))
+    });
 }
