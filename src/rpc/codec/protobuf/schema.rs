@@ -60,7 +60,7 @@ impl Schema {
     }
 
     pub fn message(&mut self, name: &str, lines: &[String]) -> Type {
-        self.declare("message", name, lines)
+        self.declare("message", proto_name(name), lines)
     }
 
     pub fn oneof(&mut self, name: &str, choices: &[Choice]) -> Type {
@@ -71,6 +71,7 @@ impl Schema {
     }
 
     pub fn enumeration(&mut self, name: &str, variants: &[(u32, &str)]) -> Type {
+        let name = proto_name(name);
         let all = [(0, "Unspecified")].into_iter().chain(variants.iter().copied());
         let lines = all.map(|(number, variant)| snake_case(&format!("{name}{variant} = {number};")).to_uppercase());
         self.declare("enum", name, &Vec::from_iter(lines))
@@ -83,12 +84,24 @@ impl Schema {
 
     /// Adds the line of a member. The result only serves to infer its type.
     pub fn member<T: Described>(&mut self, number: u32, name: &str, lines: &mut Vec<String>) -> Option<T> {
-        lines.push(T::line(self, number, name));
+        lines.push(T::line(self, number, proto_name(name)));
         None
     }
 
     pub fn argument_of<T: Described, R>(&mut self, _variant: impl Fn(T) -> R) -> Type {
         T::describe(self)
+    }
+}
+
+/// The name of a type or a field in the `.proto` file. Those on the left are public in the library, and have to stay.
+fn proto_name(name: &str) -> &str {
+    match name {
+        "Ailing" => "UnhealthyReplica",
+        "ailing" => "unhealthy_replicas",
+        "Ailment" => "ReplicaProblem",
+        "ailment" => "problem",
+        "patience" => "lock_timeout",
+        other => other,
     }
 }
 
