@@ -237,10 +237,9 @@ impl Reply {
         });
     }
 
-    /// Runs a future and answers with what it gives; it is dropped when nobody waits any more.
+    /// Runs a future and answers with what it gives; it is dropped when the caller gives up. Box a large one: the task stores it
+    /// several times.
     pub fn answer_with(self, class: TaskClass, future: impl Future<Output = Result<Bytes>> + 'static) {
-        // Each of the futures around it would have room for it, twice.
-        let future = Box::pin(future);
         let env = self.answerer.env.clone();
         let work = async move {
             let answer = self.unless_cancelled(future).await;

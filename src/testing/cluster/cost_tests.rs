@@ -3,7 +3,13 @@
 
 use super::{
     cost::{Cost, Meter, Shape, with_meter, with_meter_of},
-    tests::plan,
+    tests::{key_in, plan},
+};
+use crate::{
+    base::time::Timestamp,
+    rpc::{Handling, Request, calls},
+    tablet::raft::FollowerTerm,
+    txn::ReadView,
 };
 
 const ROWS: u64 = 200;
@@ -131,5 +137,24 @@ fn a_schema_change_locks_its_table_with_calls_per_core_and_not_per_tablet() {
         assert!(create.calls <= 21.0, "{create:?}");
         // The table's name, and for each core the lock, its confirmation with an epoch, and the unlock.
         assert!(alter.calls <= create.calls + 14.0, "{alter:?}, {create:?}");
+    });
+}
+
+#[test]
+fn a_leader_answers_a_read_synchronously_only_for_a_follower_in_its_term() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, async |meter| {
+        let shards = Vec::from_iter(meter.shards());
+        let catalog = shards[0].catalog();
+        let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
+        let (tablet, _) = catalog.keyspace(table.keyspace).unwrap().tablets().next().unwrap();
+        let leader = shards.iter().find(|shard| shard.tablets().peek(tablet).is_some()).unwrap();
+        let follower = shards.iter().find_map(|shard| shard.tablets().raft()?.follower_term(tablet)).unwrap();
+        let is_answered = |follower: FollowerTerm| {
+            let (view, key) = (ReadView::at(Timestamp::MAX), key_in(&catalog, table, tablet, &[1]));
+            let request = Request::of(calls::GetVouched { view, key, follower });
+            matches!(leader.router().start_here(tablet, request), Handling::Done(Ok(_)))
+        };
+        assert!(is_answered(follower));
+        assert!(!is_answered(FollowerTerm { term: follower.term + 1, ..follower }));
     });
 }
