@@ -65,6 +65,8 @@ pub(super) struct Position {
     pub range_entries_max: Option<usize>,
     /// It fails rather than read a block from the disk.
     pub is_cached_only: bool,
+    /// That of the scans that have ended.
+    has_passed_newer: bool,
 }
 
 #[derive(Default)]
@@ -137,6 +139,7 @@ impl Position {
                     scan
                 }
                 _ => {
+                    self.has_passed_newer |= lane.scan.as_ref().is_some_and(Scan::has_passed_newer);
                     lane.scan = None;
                     let Some((part, range)) = lane.ranges.pop() else { return Ok(()) };
                     // Opening a range may wait for commits.
@@ -215,6 +218,11 @@ impl Position {
             None => tablet.fragments.scratch().scans().permit().await,
         };
         Ok((scan.take_new_segment().await.map_err(|failure| tablet.error(failure))?, *part))
+    }
+
+    /// Whether `advance` may have passed a change that the view does not see.
+    pub fn has_passed_newer(&self) -> bool {
+        self.has_passed_newer || self.lanes.iter().filter_map(|lane| lane.scan.as_ref()).any(Scan::has_passed_newer)
     }
 
     /// To be called before waiting for anything but the disk.

@@ -2,6 +2,10 @@
 //!
 //! The call has keys and no plan, and the reply has stored bytes. A call can be neither cancelled nor resumed, so it gives up as soon
 //! as it fails or proves long. The statement then runs as fragments, which also report the error.
+//!
+//! A caller that has not asked the oracle needs entries that are both those of its snapshot and the latest ones (`kv/reads.rs` has
+//! the argument). A change that was acknowledged before the call is either pending when the read begins, or in the tree, where the
+//! cursor or the read of a row comes across it. The call gives up in both cases.
 
 use super::{
     entries::RowKeys,
@@ -11,15 +15,17 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
+        ids::{IndexId, PartitionId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::BATCH_BYTES,
+        position::Intervals,
+        time::Timestamp,
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
     rpc::calls::ReadRange,
     sql::spans::Range,
-    txn::{Look, ReadView},
+    txn::{Broken, Look, ReadView},
 };
 use std::ops::Bound;
 
@@ -61,23 +67,34 @@ pub(super) async fn serve(tablet: TabletContext, mut call: ReadRange) -> Result<
     let Some((table, keyspace)) = table.and_then(|table| Some((table, catalog.keyspace(table.keyspace)?))) else {
         return Ok(None);
     };
-    let reading = async {
+    let reading = std::pin::pin!(async {
         let reply = read(fragments, &mut parts, (table, keyspace), &call, true).await?;
         recheck(&parts, &call.view, &[]).await.map(|()| reply)
-    };
+    });
     Ok(fragments.env().timeout(TIME_MAX, reading).await.and_then(Result::ok).flatten())
 }
 
-/// The same without a call, for the one tablet of this core that has no replicas. Unless `may_load`, it fails where it would read
+/// The same without a call, for tablets of this core that have no replicas. Unless `may_load`, it fails where it would read
 /// the disk.
 pub(crate) async fn read_here(
     fragments: &Fragments,
     layout: (&Table, &Keyspace),
+    parts: &[(TabletId, Intervals)],
     call: &ReadRange,
     may_load: bool,
 ) -> Result<Option<Vec<u8>>> {
-    let [(tablet, positions)] = &call.parts[..] else { return Ok(None) };
-    read(fragments, &mut [Part::new(fragments.tablet(*tablet)?, positions.clone())], layout, call, may_load).await
+    let part = |(tablet, positions): &(TabletId, Intervals)| {
+        fragments.tablet(*tablet).map(|it| Part::new(it, positions.clone()))
+    };
+    let (mut one, mut several);
+    let parts: &mut [Part] = if let [only] = parts {
+        one = [part(only)?];
+        &mut one
+    } else {
+        several = parts.iter().map(part).collect::<Result<Vec<_>>>()?;
+        &mut several
+    };
+    read(fragments, parts, layout, call, may_load).await
 }
 
 async fn read(
@@ -90,7 +107,12 @@ async fn read(
     for part in parts.iter_mut() {
         part.check_ownership(&call.view, keyspace, call.index).await?;
     }
-    let mut position = Position::new(ranges(parts, (table, keyspace), call), true, call.reverse);
+    let ranges = ranges(parts, (table, keyspace), call);
+    let must_be_latest = call.must_be_latest && !fragments.router().tablets().own().is_broken(Broken::IgnoresNewerRows);
+    if must_be_latest && !Box::pin(are_settled(parts, &ranges, keyspace, &call.view)).await {
+        return Ok(None);
+    }
+    let mut position = Position::new(ranges, true, call.reverse);
     position.is_cached_only = !may_load;
     let mut row_keys = call.wants_rows.then(|| RowKeys::new(table, call.index)).transpose()?;
     let (mut reply, mut found, mut seen) = (Vec::with_capacity(REPLY_BYTES_USUAL), 0, 0_usize);
@@ -105,10 +127,14 @@ async fn read(
                 None => push(scan.value(), &mut reply),
                 Some(row_keys) => {
                     let (_, key) = row_keys.of_entry(table, keyspace, tablet.id, scan.key(), scan.value())?;
-                    match tablet.transactions.look_with(&call.view, key, |row| push(row, &mut reply)) {
-                        Ok(Look::Value(Some(is_added)) | Look::Own(Some(is_added))) => is_added,
-                        _ if may_load => Box::pin(load_row(tablet, &call.view, key, &mut reply)).await,
-                        _ => return Err(Error::internal("a row is not in memory")),
+                    if must_be_latest {
+                        Box::pin(load_latest_row(tablet, call.view.snapshot, key, &mut reply)).await
+                    } else {
+                        match tablet.transactions.look_with(&call.view, key, |row| push(row, &mut reply)) {
+                            Ok(Look::Value(Some(is_added)) | Look::Own(Some(is_added))) => is_added,
+                            _ if may_load => Box::pin(load_row(tablet, &call.view, key, &mut reply)).await,
+                            _ => return Err(Error::internal("a row is not in memory")),
+                        }
                     }
                 }
             };
@@ -125,7 +151,25 @@ async fn read(
         }
     }
     fragments.0.started.update(|count| count + 1);
-    Ok(Some(reply))
+    Ok((!must_be_latest || !position.has_passed_newer()).then_some(reply))
+}
+
+/// Whether the caller's catalog is current, and the trees have every acknowledged change of the ranges.
+async fn are_settled(parts: &[Part], ranges: &[(usize, Range)], keyspace: &Keyspace, view: &ReadView) -> bool {
+    let (latest, catalog) = (ReadView::at(Timestamp::MAX), view.schema.map_or(0, |schema| schema.catalog));
+    for Part { tablet, positions, .. } in parts {
+        let is_owned = tablet.transactions.check_scan(&latest, keyspace.id, positions).await.is_ok();
+        if !is_owned || !tablet.transactions.accepts_catalog(catalog) {
+            return false;
+        }
+    }
+    ranges.iter().all(|(part, range)| parts[*part].tablet.transactions.is_settled(range, view.snapshot))
+}
+
+/// Adds the latest version of a row; false if that fails, or if it is later than the snapshot.
+async fn load_latest_row(tablet: &TabletContext, snapshot: Timestamp, key: &[u8], reply: &mut Vec<u8>) -> bool {
+    let row = tablet.transactions.get_version(&ReadView::at(Timestamp::MAX), key).await;
+    row.ok().flatten().is_some_and(|row| row.timestamp() <= snapshot && push(&row, reply))
 }
 
 /// Adds a row that has to be waited for; false if that fails.

@@ -1,4 +1,4 @@
-//! UPDATE and DELETE of a row by its whole primary key, where no row program runs: the call brings the plan and the context.
+//! Serves the calls with which nodes of older builds update or delete a row by its primary key. This build sends none.
 
 use super::{driver::nothing_sent, modify::Modifier, output, owner::TabletContext};
 use crate::{

@@ -7,9 +7,9 @@
 
 use super::{Kv, reads::is_available};
 use crate::{
-    base::{batch::Batch, ids::TabletId},
+    base::ids::TabletId,
     error::Result,
-    rpc::{FragmentRequest, Summary, calls, reads::follower_term},
+    rpc::{calls, reads::follower_term},
     tablet::raft::FollowerTerm,
     txn::ReadView,
 };
@@ -24,19 +24,5 @@ pub async fn get(kv: &Kv, tablet: TabletId, view: ReadView, key: Vec<u8>) -> Res
     match follower(kv, tablet) {
         Some(follower) => kv.router().call(tablet, calls::GetVouched { view, key, follower }).await,
         None => kv.router().call(tablet, calls::Get { view, key }).await,
-    }
-}
-
-/// Updates or deletes the row with a user key. `is_latest` needs [`is_available`]: the snapshot may then be old, and the leader
-/// changes the row as it is now.
-pub async fn change_row(
-    kv: &Kv,
-    (tablet, key): (TabletId, Vec<u8>),
-    change: Box<FragmentRequest>,
-    is_latest: bool,
-) -> Result<(Box<Summary>, Option<Batch>)> {
-    match follower(kv, tablet) {
-        None if !is_latest => kv.router().call(tablet, calls::ChangeRow { key, change }).await,
-        follower => kv.router().call(tablet, calls::ChangeRowVouched { key, change, follower, is_latest }).await,
     }
 }

@@ -11,6 +11,7 @@ use super::{
     gate::Gate,
     pending::{Pending, key_hash},
     record::Encoder,
+    row_change::is_committed,
     row_locks::{excludes_blind_commit, key_share_marker},
     spill::pairs,
     state::{Counters, Open, State},
@@ -76,8 +77,7 @@ impl Transactions {
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
         let is_outdated = || follows_locks && self.0.state.borrow().fences.outdates(snapshot, tables);
-        let fits_one_record = writes.iter().filter_map(Write::value).map(<[u8]>::len).sum::<usize>() <= ROW_BYTES_MAX;
-        if writes.len() > SHORT_COMMIT_WRITES_MAX || !fits_one_record || has_duplicates(&writes) {
+        if !is_short_commit(&writes) {
             let is_kept_off = self.is_locked(snapshot, &writes) || self.is_closed(snapshot, &writes)?;
             if is_kept_off || is_outdated() || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));
@@ -101,6 +101,44 @@ impl Transactions {
                 Tried::Read => return Box::pin(self.commit_or_give_back(snapshot, writes, tables)).await,
             }
         }
+    }
+
+    /// The same for a row whose foreign keys refer to `parents`. It gives the writes back unless they can commit at once, and
+    /// leaves violated constraints to a transaction.
+    ///
+    /// The parents need no lock: a transaction on one tablet, too, releases its locks as soon as its writes are pending. A later delete
+    /// of a parent looks for children at a later snapshot, and so waits for this commit.
+    pub async fn commit_child(
+        &self,
+        snapshot: Timestamp,
+        mut writes: Vec<Write>,
+        tables: &[TableUse],
+        parents: &[Vec<u8>],
+    ) -> Result<Whole, Failure> {
+        self.check_writes(&writes)?;
+        self.admit_snapshot(snapshot)?;
+        self.0.journal.room().await;
+        self.0.lsm.throttle().await;
+        if !is_short_commit(&writes) || !parents.iter().all(|key| self.could_share(key, snapshot)) {
+            return Ok(Whole::Locked(writes));
+        }
+        match self.try_commit_one(snapshot, &mut writes, tables) {
+            Ok(Tried::Done(ticket)) => self.applied(ticket).await.map(Whole::Committed),
+            Ok(_) | Err(Failure::Duplicate { .. }) => Ok(Whole::Locked(writes)),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Whether a key has a value, and a KEY SHARE lock of it would be granted without a wait.
+    fn could_share(&self, key: &[u8], snapshot: Timestamp) -> bool {
+        let is_held =
+            self.0.state.borrow().locks.holders_against(key_hash(key), LockMode::AccessShare).next().is_some();
+        let is_live =
+            |newest: Newest| matches!(newest, Newest::Version { live: true, .. }) && is_committed(self, newest);
+        (!is_held || self.is_broken(Broken::IgnoresRowLocks))
+            && self.busy(once(key), None, false).is_none()
+            && matches!(self.check_place(key, snapshot), Ok(None))
+            && self.0.lsm.newest_cached(key).is_ok_and(is_live)
     }
 
     /// Whether an open transaction holds one of the keys' locks.
@@ -427,6 +465,13 @@ pub(super) fn changes_of(writes: Vec<Write>) -> Changes {
         WriteKind::Lock => None,
     };
     writes.into_iter().filter_map(change).collect()
+}
+
+/// Whether writes can go into one record without passing through a buffer.
+#[inline]
+fn is_short_commit(writes: &[Write]) -> bool {
+    let fits_one_record = writes.iter().filter_map(Write::value).map(<[u8]>::len).sum::<usize>() <= ROW_BYTES_MAX;
+    writes.len() <= SHORT_COMMIT_WRITES_MAX && fits_one_record && !has_duplicates(writes)
 }
 
 fn has_duplicates(writes: &[Write]) -> bool {

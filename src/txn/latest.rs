@@ -44,6 +44,7 @@ impl Transactions {
             has_room.then(|| KeyVersion { value: value.map(|value| value.to_vec()), changed: changed.max(moved) })
         };
         let (tree, mut states, mut later) = (self.tree_view(&view), Vec::with_capacity(keys.len()), Vec::new());
+        self.0.lsm.preload(keys.iter().map(Vec::as_slice));
         for (number, key) in keys.iter().enumerate() {
             let is_readable =
                 self.commit_before(&view, key).is_none() && matches!(self.try_check_read(&view, key), Ok(true));
@@ -84,6 +85,12 @@ impl Transactions {
             Some(Resolution::Open | Resolution::Aborted) => Timestamp::MAX,
         };
         Ok((None, changed))
+    }
+
+    /// Whether the tree has every acknowledged change of a range, and no partition has come or gone after `snapshot`.
+    pub(crate) fn is_settled(&self, range: &super::scan::Range, snapshot: Timestamp) -> bool {
+        self.commit_in_range(&ReadView::at(Timestamp::MAX), range).is_none()
+            && self.ownership_now().is_none_or(|ownership| ownership.committed_at() <= snapshot)
     }
 
     /// Whether a plan made with this version of the catalog certainly reflects every change that was acknowledged. A leader gets

@@ -190,6 +190,11 @@ impl Scan {
         }
     }
 
+    /// See [`Cursor::has_passed_newer`].
+    pub(crate) fn has_passed_newer(&self) -> bool {
+        self.cursor.has_passed_newer()
+    }
+
     /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
     #[inline]
     pub(crate) fn is_at_segment(&mut self) -> bool {

@@ -7,13 +7,17 @@ use crate::{
 };
 use postgres::{Client, SimpleQueryMessage};
 
-const SETUP: &str = "DROP TABLE IF EXISTS t, c, heap;
+const SETUP: &str = "DROP TABLE IF EXISTS child, parent, t, c, heap;
     CREATE TABLE t (k int PRIMARY KEY, gone text, n int NOT NULL, price numeric(6, 2), s varchar(5), u int UNIQUE, i int);
     INSERT INTO t SELECT k, 'gone', k, k, nullif('s' || k, 's2'), k, k FROM generate_series(1, 6) k;
     CREATE INDEX ON t (i) INCLUDE (price);
     ALTER TABLE t DROP gone, ADD late text DEFAULT 'late';
     CREATE TABLE c (a text, b bigint, n int NOT NULL CHECK (n BETWEEN 0 AND 9), tag text CHECK (tag ~ '^[a-z]'), PRIMARY KEY (b, a));
-    CREATE TABLE heap (id serial, n int CHECK (n > 0), at timestamp DEFAULT now())";
+    CREATE TABLE heap (id serial, n int CHECK (n > 0), at timestamp DEFAULT now());
+    CREATE TABLE parent (a text, b smallint, PRIMARY KEY (b, a));
+    INSERT INTO parent VALUES ('a', 1), ('b', 2);
+    CREATE TABLE child (id serial PRIMARY KEY, a varchar(3), b bigint, up int REFERENCES child,
+        FOREIGN KEY (a, b) REFERENCES parent (a, b) MATCH FULL)";
 
 /// Each has a program. The first word of the expected answer is its row count or SQLSTATE.
 const CHANGES: &[(&str, &str)] = &[
@@ -53,10 +57,29 @@ const CHANGES: &[(&str, &str)] = &[
     ("INSERT INTO heap (n) VALUES (1) RETURNING id, at = now()", "1"),
     ("INSERT INTO heap (n, at) VALUES (0, NULL)", "23514"),
     ("INSERT INTO heap (n) VALUES (NULL) RETURNING id", "1"),
+    ("UPDATE t SET n = n + floor(random()) + 1 WHERE k = 1 RETURNING n, clock_timestamp() >= now()", "1"),
+    ("UPDATE c SET n = (gen_random_uuid() = gen_random_uuid())::int WHERE a = 'a' AND b = 1 RETURNING n", "1"),
+    ("INSERT INTO c VALUES ('a', 1, floor(random())) ON CONFLICT (a, b) DO UPDATE SET n = excluded.n + 2", "1"),
+    ("INSERT INTO child (a, b) VALUES ('a', 1) RETURNING *", "1"),
+    ("INSERT INTO child (a, b, up) VALUES ('b', 2, 1) RETURNING *", "1"),
+    ("INSERT INTO child (up) VALUES (3) RETURNING *", "1"),
+    ("INSERT INTO child (a, b) VALUES ('a', 2)", "23503"),
+    ("INSERT INTO child (a, b, up) VALUES ('a', 2, 99)", "23503"),
+    ("INSERT INTO child (a, b) VALUES ('a', 65537)", "23503"),
+    ("INSERT INTO child (a) VALUES ('a')", "23503"),
+    ("INSERT INTO child VALUES (1, 'a', 1)", "23505"),
+    ("INSERT INTO child VALUES (1, 'a', 2)", "23505"),
+    ("INSERT INTO child (a) VALUES (NULL) RETURNING *", "1"),
+    ("SELECT s, n + 1 FROM t WHERE k = 1 FOR UPDATE", "1"),
+    ("SELECT * FROM t WHERE k = 2 LIMIT 21 FOR KEY SHARE", "1"),
+    ("SELECT * FROM t WHERE k = 2 AND n > 0 FOR SHARE NOWAIT", "0"),
+    ("SELECT * FROM t WHERE k = 99 FOR NO KEY UPDATE SKIP LOCKED", "0"),
+    ("SELECT 1 / n FROM t WHERE k = 6 FOR UPDATE", "22012"),
 ];
 
 const CONTENTS: &str = "SELECT * FROM t ORDER BY k; SELECT * FROM c; SELECT id, n FROM heap ORDER BY id;
-    SELECT i, price FROM t WHERE i = 2000; SELECT k FROM t WHERE u IN (3, 4, 5, 6, 13, 60) ORDER BY k";
+    SELECT i, price FROM t WHERE i = 2000; SELECT k FROM t WHERE u IN (3, 4, 5, 6, 13, 60) ORDER BY k;
+    SELECT * FROM child ORDER BY id";
 
 fn connect(node: &Node, programs: &str) -> Client {
     let mut client = node.connect();
@@ -112,6 +135,46 @@ fn compare(node: &Node) {
 fn programs_and_plans_agree_on_one_node() {
     let folder = Folder::new();
     compare(&folder.start_encoded());
+}
+
+#[test]
+fn programs_and_plans_agree_on_one_core() {
+    let folder = Folder::new();
+    compare(&folder.start_with(&["--cores", "1"]).unwrap());
+}
+
+#[test]
+fn locking_reads_and_new_children_hold_and_await_the_same_locks() {
+    const CHILD: &str = "INSERT INTO child (a, b) VALUES ('a', 1)";
+    const LOCK: &str = "SELECT n FROM t WHERE k = 1 FOR UPDATE";
+    let folder = Folder::new();
+    let node = folder.start_with(&["--cores", "1"]).unwrap();
+    for programs in ["on", "off"] {
+        let (mut client, mut holder) = (connect(&node, programs), connect(&node, programs));
+        client.batch_execute(SETUP).unwrap();
+        for (held, text, expected) in [
+            (CHILD, "DELETE FROM parent", "55P03"),
+            (CHILD, "SELECT FROM parent FOR NO KEY UPDATE", "2"),
+            ("DELETE FROM parent", CHILD, "55P03"),
+            ("SELECT FROM parent FOR UPDATE", CHILD, "55P03"),
+            ("LOCK parent IN EXCLUSIVE MODE", CHILD, "55P03"),
+            ("LOCK parent IN SHARE MODE", CHILD, "1"),
+            ("SELECT FROM parent FOR NO KEY UPDATE", CHILD, "1"),
+            (LOCK, LOCK, "55P03"),
+            (LOCK, "UPDATE t SET n = random() WHERE k = 1", "55P03"),
+            (LOCK, "UPDATE t SET n = (SELECT 1) WHERE k = 1 AND n = 7", "55P03"),
+            (LOCK, "SELECT n FROM t WHERE k = 1 FOR SHARE SKIP LOCKED", "0"),
+            (LOCK, "SELECT n FROM t WHERE k = 1 AND n = 7 FOR UPDATE", "0"),
+            (LOCK, "SELECT n FROM t WHERE k = 1 LIMIT 0 FOR UPDATE", "0"),
+        ] {
+            holder.batch_execute(&format!("BEGIN; {held}")).unwrap();
+            client
+                .batch_execute(&format!("SET lock_timeout = {}", if expected == "55P03" { 20 } else { 20_000 }))
+                .unwrap();
+            assert_eq!(answer(&mut client, text)[0], expected, "{programs}: {text} after {held}");
+            holder.batch_execute("ROLLBACK").unwrap();
+        }
+    }
 }
 
 #[test]

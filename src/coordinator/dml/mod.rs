@@ -14,6 +14,7 @@ mod lock_order;
 mod modify;
 mod multi;
 mod one_row;
+mod parents;
 mod pipeline;
 
 pub use one_row::changed_one;
@@ -33,7 +34,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::{catch_up_late, has_skipped_clock},
+        catch_up::{before_nested_reads, catch_up_late, has_skipped_clock, reads_latest},
         kept::Kept,
         visibility::restart_command,
     },
@@ -63,6 +64,9 @@ pub async fn run_statement(
     }
     if has_skipped_clock(execution, statement) {
         Box::pin(catch_up_late(execution, statement, &context.parameters)).await?;
+    } else if reads_latest(execution) && !matches!(statement.body, Body::Insert(_)) {
+        // Only a program can change the latest row without a current snapshot.
+        Box::pin(before_nested_reads(execution)).await?;
     }
     // Boxed: it is much larger than a program.
     Box::pin(run_change(execution, &statement.body, context)).await

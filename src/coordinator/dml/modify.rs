@@ -3,27 +3,26 @@
 //!
 //! Each fragment scans, filters, computes new rows and puts the writes of its own shard straight into the transaction's
 //! buffer there. Writes for other shards (entries of global indexes, rows whose primary key changes) come back and are
-//! routed here. A row that is named by its whole primary key is changed by a request of its own (`fragment/row.rs`).
+//! routed here. A row that is named by its whole primary key is locked before it is read.
 
 use super::lock_order::{lock_first_rows, spread_scan};
 use crate::{
-    base::{batch::Batch, ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
+    base::{ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::reads_latest,
         gather::targets_of,
         kept::Kept,
-        point::only_row,
         write::{batch_for, route_writes, send_writes},
     },
     error::Result,
     fragment::FragmentStream,
-    kv::{is_conflict, vouched},
+    kv::is_conflict,
     rpc::{FragmentRequest, Modify, ModifyKind, Reread, Summary},
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Targets, Update},
+        point::only_row,
         routing::Target,
     },
 };
@@ -107,19 +106,13 @@ async fn run_fragments(
         time_left,
     };
     let key: &[Expr] = if let Targets::PartitionOf(key) = &input.targets { key } else { &[] };
-    if let Some((tablet, key)) =
-        execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
-    {
+    let route = || Ok((only_row(input, &catalog, context)?, targets_of(input, &catalog, context)?));
+    let (row, targets) = execution.connection.preemptible().run_for(key, route).await?;
+    if let Some((_, key)) = row {
         execution.count_op(&catalog, table, &key);
-        note_target(execution, tablet, input, context);
-        let (change, is_latest) = (Box::new(request(Default::default())), reads_latest(execution));
-        let changing = vouched::change_row(core.shard.kv(), (tablet, key), change, is_latest);
-        let changed =
-            execution.connection.cancel.race(changing).await.map_err(|error| execution.connection.named(error))?;
-        return end_row(execution, tablet, changed, table, input, context).await;
     }
     let mut starting = Vec::new();
-    for Target { tablet, positions } in targets_of(input, &catalog, context)? {
+    for Target { tablet, positions } in targets {
         note_target(execution, tablet, input, context);
         let (at, request) = (&core.shard, request(positions));
         starting
@@ -172,32 +165,6 @@ async fn end_rows(
     }
     send_writes(execution, &mut pending, None).await?;
     Ok((rows, returned))
-}
-
-/// The same for the answer about a single row.
-async fn end_row(
-    execution: &mut Execution<'_>,
-    tablet: TabletId,
-    (mut summary, batch): (Box<Summary>, Option<Batch>),
-    table: &Arc<Table>,
-    input: &Gather,
-    context: &Arc<Context>,
-) -> Result<(u64, Kept)> {
-    context.add_setting_changes(std::mem::take(&mut summary.setting_changes));
-    note_change(execution, tablet, &summary, input, context);
-    if let Some(watch) = &mut execution.state.watch {
-        watch.add_fragment(std::mem::take(&mut summary.measured));
-    }
-    let mut returned = Kept::for_change(execution.connection, batch.is_some());
-    if let Some(batch) = batch {
-        returned.push(batch).await?;
-    }
-    if !summary.remote.is_empty() {
-        let mut pending = batch_for(execution.connection, table);
-        route_writes(execution, &mut pending, summary.remote).await?;
-        send_writes(execution, &mut pending, None).await?;
-    }
-    Ok((summary.rows, returned))
 }
 
 fn read_of(input: &Gather, context: &Arc<Context>) -> Reread {

@@ -12,7 +12,6 @@
 use super::{
     Execution,
     plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
-    point::{locate, only_row},
     read::reads_raft_only,
 };
 use crate::{
@@ -24,7 +23,8 @@ use crate::{
     kv::{Level, reads},
     sql::{
         access::Need,
-        plan::{Body, Gather, Insert, MultiUse, Node, Statement, Targets, table_of},
+        plan::{Body, Insert, MultiUse, Node, Statement, table_of},
+        point::{locate, only_row},
         program::Program,
         utility::Utility,
     },
@@ -210,13 +210,10 @@ fn is_left_to_leader(execution: &Execution<'_>, statement: &Statement) -> bool {
     if !is_read_committed_block(execution) || execution.state.depth > 0 || kv.control().is_clock_current() {
         return false;
     }
-    let is_by_key =
-        |input: &Gather| matches!((&*input.input, &input.targets), (Node::Scan(_), Targets::PartitionOf(_)));
     let reads_one_row = match &statement.body {
         Body::PointRead(_) => true,
         Body::Insert(insert) => reads_nothing(insert),
-        Body::Update(update) => is_by_key(&update.input),
-        Body::Delete(delete) => is_by_key(&delete.input),
+        Body::Update(_) | Body::Delete(_) => statement.program.is_some(),
         _ => false,
     };
     reads_one_row

@@ -25,7 +25,6 @@ pub(crate) mod pinned;
 pub(crate) mod pipelined;
 pub mod plan;
 pub(crate) mod plan_size;
-pub mod point;
 pub(crate) mod program;
 pub mod read;
 pub mod read_ahead;
@@ -55,6 +54,7 @@ use crate::{
         execute::Clock,
         expr::{Context, Expr},
         plan::{MultiUse, Node, Targets, table_of},
+        point,
     },
     txn::{ReadView, SchemaVersion},
 };

@@ -3,7 +3,7 @@
 //! A row that is named by its whole primary key is merged from R replicas. Any other fragment runs on one replica per tablet,
 //! which first pulls what R−1 others have, so filters, indexes and aggregates are pushed down at every R.
 
-use super::{Execution, point::locate};
+use super::Execution;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -27,6 +27,7 @@ use crate::{
         execute::{Executor, Step},
         expr::{Context, Expr},
         plan::{Body, Bound, Gather, Node, Scan, Statement, Targets, logical::scan_types},
+        point::locate,
         record::RecordReader,
     },
 };

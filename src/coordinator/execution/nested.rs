@@ -13,7 +13,7 @@ use super::{
     locking::locks_on_fetch,
     nested_retry::NestedRetry,
     plan::CachedPlan,
-    read::{ReadRows, is_read, start_read, try_read},
+    read::{ReadRows, is_read, locking_program, run_program, start_read, try_read},
     subplans::statement_context,
     visibility,
 };
@@ -373,6 +373,15 @@ pub async fn run_query(
     values: Vec<Value>,
     wanted: u64,
 ) -> Result<(u64, Kept)> {
+    if let Some(program) = locking_program(execution, statement, &values)
+        && wanted > 0
+        && !execution.connection.cursor_rows.is_recording()
+    {
+        let context = statement_context(execution, statement, values).await?;
+        let row = Box::pin(run_program(execution, program, &context)).await?;
+        let row = row.ok_or_else(|| Error::internal("a program that locks a row has given up"))?;
+        return Ok((row.rows as u64, if row.rows > 0 { Kept::of(row) } else { Kept::default() }));
+    }
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
         batches = Kept::spilling(execution.connection);

@@ -92,11 +92,22 @@ pub async fn point_read(execution: &mut Execution<'_>, statement: &Statement, co
     }
 }
 
+/// The program of a query that locks a row by key, if it is certain not to give up after it has taken the lock.
+pub(super) fn locking_program<'s>(
+    execution: &Execution<'_>,
+    statement: &'s Statement,
+    parameters: &[Value],
+) -> Option<&'s ReadProgram> {
+    program::of(statement).filter(|it| it.locks && !execution.state.reads_followers && it.has_valid_limits(parameters))
+}
+
 /// Whether this run of a statement is to use its program.
 pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool {
     // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
     let has_one_snapshot = program.is_point || !execution.state.reads_followers || execution.state.closed.is_some();
-    has_one_snapshot && program.range().is_none_or(|range| may_read_ranges(execution) && range.is_due())
+    has_one_snapshot
+        && !program.locks
+        && program.range().is_none_or(|range| may_read_ranges(execution) && range.is_due())
 }
 
 fn may_read_ranges(execution: &Execution<'_>) -> bool {
@@ -115,7 +126,7 @@ fn may_read_ranges(execution: &Execution<'_>) -> bool {
 fn is_alone(execution: &Execution<'_>, program: &ReadProgram) -> bool {
     match program.is_point {
         true => execution.connection.transaction.is_none(),
-        false => execution.is_autocommit() && execution.state.closed.is_none(),
+        false => !program.locks && execution.is_autocommit() && execution.state.closed.is_none(),
     }
 }
 
@@ -134,7 +145,7 @@ fn view_of(execution: &mut Execution<'_>, program: &ReadProgram, is_alone: bool)
 }
 
 /// The rows of a program; `None` if the general plan has to run.
-async fn run_program(
+pub(super) async fn run_program(
     execution: &mut Execution<'_>,
     program: &ReadProgram,
     context: &Arc<Context>,
@@ -186,8 +197,12 @@ pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     // Any later statement of a transaction would read at this one's snapshot.
     execution.is_autocommit()
-        && program::of(statement).is_some_and(|program| !program.is_point && program.range().is_none())
-        && !kv.control().is_clock_current()
+        && program::of(statement).is_some_and(|program| {
+            !program.is_point
+                && program.is_plain
+                && !kv.control().is_clock_current()
+                && program.range().is_none_or(|range| range.may_skip_oracle() && may_read_ranges(execution))
+        })
         && connection.settings.consistency().max_staleness.is_none()
         && reads_raft_only(connection, statement)
         && reads::is_available(kv)
@@ -206,7 +221,11 @@ pub async fn read_without_oracle(
     let (mode, reads) = (Mode::Latest { has_read: false, has_newer: false }, Reads::default());
     let catalog = &context.session.catalog;
     let mut run = Run { shard: &core.shard, catalog, parameters: values, context: Some(&context), view, mode, reads };
-    let rows = execution.connection.cancel.race(async { Ok(run.rows(program).await) }).await.ok()?.ok()?;
+    let rows = execution.connection.cancel.race(async { Ok(run.rows(program).await) }).await.ok()?;
+    let Ok(rows) = rows else {
+        program.range()?.prefer_oracle();
+        return None;
+    };
     finish(execution, run, false, None);
     Some(rows)
 }

@@ -171,9 +171,14 @@ impl CursorRows {
         self.recording = row.filter(|row| row.has_locks).map_or_else(Weak::new, Rc::downgrade);
     }
 
+    /// Whether the running query is that of a cursor with a locking clause.
+    pub fn is_recording(&self) -> bool {
+        self.recording.strong_count() > 0
+    }
+
     /// The client's statement locks a row.
     pub fn note_lock(&mut self, table: TableId, key: &[u8]) {
-        if self.recording.strong_count() > 0 {
+        if self.is_recording() {
             self.last_locked.retain(|(other, _)| *other != table);
             self.last_locked.push((table, key.to_vec()));
         }

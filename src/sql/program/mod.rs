@@ -6,17 +6,19 @@
 pub mod change;
 mod compile_write;
 mod key;
+mod parent;
 pub mod read;
 mod scalar;
 mod write;
 
 pub use key::{KeyFormat, KeyTemplate, Operand};
+pub use parent::Parent;
 pub use read::ReadProgram;
 pub use write::{ChangeProgram, InsertProgram};
 
 use super::{
-    expr::Expr,
-    plan::expressions::{is_volatile, needs_coordinator},
+    expr::{Expr, evaluate::own_volatility, function::Volatility},
+    plan::expressions::{any, is_volatile, needs_coordinator},
     statement::{Body, Statement},
 };
 use crate::catalog::Catalog;
@@ -24,6 +26,9 @@ use std::sync::Arc;
 
 /// Larger expressions take the general path.
 const EXPRESSION_PARTS_MAX: usize = 64;
+
+/// Volatile functions without side effects, whose results a program may discard.
+const WITHOUT_EFFECTS: [&str; 5] = ["random", "gen_random_uuid", "uuid_generate_v4", "clock_timestamp", "timeofday"];
 
 /// The compiled form of a statement.
 #[derive(Clone, Debug)]
@@ -38,7 +43,7 @@ impl Program {
     pub fn of(statement: &Statement, catalog: &Catalog) -> Option<Program> {
         match statement.body {
             Body::Query(_) | Body::PointRead(_) => ReadProgram::of(statement, catalog).map(Arc::new).map(Program::Read),
-            _ => compile_write::compile(statement),
+            _ => compile_write::compile(statement, catalog),
         }
     }
 
@@ -54,6 +59,16 @@ impl Program {
 
 /// Whether an expression is small, has no side effects, and reads nothing but its input.
 pub fn is_plain(expr: &Expr) -> bool {
+    is_repeatable(expr) && !is_volatile(expr)
+}
+
+fn has_effects(part: &Expr) -> bool {
+    own_volatility(part) == Volatility::Volatile
+        && !matches!(part, Expr::Call { function, .. } if function.overloads().any(|it| WITHOUT_EFFECTS.contains(&it.name)))
+}
+
+/// Like [`is_plain`], but it may also read the clock and draw random values.
+fn is_repeatable(expr: &Expr) -> bool {
     fn is_small(expr: &Expr, left: &mut usize) -> bool {
         let Some(rest) = left.checked_sub(1) else { return false };
         *left = rest;
@@ -61,5 +76,5 @@ pub fn is_plain(expr: &Expr) -> bool {
     }
     let mut left = EXPRESSION_PARTS_MAX;
     matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. })
-        || is_small(expr, &mut left) && !is_volatile(expr) && !needs_coordinator(expr)
+        || is_small(expr, &mut left) && !any(expr, &has_effects) && !needs_coordinator(expr)
 }

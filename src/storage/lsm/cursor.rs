@@ -17,8 +17,9 @@ use super::file::Table;
 use super::memtable::MemoryCursor;
 use super::merge::{MemorySource, Merge, Source};
 use super::retention::{Retention, View};
-use super::run::{Reading, RunCursor, Walk};
+use super::run::{Reading, Walk};
 use super::segment::Segment;
+use super::spare::Spare;
 use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::time::Timestamp;
@@ -64,11 +65,13 @@ pub struct Cursor {
     /// The other end.
     origin: Bound<Vec<u8>>,
     cleanup: Rc<Cleanup>,
+    spare: Rc<Spare>,
     /// Old versions and tombstones passed, and entries given.
     skipped: u64,
     found: u64,
     direction: Direction,
     ended: bool,
+    has_passed_newer: bool,
     /// Forward: what is left of `last_key` is older than what was decided on.
     decided: bool,
     /// Forward: other sources may have the key of the version looked at before. It is in `last_key` then.
@@ -94,21 +97,24 @@ struct Candidate {
 impl Cursor {
     pub(super) fn new(
         snapshot: Rc<Snapshot>,
-        (retention, cleanup): (Rc<Retention>, Rc<Cleanup>),
+        (retention, cleanup, spare): (Rc<Retention>, Rc<Cleanup>, Rc<Spare>),
         view: View,
         range: Range,
         direction: Direction,
         reading: Reading,
     ) -> Cursor {
         let forward = direction == Direction::Forward;
-        let sources = if is_empty(&range) { Vec::new() } else { sources(&snapshot, &range, forward, reading) };
+        let merge = merge_of(&snapshot, &range, forward, reading, &spare);
         let deleted = match snapshot.deleted.is_empty() {
             true => Deleted::default(),
             false => snapshot.deleted.seen_in(&range, view.snapshot),
         };
+        let has_passed_newer =
+            !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
         let (origin, limit) = if forward { range } else { (range.1, range.0) };
         Cursor {
-            merge: Merge::new(sources, forward),
+            merge,
+            spare,
             view,
             retention,
             deleted,
@@ -119,6 +125,7 @@ impl Cursor {
             found: 0,
             direction,
             ended: false,
+            has_passed_newer,
             decided: false,
             is_shared: false,
             drained: false,
@@ -135,6 +142,11 @@ impl Cursor {
     /// How many memtables were searched when it was opened. Runs count their own seeks.
     pub(crate) fn memtables(&self) -> usize {
         self.snapshot.memtables().filter(|memtable| !memtable.is_empty()).count()
+    }
+
+    /// Whether `try_next` may have passed a change that its view does not see. Any deleted range counts as one.
+    pub(crate) fn has_passed_newer(&self) -> bool {
+        self.has_passed_newer
     }
 
     /// Goes to the next entry. The fast path: no await, no allocation.
@@ -192,7 +204,10 @@ impl Cursor {
                 self.last_key.clear();
                 self.last_key.extend_from_slice(source.key());
             }
-            let Some(timestamp) = self.view.sees(source.timestamp(), &provisional) else { continue };
+            let Some(timestamp) = self.view.sees(source.timestamp(), &provisional) else {
+                self.has_passed_newer = true;
+                continue;
+            };
             self.decided = true;
             if source.is_live() && !self.deleted.hides(source.key(), timestamp) {
                 (self.timestamp, self.found) = (timestamp, self.found + 1);
@@ -250,6 +265,8 @@ impl Cursor {
                 self.skipped += u64::from(has_older) + u64::from(!is_there);
                 self.last_key.clear();
                 self.last_key.extend_from_slice(source.key());
+            } else {
+                self.has_passed_newer = true;
             }
             self.fresh = false;
         }
@@ -368,10 +385,8 @@ impl Cursor {
     pub fn timestamp(&self) -> Timestamp {
         self.timestamp
     }
-}
 
-impl Drop for Cursor {
-    fn drop(&mut self) {
+    fn report_skipped(&self) {
         self.cleanup.skipped_total.update(|total| total + self.skipped);
         if self.skipped < SKIPPED_REPORT_MIN.max(self.found) {
             return;
@@ -382,6 +397,13 @@ impl Drop for Cursor {
         let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
         let reached = reached.or(key_of(&self.limit)).unwrap_or(last);
         self.cleanup.note_skipped(origin.min(reached), origin.max(reached), self.skipped);
+    }
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.report_skipped();
+        self.spare.give_back(std::mem::take(&mut self.merge));
     }
 }
 
@@ -437,11 +459,25 @@ fn target(range: &Range, forward: bool) -> Option<(&[u8], Timestamp)> {
     }
 }
 
-/// All that may hold keys of a range, youngest first, aimed at its beginning.
-pub(super) fn sources(snapshot: &Snapshot, range: &Range, forward: bool, reading: Reading) -> Vec<Source> {
+/// A merge of all that may hold keys of a range, aimed at its beginning.
+pub(super) fn merge_of(snapshot: &Snapshot, range: &Range, forward: bool, reading: Reading, spare: &Spare) -> Merge {
+    let mut merge = spare.merge();
+    if !is_empty(range) {
+        merge.restart(forward, |sources| add_sources(snapshot, range, forward, reading, spare, sources));
+    }
+    merge
+}
+
+fn add_sources(
+    snapshot: &Snapshot,
+    range: &Range,
+    forward: bool,
+    reading: Reading,
+    spare: &Spare,
+    sources: &mut Vec<Source>,
+) {
     let target = target(range, forward);
     let limit = if forward { &range.1 } else { &range.0 };
-    let mut sources = Vec::with_capacity(1 + snapshot.sealed.len() + snapshot.version.runs.len());
     for memtable in snapshot.memtables().filter(|memtable| !memtable.is_empty()) {
         let mut cursor = MemoryCursor::new(memtable.clone());
         match (target, forward) {
@@ -457,11 +493,11 @@ pub(super) fn sources(snapshot: &Snapshot, range: &Range, forward: bool, reading
         let is_before = |table: &Rc<Table>| is_beyond(&range.0, table.meta.largest(), false);
         let first = tables.get(tables.partition_point(is_before));
         if first.is_some_and(|table| !is_beyond(&range.1, table.meta.smallest(), true)) {
-            let mut run = RunCursor::new(tables.clone(), forward, limit.clone(), reading);
+            let mut run = spare.run();
+            run.restart(tables.clone(), forward, limit, reading);
             run.seek(target);
             run.defer();
-            sources.push(Source::Run(Box::new(run)));
+            sources.push(Source::Run(run));
         }
     }
-    sources
 }

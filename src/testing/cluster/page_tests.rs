@@ -120,6 +120,53 @@ fn rows_by_unique_keys_are_torn_only_if_newer_rows_are_accepted() {
     assert_eq!(wrong(plan(seed)), 0);
 }
 
+#[test]
+fn a_range_that_has_not_changed_needs_no_oracle() {
+    with_meter(THREE_NODES, |meter| async move {
+        meter.setup(&TABLES).await;
+        let mut session = meter.session(2, 0);
+        for (text, needs_oracle) in [(PAGE, false), (BY_INDEX, false), (JOIN, true)] {
+            meter.statements(&mut session, 20, |_| text.to_owned()).await;
+            let cost = meter.statements(&mut session, 20, |_| text.to_owned()).await;
+            assert_eq!(cost.oracle_calls > 0.3, needs_oracle, "{text}: {cost:?}");
+        }
+    });
+}
+
+/// How many ranges lack a change that another node has just acknowledged. Delayed frames keep the reader's clock behind.
+fn stale_ranges(adjust: Adjust) -> u32 {
+    let stale = Rc::new(Cell::new(0));
+    let count = stale.clone();
+    with_meter_of(Plan { adjust, ..plan(1) }, THREE_NODES, move |meter| async move {
+        meter.setup(&TABLES).await;
+        let faults =
+            NetworkFaults { delayed: 20_000, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
+        meter.scenario.machines.simulation.set_network_faults(faults);
+        let (mut writer, mut reader) = (meter.session(0, 0), meter.session(2, 0));
+        // Each text has a plan of its own, so no earlier failure makes it ask the oracle.
+        for team in 0..108 {
+            let (first, last) = (5 * team, 5 * team + 4);
+            let change = ["UPDATE users SET v = 1", "UPDATE users SET v = 1, team = -1", "DELETE FROM users"][team % 3];
+            let ranges = [
+                format!("team = {team}"),
+                format!("id BETWEEN {first} AND {last}"),
+                format!("id BETWEEN {first} AND {last} ORDER BY id DESC LIMIT 9"),
+            ];
+            ask(&mut writer, &format!("{change} WHERE id = {}", first + team % 5)).await.unwrap();
+            let query = format!("SELECT v AS v{team} FROM users WHERE {}", ranges[team / 3 % 3]);
+            let (rows, _) = run_script(&mut reader, &query).await.unwrap();
+            count.update(|count| count + u32::from(rows.iter().filter(|row| number(row, 0) == 0).count() != 4));
+        }
+    });
+    stale.get()
+}
+
+#[test]
+fn a_range_without_the_oracle_is_stale_only_if_newer_rows_are_ignored() {
+    assert_eq!(stale_ranges(plan(1).adjust), 0);
+    assert!(stale_ranges(|options| options.transactions.broken = Some(Broken::IgnoresNewerRows)) > 0);
+}
+
 /// Whether a transaction that reads a page and then writes may commit after another one has made a change meanwhile.
 async fn commits_after(meter: &Meter, read: &str, change: &str) -> bool {
     let (mut reader, mut writer) = (meter.session(0, 0), meter.session(0, 0));

@@ -100,6 +100,53 @@ fn a_change_of_no_row_waits_for_the_sync_of_the_version_that_it_has_read() {
     }
 }
 
+const FAMILY: [&str; 3] = [
+    "CREATE TABLE parent (k INT PRIMARY KEY)",
+    "CREATE TABLE child (k INT PRIMARY KEY REFERENCES parent ON DELETE CASCADE)",
+    "INSERT INTO parent SELECT generate_series(0, 159)",
+];
+
+#[test]
+fn a_child_on_the_tablet_of_its_parent_is_inserted_in_one_call() {
+    for shape in SHAPES {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&FAMILY).await;
+            for (programs, first) in [("on", 0), ("off", ROWS)] {
+                let mut session = session(&meter, programs).await;
+                let cost =
+                    meter.statements(&mut session, ROWS, |n| format!("INSERT INTO child VALUES ({})", first + n)).await;
+                assert_eq!(cost.calls - cost.oracle_calls < 1.3, programs == "on", "{shape:?}, {programs}: {cost:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn such_a_child_outlives_its_parent_only_if_locks_are_ignored() {
+    let control: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresRowLocks);
+    for (shape, is_control) in SHAPES.into_iter().flat_map(|shape| [(shape, false), (shape, true)]) {
+        let plan = if is_control { Plan { adjust: control, ..plan(1) } } else { plan(1) };
+        with_meter_of(plan, shape, move |meter| async move {
+            meter.setup(&FAMILY).await;
+            let after = async |micros: u64, text: String| {
+                meter.scenario.env.sleep(Duration::from_micros(micros)).await;
+                ask(&mut meter.session(0, 0), &text).await.is_ok()
+            };
+            let mut inserted = 0;
+            // The insert comes at every stage of the delete.
+            for key in 0..ROWS {
+                let delete = format!("BEGIN; DELETE FROM parent WHERE k = {key}; SELECT pg_sleep(0.001); COMMIT");
+                let both = [after(1000, delete), after(150 * key, format!("INSERT INTO child VALUES ({key})"))];
+                inserted += u64::from(join_all(both.map(Box::pin).into()).await[1]);
+            }
+            let orphans = "SELECT k FROM child EXCEPT SELECT k FROM parent";
+            let orphans = ask(&mut meter.session(0, 0), orphans).await.unwrap();
+            assert_eq!(orphans != "SELECT 0", is_control, "{shape:?}: {orphans}");
+            assert!(is_control || (1..ROWS).contains(&inserted), "{shape:?}: {inserted}");
+        });
+    }
+}
+
 fn counters(seed: u64) -> Plan {
     Plan { clients: 0, counter_clients: 5, sync_latency: Duration::from_millis(10), ..plan(seed) }
 }

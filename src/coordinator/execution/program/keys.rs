@@ -2,13 +2,23 @@
 
 use super::{Flow, Mode, Read, Run, Stop, steps::Rows};
 use crate::{
-    base::{batch::Batch, ids::TabletId, limits::BATCH_BYTES, time::Timestamp, value::Value},
+    base::{
+        batch::{Batch, Column},
+        ids::TabletId,
+        limits::BATCH_BYTES,
+        time::Timestamp,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::Table,
-    coordinator::execution::{followers::Followers, multi, point::tablet_of},
+    coordinator::execution::{followers::Followers, multi},
     error::Result,
     kv::{Kv, reads, vouched},
     rpc::calls::{self, Lookup},
-    sql::program::read::{Arguments, KeyRead, Source},
+    sql::{
+        point::tablet_of,
+        program::read::{Arguments, KeyRead, Source},
+    },
     tablet::{LocalRead, reads::BatchView},
     txn::{Broken, ReadView},
 };
@@ -23,6 +33,11 @@ pub(super) async fn row<'a>(run: &mut Run<'a>, source: &'a Source, (tablet, key)
     } else {
         get(run, &source.table, (tablet, &key), |row| source.push(row, &mut batch)).await?
     };
+    if source.with_key && batch.rows > 0 {
+        let mut keys = Column::with_capacity(DataType::of(TypeKind::Bytea), 1);
+        keys.push(Value::Bytea(key.as_slice().into()));
+        batch.columns.push(keys);
+    }
     run.reads.0.push((source, tablet, Read::Row { key, is_own }));
     Ok(batch)
 }

@@ -1,7 +1,8 @@
 //! Runs read programs (`sql/program/read.rs`) on the coordinator.
 //!
 //! A run suspends only for a row that is on another core, on the disk, or being committed. It has no effect on its transaction
-//! until the caller records its [`Reads`], so it may stop at any point and leave the statement to the general plan.
+//! until the caller records its [`Reads`], so it may stop at any point and leave the statement to the general plan. The
+//! exception is a program that locks its row, which never stops.
 
 mod keys;
 mod range;
@@ -145,8 +146,8 @@ impl Reads<'_> {
         for (source, tablet, read) in self.0 {
             match (read, source.reread.as_ref().zip(context)) {
                 (Read::Row { is_own: true, .. }, _) => {}
-                (Read::Row { key, .. } | Read::Partner(key), _) => add(tablet, Reread::Key(key)),
-                (Read::Scan, Some((plan, context))) => {
+                (Read::Row { key, .. } | Read::Partner(key), None) => add(tablet, Reread::Key(key)),
+                (_, Some((plan, context))) => {
                     add(tablet, Reread::Scans { plan: plan.clone(), context: context.clone() });
                 }
                 (Read::Scan, None) => return false,

@@ -20,6 +20,7 @@ use crate::{
     rpc::{calls::ReadRange, reads::follower_terms},
     sql::program::read::{Arguments, KeyBounds, RangeRead, Route, Source},
 };
+use futures_lite::future::zip;
 
 /// The most entries of a range without a limit, and of one that is read without yielding.
 const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
@@ -60,6 +61,7 @@ pub(super) async fn read<'a>(
         limit: wanted as u32,
         reverse: range.reverse,
         wants_rows: source.covered.is_none() && !table.is_placed_by_own_columns(source.index),
+        must_be_latest: matches!(run.mode, Mode::Latest { .. }),
     };
     let replies = match &range.route {
         Route::InOrder => Box::pin(ask_in_order(run, (source, keyspace), &mut call)).await?,
@@ -74,6 +76,10 @@ pub(super) async fn read<'a>(
             ask(run, (source, keyspace), &call).await?
         }
     };
+    if call.must_be_latest && replies.is_empty() {
+        // No leader has checked the catalog.
+        return Err(Stop::Declined);
+    }
     let found = merge(&replies, range.reverse, wanted);
     let is_partial = found.len() == wanted;
     if is_partial && page.is_none() {
@@ -144,25 +150,38 @@ async fn ask<'a>(
     run.reads.0.extend(call.parts.iter().map(|(tablet, _)| (source, *tablet, Read::Scan)));
     let is_here = matches!(&call.parts[..], [(tablet, _)] if router.local_core(*tablet) == Some(router.core()));
     if is_here && !router.leaders_can_change() {
-        let reply = read_here(run.shard.fragments(), (&source.table, keyspace), call, may_wait).await?;
+        let reply = read_here(run.shard.fragments(), (&source.table, keyspace), &call.parts, call, may_wait).await?;
         return Ok(vec![reply.ok_or(Stop::TooLong)?]);
     } else if !may_wait {
         return Err(Stop::Declined);
     }
-    let groups = router.by_leader(call.parts.iter().cloned());
+    ask_cores(run, (source, keyspace), call).await
+}
+
+async fn ask_cores(run: &Run<'_>, (source, keyspace): (&Source, &Keyspace), call: &ReadRange) -> Flow<Vec<Vec<u8>>> {
+    let router = run.shard.router();
+    let mut groups = router.by_leader(call.parts.iter().cloned());
     let cores_max = CORES_MAX.min(MERGED_ENTRIES_MAX / call.limit as usize);
     if groups.len() > cores_max || groups.iter().any(|(seat, _)| seat.is_none()) {
         return Err(Stop::Declined);
     }
-    let run = &*run;
-    try_join_all(groups.into_iter().map(|group| Box::pin(ask_core(run, group, call))).collect()).await
+    let own =
+        groups.pop_if(|(seat, _)| !router.leaders_can_change() && seat.is_some_and(|it| it.core == router.core()));
+    let others = try_join_all(groups.into_iter().map(|group| Box::pin(ask_core(run, group, call))).collect());
+    let Some((_, parts)) = own else { return others.await };
+    let here = std::pin::pin!(read_here(run.shard.fragments(), (&source.table, keyspace), &parts, call, true));
+    let (replies, own) = zip(others, here).await;
+    let mut replies = replies?;
+    replies.push(own?.ok_or(Stop::TooLong)?);
+    Ok(replies)
 }
 
 async fn ask_core(run: &Run<'_>, (seat, parts): (Option<Seat>, Parts), call: &ReadRange) -> Flow<Vec<u8>> {
     let (seat, tablet) = seat.zip(parts.first().map(|(tablet, _)| *tablet)).ok_or(Stop::Declined)?;
     let followers = follower_terms(run.shard.router(), &parts);
     let call = ReadRange { parts, followers, start: call.start.clone(), end: call.end.clone(), ..*call };
-    run.shard.router().call_at(seat, tablet, call).await?.ok_or(Stop::TooLong)
+    let refusal = if call.must_be_latest { Stop::Declined } else { Stop::TooLong };
+    run.shard.router().call_at(seat, tablet, call).await?.ok_or(refusal)
 }
 
 /// Adds the rows that entries of a global index point to.

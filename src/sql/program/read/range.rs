@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 /// How often a statement runs the general way after its range has proved long. That bounds the work that is done twice.
 const PAUSE_RUNS: u32 = 32;
+/// How often it asks the oracle after a run without one has failed.
+const ORACLE_RUNS: u32 = 16;
 /// How often the number of entries that are read for a page may be doubled.
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -31,6 +33,7 @@ pub(crate) struct RangeRead {
     /// Each entry leads to a read by key, which may go to another core.
     pub has_lookups: bool,
     pub(super) pause: AtomicU32,
+    pub(super) oracle_runs: AtomicU32,
     pub(super) doublings: AtomicU32,
 }
 
@@ -105,7 +108,18 @@ impl RangeRead {
 
     /// Counts a run of the statement, and tells whether it is to use the program.
     pub fn is_due(&self) -> bool {
+        let _ = self.oracle_runs.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1));
         self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
+    }
+
+    /// Whether a run without the oracle is possible, and likely to succeed.
+    pub fn may_skip_oracle(&self) -> bool {
+        !self.has_lookups && !self.is_paused() && self.oracle_runs.load(Relaxed) == 0
+    }
+
+    /// Notes that such a run has failed, as a rule because the range has just changed.
+    pub fn prefer_oracle(&self) {
+        self.oracle_runs.store(ORACLE_RUNS, Relaxed);
     }
 
     /// Notes that the range has proved long.

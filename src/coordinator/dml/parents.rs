@@ -1,0 +1,99 @@
+//! Writes the row of an INSERT program that has foreign keys, with the locks of the write pipeline and in its order: first the row,
+//! and then KEY SHARE on each parent. In autocommit, one call does it all if the row and its parents are on one tablet.
+
+use super::{Reference, by_key::can_commit};
+use crate::{
+    base::{
+        features::Feature,
+        ids::TabletId,
+        lock_mode::{LockWait, RowLockMode},
+        value::Value,
+        write::Write,
+    },
+    catalog::{Catalog, Table},
+    coordinator::execution::{
+        Execution,
+        write::{batch_for, send_in_row_order},
+    },
+    error::{Effect, Error, Result},
+    kv::{KeyState, outcome_unknown},
+    rpc::calls::{CommitChild, CommitResult},
+    sql::program::{InsertProgram, Parent},
+    txn::TableUse,
+};
+
+/// The row that a foreign key refers to.
+pub struct ParentRow<'a> {
+    parent: &'a Parent,
+    tablet: TabletId,
+    key: Vec<u8>,
+}
+
+/// The parents that a new row must have. After `None` the general plan must insert it.
+#[inline]
+pub fn parents_of<'a>(program: &'a InsertProgram, row: &[Value], catalog: &Catalog) -> Option<Vec<ParentRow<'a>>> {
+    let mut rows = Vec::new();
+    for parent in program.parents.iter().filter(|parent| !parent.exempts(row)) {
+        let (tablet, key) = parent.locate(row, catalog)?;
+        rows.push(ParentRow { parent, tablet, key });
+    }
+    Some(rows)
+}
+
+/// Makes the writes of a row, and fails unless its parents exist. `tablet` is that of all writes, if they have one.
+pub async fn insert_child(
+    execution: &mut Execution<'_>,
+    (table, row): (&Table, &[Value]),
+    (tablet, mut writes): (Option<TabletId>, Vec<Write>),
+    parents: Vec<ParentRow<'_>>,
+) -> Result<()> {
+    let router = execution.connection.core.shard.router();
+    let may_commit = can_commit(execution) && !execution.state.has_effects() && router.is_enabled(Feature::RowPrograms);
+    if let Some(tablet) = tablet.filter(|tablet| may_commit && parents.iter().all(|it| it.tablet == *tablet)) {
+        let snapshot = router.tablets().own().begin_snapshot();
+        let tables = Vec::from_iter(parents.iter().map(|it| &*it.parent.table).chain([table]).map(TableUse::of));
+        let keys = parents.iter().map(|it| it.key.clone()).collect();
+        let copy = router.leaders_can_change().then(|| writes.clone());
+        let call = CommitChild { snapshot: snapshot.timestamp(), writes, tables: tables.into(), parents: keys };
+        // Not raced against a cancel: once it is sent its outcome must be known.
+        match (router.call(tablet, call).await, copy) {
+            (Ok(CommitResult::Committed(at)), _) => {
+                router.note_commit(at);
+                return Ok(());
+            }
+            (Ok(CommitResult::Locked(unsent)), _) => writes = unsent,
+            // A transaction waits for the election, and can be cancelled meanwhile.
+            (Err(error), Some(copy)) if error.has_lost_leader() && error.effect() == Effect::NotDone => writes = copy,
+            (Err(error), _) => return Err(outcome_unknown(error)),
+        }
+    }
+    Box::pin(write_and_lock(execution, (table, row), writes, parents)).await
+}
+
+async fn write_and_lock(
+    execution: &mut Execution<'_>,
+    (table, row): (&Table, &[Value]),
+    writes: Vec<Write>,
+    parents: Vec<ParentRow<'_>>,
+) -> Result<()> {
+    execution.transaction().begin_statement();
+    let mut pending = batch_for(execution.connection, table);
+    writes.into_iter().try_for_each(|write| pending.push(write).map(drop))?;
+    send_in_row_order(execution, &mut pending).await?;
+    for ParentRow { parent, key, .. } in parents {
+        let states =
+            execution.connection.lock_rows(&parent.table, vec![key], RowLockMode::KeyShare, LockWait::Wait).await?;
+        if states != [KeyState::Locked] {
+            return Err(violation(execution, (table, row), parent));
+        }
+    }
+    Ok(())
+}
+
+fn violation(execution: &Execution<'_>, (table, row): (&Table, &[Value]), parent: &Parent) -> Error {
+    let Some(reference) = Reference::find(execution.connection.catalog(), table.id, parent.oid) else {
+        return crate::txn::stale_snapshot().with_stale_catalog();
+    };
+    let values = Vec::from_iter(reference.child_positions.iter().filter_map(|position| row.get(*position).cloned()));
+    reference.not_present(execution, &values)
+}
