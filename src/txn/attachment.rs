@@ -153,11 +153,23 @@ pub struct Retained {
     pub held: CachedOwnership,
     /// The tree's horizon does not advance beyond this.
     pub horizon_limit: std::cell::Cell<Timestamp>,
+    /// Recovery is over, and the periodic tick moves the horizon.
+    pub is_horizon_moving: std::cell::Cell<bool>,
 }
 
 impl Retained {
+    /// The attachment of a memtable that is being sealed. A busy core fills one between two ticks, so the horizon moves now too:
+    /// the flush would otherwise write every old version. A cluster's horizon is no fresher than that of the last tick.
+    pub fn for_flush(&self) -> Vec<u8> {
+        if self.is_horizon_moving.get() && !self.sequencer.follows() {
+            self.move_horizon();
+        }
+        self.attachment().encode()
+    }
+
     /// Lets go of what nobody reads any more.
     pub fn move_horizon(&self) {
+        self.is_horizon_moving.set(true);
         // Compaction waits for a horizon other than `MIN`.
         let horizon = self.sequencer.horizon().min(self.horizon_limit.get().max(Timestamp(1)));
         if horizon > self.retention.horizon.get() {

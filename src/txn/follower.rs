@@ -85,10 +85,18 @@ impl Follower {
         let open = RefCell::new(attachment.open);
         let held = CachedOwnership::load(&lsm).await?;
         let (prepares, horizon_limit) = (RefCell::default(), Cell::new(Timestamp::MAX));
-        let retained = Rc::new(Retained { sequencer, retention, prepares, open, held, horizon_limit });
+        let retained = Rc::new(Retained {
+            sequencer,
+            retention,
+            prepares,
+            open,
+            held,
+            horizon_limit,
+            is_horizon_moving: Cell::new(false),
+        });
         // Before anything is applied: that fills memtables, which may be sealed.
-        let for_flush = retained.clone();
-        lsm.on_flush(Rc::new(move || for_flush.attachment().encode()));
+        let shared = retained.clone();
+        lsm.on_flush(Rc::new(move || shared.for_flush()));
         let (prepared, decided) = Default::default();
         let mut follower = Follower { lsm, retained, flushed, end, prepared, decided };
         attachment.carried.into_iter().try_for_each(|record| follower.take_carried(record))?;

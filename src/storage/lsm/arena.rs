@@ -47,6 +47,21 @@ struct Chunk {
 }
 
 impl Place {
+    /// The place in four bytes, which are never 0. `None` if it does not fit.
+    #[inline]
+    pub(super) fn pack(self) -> Option<u32> {
+        let base = self.chunk.get().checked_mul(CHUNK_BYTES_MAX as u32)?;
+        (self.offset < CHUNK_BYTES_MAX as u32).then_some(base | self.offset)
+    }
+
+    #[inline]
+    pub(super) fn unpack(packed: u32) -> Option<Place> {
+        Some(Place {
+            chunk: NonZeroU32::new(packed / CHUNK_BYTES_MAX as u32)?,
+            offset: packed % CHUNK_BYTES_MAX as u32,
+        })
+    }
+
     /// The place so many bytes further on in the same chunk.
     #[inline]
     pub fn after(self, bytes: usize) -> Place {
@@ -97,17 +112,19 @@ impl Arena {
     /// Bytes from `place + skip` on; none if that is more than was pushed there.
     #[inline]
     pub fn get(&self, place: Place, skip: usize, len: usize) -> &[u8] {
+        self.rest(place).get(skip..skip + len).unwrap_or_default()
+    }
+
+    /// All that was pushed into a chunk from a place on.
+    #[inline]
+    pub(super) fn rest(&self, place: Place) -> &[u8] {
         // SAFETY: a shared look at the vector; it ends before this function does (see `push`).
         let chunks = unsafe { &*self.chunks.get() };
         let Some(chunk) = chunks.get(place.chunk.get() as usize - 1) else { return &[] };
-        let start = place.offset as usize + skip;
-        if start + len > chunk.used {
-            return &[];
-        }
-        let cells = &chunk.memory[start..start + len];
+        let Some(cells) = chunk.memory.get(place.offset as usize..chunk.used) else { return &[] };
         // SAFETY: these bytes lie below `used`: initialised, never written again, and kept until the arena is dropped,
         // which the borrow of `self` prevents.
-        unsafe { std::slice::from_raw_parts(cells.as_ptr().cast::<u8>(), len) }
+        unsafe { std::slice::from_raw_parts(cells.as_ptr().cast::<u8>(), cells.len()) }
     }
 
     /// Behind what was written last.

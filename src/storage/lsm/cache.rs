@@ -16,8 +16,9 @@
 //! a quarter of it is not kept.
 
 use super::hints::Hints;
+use super::preload::GROUP_KEYS;
 use super::segment::Outline;
-use super::table::block::{Block, Spot};
+use super::table::block::{Block, Route};
 use super::table::filter::Filter;
 use crate::base::{row::PackedColumn, time::Timestamp};
 use hashbrown::HashTable;
@@ -64,12 +65,14 @@ const DECOMPRESSIONS_PER_READ: u32 = 256;
 const COMPRESSED_BLOCK_BYTES_MAX: usize = 64 << 10;
 /// Slots that one step of a sweep visits.
 const SWEEP_SLOTS: usize = 256;
+/// Fewer blocks mostly stay in the processor's cache.
+const PRELOAD_BLOCKS_MIN: usize = 1024;
 
 /// Where a hint leads.
 pub(super) struct Hinted {
     pub block: Rc<Block>,
     pub name: Name,
-    pub spot: Spot,
+    pub route: Route,
     /// The stamp of the block's SSTable.
     pub stamp: Option<Timestamp>,
     pub generation: u64,
@@ -256,21 +259,40 @@ impl Cache {
     #[inline]
     pub(super) fn get_hinted(&self, tree: u64, key_hash: u64) -> Option<Hinted> {
         let inner = &mut *self.0.borrow_mut();
-        let (slot, spot, generation) = inner.hints.get(key_hash)?;
+        let (slot, route, generation) = inner.hints.get(key_hash)?;
         let Slot { name, stamp, generation: since, .. } = inner.slots[slot as usize];
         if name.0 != tree || generation < since {
             return None;
         }
-        Some(Hinted { block: inner.block(slot)?, name, spot, stamp, generation })
+        Some(Hinted { block: inner.block(slot)?, name, route, stamp, generation })
+    }
+
+    pub(super) fn is_worth_preloading(&self) -> bool {
+        self.0.borrow().index.len() >= PRELOAD_BLOCKS_MIN
+    }
+
+    /// Brings the entries that the hints for a group of hashes lead to into the processor's cache. That does not count as a use.
+    pub(super) fn preload(&self, hashes: &[u64]) {
+        let (inner, mut found) = (self.0.borrow(), [None; GROUP_KEYS]);
+        hashes.iter().for_each(|&hash| inner.hints.preload(hash));
+        for (found, &hash) in found.iter_mut().zip(hashes) {
+            if let Some((slot, route, _)) = inner.hints.get(hash)
+                && let Some(Content::Block(block)) = &inner.slots[slot as usize].content
+            {
+                std::hint::black_box((Rc::strong_count(block), block.entries()));
+                *found = Some((block, route));
+            }
+        }
+        found.iter().flatten().for_each(|(block, route)| block.preload(route.start, route.passed + 1));
     }
 
     /// Notes which entry of a cached block is the newest version of a key in the block's tree. `slot` is a guess.
     #[inline]
-    pub(super) fn hint(&self, key_hash: u64, (name, slot): (Name, u32), spot: Spot, stamp: Option<Timestamp>) {
+    pub(super) fn hint(&self, key_hash: u64, (name, slot): (Name, u32), route: Route, stamp: Option<Timestamp>) {
         let inner = &mut *self.0.borrow_mut();
         if let Some(slot) = inner.slot_near(name, slot) {
             inner.slots[slot as usize].stamp = stamp;
-            inner.hints.note(key_hash, slot, spot);
+            inner.hints.note(key_hash, slot, route);
         }
     }
 

@@ -110,6 +110,8 @@ pub struct Engine {
     images: RefCell<Vec<(Rc<Memtable>, Imaging)>>,
     /// Of what can be merged. Kept beside the state, because every write asks for it.
     pub level_zero_depth: Cell<usize>,
+    /// The part of that depth which the running compaction has worked off.
+    pub merged_depth: Cell<usize>,
 }
 
 impl Engine {
@@ -149,6 +151,7 @@ impl Engine {
             compact_requests: RefCell::default(),
             scratch: RefCell::default(),
             images: RefCell::default(),
+            merged_depth: Cell::new(0),
             level_zero_depth: Cell::new(level_zero_depth(&state, &BTreeSet::new())),
             options,
             state: RefCell::new(state),
@@ -274,19 +277,17 @@ impl Engine {
     #[inline]
     pub fn find_visible(&self, snapshot: &Snapshot, held: &Held<'_>, view: &View, key: &[u8]) -> Result<Lookup> {
         let provisional = self.options.retention.provisional.borrow();
-        let mut scratch = self.scratch.borrow_mut();
         // Provisional versions may count as older than they stand, so the search begins at the newest then.
         let from = if provisional.is_empty() { view.snapshot } else { Timestamp::MAX };
-        let mut find = || lookup::find(snapshot, held, &mut scratch, key, from, &|at| view.sees(at, &provisional));
+        let find = || lookup::find(snapshot, held, &self.scratch, key, from, &|at| view.sees(at, &provisional));
         if snapshot.deleted.is_empty() { find() } else { Ok(snapshot.deleted.seen(key, view.snapshot, find()?)) }
     }
 
     /// The newest version of a key that was not aborted.
     pub fn find_newest(&self, snapshot: &Snapshot, held: &Held<'_>, key: &[u8]) -> Result<Lookup> {
         let provisional = self.options.retention.provisional.borrow();
-        let mut scratch = self.scratch.borrow_mut();
         let accept = |at| (provisional.get(at) != Some(Resolution::Aborted)).then_some(at);
-        let mut find = || lookup::find(snapshot, held, &mut scratch, key, Timestamp::MAX, &accept);
+        let find = || lookup::find(snapshot, held, &self.scratch, key, Timestamp::MAX, &accept);
         if snapshot.deleted.is_empty() { find() } else { Ok(snapshot.deleted.newest(key, &provisional, find()?)) }
     }
 

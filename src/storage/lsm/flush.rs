@@ -60,7 +60,8 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     }
     let options = &engine.options;
     let next_number = || engine.next_number();
-    let cuts = Cuts { table_bytes: options.table_bytes * 2, prefix_bytes: options.table_bytes / 16 };
+    let cuts =
+        Cuts { table_bytes: options.table_bytes * 2, is_weighted: false, prefix_bytes: options.table_bytes / 16 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
     output.avoid(start_of_next_bulk(engine));
     output.spare(engine.current().version.tables());

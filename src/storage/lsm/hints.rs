@@ -6,21 +6,21 @@
 //!
 //! ```text
 //! line*    eight hints, 64 bytes; the upper half of a key's hash chooses the line
-//! hint     20 bits of the hash | 10 bits generation | 21 bits place of the block | 10 bits restart | 3 bits entries behind it
+//! hint     17 bits of the hash | 10 bits generation | 21 bits place of the block | 13 bits offset of a restart | 3 bits entries behind it
 //! ```
 //!
 //! Invariant: a generation begins before a tree's SSTables change, and before a slot of the cache gets another block. So a lookup
 //! can tell whether a hint is older than its slot's block, which voids it, or than its tree's SSTables, which calls for a check.
 
-use super::table::block::Spot;
+use super::table::block::Route;
 
 /// Hints in a line.
 const WAYS: usize = 8;
 const GENERATION_BITS: u32 = 10;
 const PLACE_BITS: u32 = 21;
-const RESTART_BITS: u32 = 10;
+const START_BITS: u32 = 13;
 const PASSED_BITS: u32 = 3;
-const GENERATION_SHIFT: u32 = PLACE_BITS + RESTART_BITS + PASSED_BITS;
+const GENERATION_SHIFT: u32 = PLACE_BITS + START_BITS + PASSED_BITS;
 const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;
 const TAG_SHIFT: u32 = GENERATION_SHIFT + GENERATION_BITS;
 /// Clearing more would take a core's time for too long.
@@ -63,20 +63,26 @@ impl Hints {
 
     /// The place of the block, the entry and the generation that were noted for a hash, or for another one like it.
     #[inline]
-    pub fn get(&self, hash: u64) -> Option<(u32, Spot, u64)> {
+    pub fn get(&self, hash: u64) -> Option<(u32, Route, u64)> {
         let line = self.hints.get(self.line(hash)..)?.first_chunk::<WAYS>()?;
         let hint = way_for(line, hash).map(|way| line[way]).filter(|hint| *hint != 0)?;
         let generation = (self.generation & !GENERATION_MASK) | ((hint >> GENERATION_SHIFT) & GENERATION_MASK);
         let bits = |shift: u32, count: u32| hint >> shift & ((1 << count) - 1);
-        let restart = bits(PASSED_BITS, RESTART_BITS) as usize;
-        let spot = Spot { restart, passed: bits(0, PASSED_BITS) as usize };
-        Some((bits(PASSED_BITS + RESTART_BITS, PLACE_BITS) as u32, spot, generation))
+        let start = bits(PASSED_BITS, START_BITS) as usize;
+        let route = Route { start, passed: bits(0, PASSED_BITS) as usize };
+        Some((bits(PASSED_BITS + START_BITS, PLACE_BITS) as u32, route, generation))
+    }
+
+    /// Brings the line of a hash into the processor's cache.
+    #[inline]
+    pub fn preload(&self, hash: u64) {
+        std::hint::black_box(self.hints.get(self.line(hash)).copied());
     }
 
     /// Notes where a key was found, unless a number is too large.
-    pub fn note(&mut self, hash: u64, place: u32, spot: Spot) {
-        let Spot { restart, passed } = spot;
-        if place >> PLACE_BITS > 0 || restart >> RESTART_BITS > 0 || passed >> PASSED_BITS > 0 {
+    pub fn note(&mut self, hash: u64, place: u32, route: Route) {
+        let Route { start, passed } = route;
+        if place >> PLACE_BITS > 0 || start >> START_BITS > 0 || passed >> PASSED_BITS > 0 {
             return;
         }
         if self.hints.is_empty() {
@@ -88,7 +94,7 @@ impl Hints {
         let ways = (0..WAYS).map(|way| way ^ (hash as usize % WAYS));
         let oldest = || ways.min_by_key(|way| (line[*way] >> GENERATION_SHIFT) & GENERATION_MASK);
         let way = way_for(line, hash).or_else(oldest).unwrap_or(0);
-        let block = u64::from(place) << RESTART_BITS | restart as u64;
+        let block = u64::from(place) << START_BITS | start as u64;
         line[way] = hash << TAG_SHIFT | generation << GENERATION_SHIFT | block << PASSED_BITS | passed as u64;
     }
 
@@ -115,9 +121,9 @@ mod tests {
         for round in 0..3000u32 {
             let hash = u64::from(round % 7).wrapping_mul(0x9E37_79B9_7F4A_7C15);
             assert!(hints.get(hash).is_none_or(|(.., generation)| generation + 7 == hints.generation()));
-            let spot = Spot { restart: 5, passed: round as usize % 8 };
-            hints.note(hash, round, spot);
-            assert_eq!(hints.get(hash), Some((round, spot, hints.generation())));
+            let route = Route { start: 5, passed: round as usize % 8 };
+            hints.note(hash, round, route);
+            assert_eq!(hints.get(hash), Some((round, route, hints.generation())));
             hints.begin_generation();
         }
     }
@@ -125,14 +131,14 @@ mod tests {
     #[test]
     fn a_full_line_takes_new_hints_and_no_numbers_that_do_not_fit() {
         let mut hints = Hints::new(64);
-        let last = Spot { restart: 1023, passed: 7 };
+        let last = Route { start: 8191, passed: 7 };
         (0..100u32).for_each(|hash| {
             hints.note(hash.into(), (1 << PLACE_BITS) - 1 - hash, last);
             assert_eq!(hints.get(hash.into()), Some(((1 << PLACE_BITS) - 1 - hash, last, 1)));
         });
         hints.note(200, 1 << PLACE_BITS, last);
-        hints.note(201, 0, Spot { restart: 1024, passed: 0 });
-        hints.note(202, 0, Spot { restart: 0, passed: 8 });
+        hints.note(201, 0, Route { start: 8192, passed: 0 });
+        hints.note(202, 0, Route { start: 0, passed: 8 });
         assert_eq!((hints.get(200), hints.get(201), hints.get(202)), (None, None, None));
         assert_eq!(Hints::new(0).get(1), None);
     }

@@ -161,7 +161,11 @@ impl Lsm {
             return memtable.sstables().to_vec();
         }
         let options = &engine.options;
-        let cuts = Cuts { table_bytes: FILE_BYTES.min(options.table_bytes), prefix_bytes: options.table_bytes / 16 };
+        let cuts = Cuts {
+            table_bytes: FILE_BYTES.min(options.table_bytes),
+            is_weighted: false,
+            prefix_bytes: options.table_bytes / 16,
+        };
         let (mut sstables, mut current, mut rows) = (Vec::new(), None::<TableBuilder>, 0_usize);
         let mut cursor = MemoryCursor::new(memtable.clone());
         cursor.seek(&[], Timestamp::MAX);

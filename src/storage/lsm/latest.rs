@@ -3,11 +3,12 @@
 //! For those who copy what has changed after some time: tables in which nothing did are not read.
 
 use super::{
-    cursor::sources,
+    cursor::merge_of,
     deleted::Deleted,
     merge::{Merge, Source},
     retention::{Retention, View},
     run::{Reading, Walk},
+    spare::Spare,
     version::{Snapshot, Version},
 };
 use crate::{base::time::Timestamp, error::Result};
@@ -49,8 +50,8 @@ impl Latest {
         });
         let version = Rc::new(Version::new(levels.collect(), Vec::new()));
         let narrowed = Snapshot::new(snapshot.active.clone(), snapshot.sealed.clone(), version);
-        let sources = sources(&narrowed, &(Bound::Included(from), Bound::Unbounded), true, reading);
-        let (merge, view) = (Merge::new(sources, true), View::at(Timestamp::MAX));
+        let merge = merge_of(&narrowed, &(Bound::Included(from), Bound::Unbounded), true, reading, &Spare::default());
+        let view = View::at(Timestamp::MAX);
         let (timestamp, deleted) = (Timestamp::MIN, snapshot.deleted.clone());
         Latest {
             merge,

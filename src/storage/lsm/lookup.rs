@@ -9,7 +9,7 @@ use super::cache::Hinted;
 use super::engine::Engine;
 use super::file::{Store, Table};
 use super::retention::View;
-use super::table::block::{Block, BlockCursor, Span, Spot};
+use super::table::block::{Block, BlockCursor, Route, Span};
 use super::table::filter::{self, Filter};
 use super::table::format::Handle;
 use super::table::metadata::read_handle;
@@ -17,7 +17,7 @@ use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::{join::join_all, time::Timestamp};
 use crate::error::Result;
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 /// A longer block is not prefetched, so that the blocks in flight take little memory.
 const PREFETCH_BLOCK_BYTES_MAX: u32 = 16 << 10;
@@ -133,27 +133,41 @@ pub struct Scratch {
 }
 
 /// The newest version of `key`, from `from` back, to which `accept` gives a time.
+#[inline]
 pub fn find(
     snapshot: &Snapshot,
     held: &Held<'_>,
-    scratch: &mut Scratch,
+    scratch: &RefCell<Scratch>,
     key: &[u8],
     from: Timestamp,
-    accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
+    accept: &impl Fn(Timestamp) -> Option<Timestamp>,
 ) -> Result<Lookup> {
     let hash = filter::hash(key);
-    for memtable in snapshot.memtables().filter(|memtable| !memtable.is_empty() && memtable.may_contain(hash)) {
-        if let Some((place, (at, counts))) = memtable.find(key, from, |at| Some((at, accept(at)?))) {
+    for memtable in snapshot.memtables() {
+        if !memtable.is_empty()
+            && memtable.may_contain(hash)
+            && let Some((place, (at, counts))) = memtable.find_hashed((key, hash), from, |at| Some((at, accept(at)?)))
+        {
             let live = memtable.entry(place).value.is_some();
             let value = live.then(|| ValueRef::in_memtable(memtable.clone(), place, counts));
             return Ok(Lookup::Found(Version { at, value }));
         }
     }
-    if let Some(store) = held.hints
-        && let Some(version) = find_hinted(store, snapshot, hash, key, from, accept)
-    {
-        return Ok(Lookup::Found(version));
+    match held.hints.and_then(|store| find_hinted(store, snapshot, hash, key, from, accept)) {
+        Some(version) => Ok(Lookup::Found(version)),
+        None => find_in_tables(snapshot, held, &mut scratch.borrow_mut(), (key, hash), from, accept),
     }
+}
+
+#[inline(never)]
+fn find_in_tables(
+    snapshot: &Snapshot,
+    held: &Held<'_>,
+    scratch: &mut Scratch,
+    (key, hash): (&[u8], u64),
+    from: Timestamp,
+    accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
+) -> Result<Lookup> {
     let mut is_newest = true;
     for table in snapshot.version.tables_for(key) {
         let mut search = TableSearch { table, held, key, hash, accept, is_newest };
@@ -182,20 +196,17 @@ fn find_hinted(
     hash: u64,
     key: &[u8],
     from: Timestamp,
-    accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
+    accept: &impl Fn(Timestamp) -> Option<Timestamp>,
 ) -> Option<Version> {
     let cache = &store.memory.cache;
-    let Hinted { block, name, spot, mut stamp, generation } = cache.get_hinted(store.tree, hash)?;
-    let (written_at, span, found) = block.find(Some(spot.restart), key, from).ok()??;
-    if found != spot {
-        return None;
-    }
+    let Hinted { block, name, route, mut stamp, generation } = cache.get_hinted(store.tree, hash)?;
+    let (written_at, span) = block.find_along(route, key, from)?;
     if generation < store.hint_generation.get() {
         // The tree's tables have changed. The hint holds if its table is still the first that may have the key.
         let is_hinted = |table: &&Rc<Table>| table.meta.number == name.1;
         let first = snapshot.version.tables_for(key).find(|table| is_hinted(table) || table.may_contain(key, hash));
         stamp = first.filter(is_hinted)?.meta.stamp;
-        cache.hint(hash, (name, 0), spot, stamp);
+        cache.hint(hash, (name, 0), route, stamp);
     }
     let at = stamp.unwrap_or(written_at);
     accept(at).map(|counts| Version { at, value: span.live.then(|| ValueRef::in_block(block, span, counts)) })
@@ -224,10 +235,10 @@ impl TableSearch<'_> {
         let listed = directory?.block_for(self.key)?;
         let block = table.store().memory.cache.block_at(table.name(listed.handle()), &listed.slot);
         let block = block.or_else(|| table.resident.borrow().block(listed.handle().offset))?;
-        let Some((written_at, span, spot)) = block.find(None, self.key, from).ok()? else { return Some(None) };
+        let Some((written_at, span, route)) = block.find(self.key, from).ok()? else { return Some(None) };
         let at = table.meta.stamp.unwrap_or(written_at);
         let counts = (self.accept)(at)?;
-        self.leave_hint(listed.handle(), listed.slot.get(), from, spot);
+        self.leave_hint(listed.handle(), listed.slot.get(), from, route);
         Some(Some(Version { at, value: self.value(block, span, counts) }))
     }
 
@@ -270,7 +281,7 @@ impl TableSearch<'_> {
         while found && scratch.data.key() == self.key {
             let at = self.table.meta.stamp.unwrap_or(scratch.data.timestamp());
             if let Some(counts) = (self.accept)(at) {
-                self.leave_hint(handle, 0, from, scratch.data.spot());
+                self.leave_hint(handle, 0, from, block.route(scratch.data.spot()));
                 return Ok(Lookup::Found(Version { at, value: self.value(block, scratch.data.span(), counts) }));
             }
             self.is_newest = false;
@@ -281,13 +292,13 @@ impl TableSearch<'_> {
 
     /// Tells later lookups where the key's newest version is. `slot` is a guess of the block's slot in the cache.
     #[inline]
-    fn leave_hint(&self, handle: Handle, slot: u32, seen_from: Timestamp, spot: Spot) {
+    fn leave_hint(&self, handle: Handle, slot: u32, seen_from: Timestamp, route: Route) {
         // A search from an earlier time may have passed over newer versions.
         if let Some(store) = self.held.hints
             && seen_from >= store.newest.get()
             && self.is_newest
         {
-            store.memory.cache.hint(self.hash, (self.table.name(handle), slot), spot, self.table.meta.stamp);
+            store.memory.cache.hint(self.hash, (self.table.name(handle), slot), route, self.table.meta.stamp);
         }
     }
 

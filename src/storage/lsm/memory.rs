@@ -6,7 +6,7 @@
 //!
 //! Invariant: `usage` is the sum of the [`Account`]s of the open trees.
 
-use super::{cache::Cache, engine::Engine, options::Options, throttle};
+use super::{cache::Cache, engine::Engine, options::Options, spare::Spare, throttle};
 use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
     error::{Error, Result},
@@ -45,6 +45,7 @@ pub struct ReadCounts {
 /// The block cache and the budgets of one core. See [`Options::with_shared_memory`].
 pub struct SharedMemory {
     pub(super) cache: Cache,
+    pub(super) spare: Rc<Spare>,
     /// Blocks that readers fetched ahead and hold.
     pub(super) ahead_bytes: Cell<usize>,
     cache_bytes: usize,
@@ -64,6 +65,7 @@ impl SharedMemory {
     pub(super) fn new(options: &Options) -> Rc<SharedMemory> {
         Rc::new(SharedMemory {
             cache: Cache::new(options.cache_bytes),
+            spare: Rc::default(),
             ahead_bytes: Cell::new(0),
             cache_bytes: options.cache_bytes,
             memtable_bytes: options.memtable_bytes,
@@ -204,6 +206,12 @@ impl SharedMemory {
             let Some(largest) = largest.filter(|engine| engine.account.get().active > 0) else { return };
             largest.seal_anyway();
         }
+    }
+
+    #[inline]
+    pub(super) fn exceeds_one_memtable(&self) -> bool {
+        let Usage { active, sealed, .. } = self.usage.get();
+        active + sealed > self.memtable_bytes
     }
 
     /// The wait before the next write to any of the trees.

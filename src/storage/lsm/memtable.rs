@@ -12,12 +12,14 @@ use super::arena::{Arena, Mark, Place};
 use super::deleted::DeletedRange;
 use super::ingest::Sstable;
 use super::retention::{Provisional, View};
+use super::shortcuts::{Shortcut, Shortcuts};
 use super::table::filter;
 use super::tree::{Builder, Position, Tree};
 use crate::base::limits::SHORT_BATCH_BYTES;
 use crate::base::time::Timestamp;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::hint::black_box;
 use std::rc::Rc;
 
 /// Bytes in front of each entry: key length, value length plus one (0 is a tombstone), timestamp.
@@ -27,6 +29,10 @@ const HEADER_BYTES: usize = 16;
 const SMALL_FILTER_ENTRIES: usize = 512;
 /// A filter's part of a memtable: more than ten bits a key where a row takes a hundred bytes.
 const FILTER_SHARE: usize = 64;
+/// The shortcuts take so many times the filter's bytes: a slot for every other such row.
+const SHORTCUTS_PER_FILTER: usize = 2;
+/// A cursor that has taken so many steps loads as many entries ahead, for they lie all over the arena.
+const PRELOAD_ENTRIES: usize = 8;
 
 /// One version of a key, as it lies in the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +68,9 @@ pub struct Memtable {
     filter: RefCell<Vec<u8>>,
     /// How long the filter is made.
     filter_bytes: usize,
+    shortcuts: Shortcuts,
+    /// The latest timestamp that was inserted.
+    newest: Cell<Timestamp>,
     entries: Cell<usize>,
     /// Versions written here whose transaction was not decided then.
     provisionals: RefCell<BTreeSet<Timestamp>>,
@@ -88,20 +97,26 @@ impl Memtable {
         header[4..8].copy_from_slice(&value.map_or(0, |value| value.len() as u32 + 1).to_le_bytes());
         header[8..].copy_from_slice(&timestamp.0.to_le_bytes());
         let place = self.arena.push(&[&header, key, value.unwrap_or_default()]);
-        if self.tree.borrow_mut().insert(self, key, timestamp, place) {
-            self.entries.set(self.entries.get() + 1);
+        let hash = filter::hash(key);
+        let near = self.shortcuts.get(hash).filter(|_| self.may_contain(hash)).map(|older| older.leaf);
+        let (leaf, is_new) = self.tree.borrow_mut().insert(self, (key, timestamp), place, near);
+        self.entries.update(|entries| entries + usize::from(is_new));
+        self.newest.update(|newest| newest.max(timestamp));
+        self.shortcuts.set(hash, (timestamp == self.newest.get()).then_some(Shortcut { place, leaf }));
+        self.add_to_filter(hash);
+        if self.entries.get() == SMALL_FILTER_ENTRIES {
+            self.shortcuts.allocate(self.filter_bytes * SHORTCUTS_PER_FILTER);
         }
-        self.add_to_filter(key);
     }
 
-    fn add_to_filter(&self, key: &[u8]) {
+    fn add_to_filter(&self, hash: u64) {
         let mut bytes = self.filter.borrow_mut();
         let wanted = match self.entries.get() < SMALL_FILTER_ENTRIES {
             true => self.filter_bytes.min(SMALL_FILTER_ENTRIES),
             false => self.filter_bytes,
         };
         if bytes.len() == wanted {
-            filter::add(&mut bytes, filter::hash(key));
+            filter::add(&mut bytes, hash);
         } else {
             *bytes = vec![0; wanted];
             self.since(Mark::default()).for_each(|entry| filter::add(&mut bytes, filter::hash(entry.key)));
@@ -214,20 +229,23 @@ impl Memtable {
     /// Memory taken from the allocator.
     pub fn bytes(&self) -> usize {
         let files: usize = self.sstables().iter().map(|sstable| sstable.bytes().len()).sum();
-        self.arena.reserved_bytes() + self.tree.borrow().bytes() + self.filter.borrow().len() + files
+        self.arena.reserved_bytes()
+            + self.tree.borrow().bytes()
+            + self.filter.borrow().len()
+            + self.shortcuts.bytes()
+            + files
     }
 
     /// The entry at a place the tree handed out.
     #[inline]
     pub fn entry(&self, place: Place) -> Entry<'_> {
-        let header = self.arena.get(place, 0, HEADER_BYTES);
-        let Ok(header) = <&[u8; HEADER_BYTES]>::try_from(header) else {
+        let Some((header, rest)) = self.arena.rest(place).split_first_chunk::<HEADER_BYTES>() else {
             return Entry { key: &[], timestamp: Timestamp::MIN, value: None };
         };
         let [k0, k1, k2, k3, v0, v1, v2, v3, t @ ..] = header;
         let key_len = u32::from_le_bytes([*k0, *k1, *k2, *k3]) as usize;
         let value_len = u32::from_le_bytes([*v0, *v1, *v2, *v3]) as usize;
-        let body = self.arena.get(place, HEADER_BYTES, key_len + value_len.saturating_sub(1));
+        let body = rest.get(..key_len + value_len.saturating_sub(1)).unwrap_or_default();
         let (key, value) = body.split_at(key_len.min(body.len()));
         Entry { key, timestamp: Timestamp(u64::from_le_bytes(*t)), value: (value_len > 0).then_some(value) }
     }
@@ -241,12 +259,35 @@ impl Memtable {
 
     /// The first version of a key, from `from` back, for which `accept` gives something.
     pub fn find<T>(&self, key: &[u8], from: Timestamp, accept: impl Fn(Timestamp) -> Option<T>) -> Option<(Place, T)> {
+        self.find_hashed((key, filter::hash(key)), from, accept)
+    }
+
+    /// The same for a key with its hash.
+    pub(super) fn find_hashed<T>(
+        &self,
+        (key, hash): (&[u8], u64),
+        from: Timestamp,
+        accept: impl Fn(Timestamp) -> Option<T>,
+    ) -> Option<(Place, T)> {
+        if let Some(Shortcut { place, .. }) = self.shortcuts.get(hash) {
+            let entry = self.entry(place);
+            if entry.key == key
+                && entry.timestamp <= from
+                && let Some(accepted) = accept(entry.timestamp)
+            {
+                return Some((place, accepted));
+            }
+        }
         let tree = self.tree.borrow();
-        let mut position = tree.seek(self, key, from);
+        // A search from an earlier time may pass over newer versions.
+        let (mut position, mut is_newest) = (tree.seek(self, key, from), from >= self.newest.get());
         while let Some(place) = tree.place(position) {
             let entry = self.entry(place);
             if entry.key != key {
                 return None;
+            }
+            if std::mem::take(&mut is_newest) {
+                self.shortcuts.set(hash, Some(Shortcut { place, leaf: position.leaf }));
             }
             if let Some(accepted) = accept(entry.timestamp) {
                 return Some((place, accepted));
@@ -255,6 +296,23 @@ impl Memtable {
         }
         None
     }
+
+    /// Brings what the lookups of these hashes read into the processor's cache.
+    pub(super) fn preload(&self, hashes: &[u64]) {
+        let bytes = self.filter.borrow();
+        for &hash in hashes {
+            black_box((filter::first_byte(&bytes, hash), self.shortcuts.get(hash)));
+        }
+        hashes.iter().filter_map(|&hash| self.shortcuts.get(hash)).for_each(|it| self.preload_entry(it.place));
+    }
+
+    /// Loads three cache lines, which hold a row of the usual length.
+    #[inline]
+    fn preload_entry(&self, place: Place) {
+        if let Some(start) = self.arena.rest(place).first_chunk::<129>() {
+            black_box(start[0] ^ start[64] ^ start[128]);
+        }
+    }
 }
 
 /// Walks a memtable both ways, while others write to it.
@@ -262,12 +320,14 @@ pub struct MemoryCursor {
     memtable: Rc<Memtable>,
     position: Position,
     place: Option<Place>,
+    /// Steps forward so far.
+    steps: usize,
 }
 
 impl MemoryCursor {
     /// A cursor that stands nowhere yet.
     pub fn new(memtable: Rc<Memtable>) -> MemoryCursor {
-        MemoryCursor { memtable, position: Position::default(), place: None }
+        MemoryCursor { memtable, position: Position::default(), place: None, steps: 0 }
     }
 
     /// Goes to the first version at or after (key, timestamp).
@@ -294,6 +354,12 @@ impl MemoryCursor {
         let Some(place) = self.place else { return };
         let tree = self.memtable.tree.borrow();
         self.position = tree.next(self.found_again(&tree, place));
+        self.steps += 1;
+        if self.steps.is_multiple_of(PRELOAD_ENTRIES) {
+            tree.neighbours(self.position)
+                .take(PRELOAD_ENTRIES)
+                .for_each(|(_, next)| self.memtable.preload_entry(next));
+        }
         self.place = tree.place(self.position);
     }
 
@@ -441,6 +507,25 @@ mod tests {
                 assert_eq!(found, expected.map(|(_, value)| value.clone()));
             }
         }
+    }
+
+    /// There are more keys than shortcuts, some writes are late, and some keys share more than a node keeps of its prefix.
+    #[test]
+    fn reads_between_writes_find_the_newest_version() {
+        let (mut state, memtable, mut model) = (3, Rc::new(Memtable::new(32 << 10)), BTreeMap::new());
+        let draw_key =
+            |state: &mut u64| format!("{:01$}", next(state) % 100, 4 + 20 * (next(state) % 3) as usize).into_bytes();
+        for now in 500..20_000u64 {
+            let lag = |state: &mut u64| if next(state).is_multiple_of(4) { next(state) % 200 } else { 0 };
+            let (key, at) = (draw_key(&mut state), now / 2 - lag(&mut state));
+            memtable.insert(&key, Timestamp(at), Some(&now.to_be_bytes()));
+            model.insert((key, !at), now.to_be_bytes());
+            let (key, from) = (draw_key(&mut state), now / 2 - lag(&mut state));
+            let found = memtable.find(&key, Timestamp(from), Some).and_then(|(place, _)| memtable.entry(place).value);
+            assert_eq!(found, model.range((key.clone(), !from)..=(key, u64::MAX)).next().map(|(_, value)| &value[..]));
+        }
+        assert!(memtable.shortcuts.bytes() > 0);
+        assert!(all(&memtable).into_iter().map(|(key, at, _)| (key, !at)).eq(model.into_keys()));
     }
 
     #[test]

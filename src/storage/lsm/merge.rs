@@ -167,6 +167,7 @@ impl Source {
 }
 
 /// See the module.
+#[derive(Default)]
 pub struct Merge {
     /// Youngest first.
     sources: Vec<Source>,
@@ -186,6 +187,20 @@ impl Merge {
         let waiting = (0..sources.len() as u16).collect();
         let order = Vec::with_capacity(sources.len());
         Merge { sources, order, waiting, forward, last: None, switched: false, shared: false }
+    }
+
+    /// Begins anew after [`Merge::take_runs`], with the sources that `fill` adds.
+    pub fn restart(&mut self, forward: bool, fill: impl FnOnce(&mut Vec<Source>)) {
+        fill(&mut self.sources);
+        self.waiting.extend(0..self.sources.len() as u16);
+        (self.forward, self.last, self.switched, self.shared) = (forward, None, false, false);
+    }
+
+    /// Removes all sources, and returns the runs among them.
+    pub fn take_runs(&mut self) -> impl Iterator<Item = Box<RunCursor>> {
+        self.order.clear();
+        self.waiting.clear();
+        self.sources.drain(..).filter_map(|source| if let Source::Run(run) = source { Some(run) } else { None })
     }
 
     /// Goes to the next version.

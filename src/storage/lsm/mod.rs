@@ -42,12 +42,15 @@ mod merge;
 mod open;
 pub mod options;
 mod output;
+mod preload;
 mod resident;
 pub mod retention;
 mod run;
 mod sample;
 mod scrub;
 pub(crate) mod segment;
+mod shortcuts;
+mod spare;
 mod statistics;
 mod stored;
 pub mod table;
@@ -244,6 +247,9 @@ impl Lsm {
     /// Call before a write: returns at once, or waits longer and longer as flush and compaction fall behind.
     pub async fn throttle(&self) {
         let engine = self.engine();
+        if !engine.may_throttle() {
+            return;
+        }
         let delay = || throttle::delay(engine.debt(), &engine.options).max(engine.store.memory.delay());
         if delay().is_zero() {
             return;
@@ -302,6 +308,11 @@ impl Lsm {
         Box::pin(lookup::prefetch(self.engine(), view, keys)).await;
     }
 
+    /// Speeds up the lookups of some keys that follow at once, by overlapping their misses in the processor's cache.
+    pub(crate) fn preload<'k>(&self, keys: impl ExactSizeIterator<Item = &'k [u8]>) {
+        preload::lookups(self.engine(), keys);
+    }
+
     /// Whether the open transaction of this view surely sees all changes of a key, so that it can overwrite the key. Reads no block.
     pub fn rules_out_conflict(&self, writer: &View, key: &[u8]) -> bool {
         let engine = self.engine();
@@ -351,7 +362,7 @@ impl Lsm {
     pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
         let engine = self.engine();
         let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: true, eager: false };
-        let shared = (engine.options.retention.clone(), engine.cleanup.clone());
+        let shared = (engine.options.retention.clone(), engine.cleanup.clone(), engine.store.memory.spare.clone());
         Cursor::new(engine.current(), shared, view, range, direction, reading)
     }
 

@@ -26,6 +26,8 @@ use std::{collections::BTreeMap, rc::Rc};
 pub struct Cuts {
     /// At the next user key after this size.
     pub table_bytes: u64,
+    /// That size is a [weight](TableBuilder::weight).
+    pub is_weighted: bool,
     /// At the next partition of a storage's index after this size: then sorted loads give tables that do not overlap.
     pub prefix_bytes: u64,
 }
@@ -35,11 +37,12 @@ impl Cuts {
     #[inline]
     pub fn is_before(&self, builder: &TableBuilder, key: &[u8]) -> bool {
         let bytes = builder.file_bytes();
+        let is_full = self.table_bytes <= if self.is_weighted { builder.weight() } else { bytes };
         let differs = |len: usize| builder.last_key().get(..len) != key.get(..len);
-        if bytes < self.prefix_bytes.min(self.table_bytes) {
+        if bytes < self.prefix_bytes && !is_full {
             return builder.is_full_of_storages() && differs(size_of::<StorageId>());
         }
-        builder.last_key() != key && (bytes >= self.table_bytes || differs(PREFIX_BYTES))
+        builder.last_key() != key && (is_full || differs(PREFIX_BYTES))
     }
 }
 
@@ -60,6 +63,8 @@ pub struct Output<'a> {
     current: Option<TableWriter>,
     finished: Vec<TableMeta>,
     commits: WrittenCommits,
+    /// Hears from time to time how many entries [`Output::write_all`] has read.
+    pub on_progress: Option<&'a dyn Fn(u64)>,
 }
 
 /// The bounds of each part of a table, and about its uncompressed bytes.
@@ -87,6 +92,7 @@ impl<'a> Output<'a> {
             current: None,
             finished: Vec::new(),
             commits: WrittenCommits::default(),
+            on_progress: None,
         }
     }
 
@@ -146,6 +152,9 @@ impl<'a> Output<'a> {
             }
             steps += 1;
             if steps % STEP_ENTRIES == 0 {
+                if let Some(report) = self.on_progress {
+                    report(steps as u64);
+                }
                 self.store.env.yield_if_needed().await;
             }
         }

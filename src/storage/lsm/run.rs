@@ -28,7 +28,7 @@ pub enum Walk {
     End,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
     /// Nothing was read: it reports the first key of its table until it is opened.
     Deferred,
@@ -36,19 +36,22 @@ enum Stage {
     Index,
     Data,
     Entry,
+    #[default]
     End,
 }
 
 /// What is looked for when the next block is entered.
+#[derive(Default)]
 enum Goal {
     /// The first or last entry, as the walk goes.
+    #[default]
     Edge,
-    /// Forward: the first at or after. Backward: the last before.
-    Seek(Vec<u8>, Timestamp),
+    /// Forward: the first at or after `sought` with this time. Backward: the last before.
+    Seek(Timestamp),
 }
 
 /// How much is fetched at once, and whether it goes into the cache.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Reading {
     pub read_ahead_bytes: usize,
     pub keep: bool,
@@ -57,15 +60,21 @@ pub struct Reading {
 }
 
 /// See the module.
+#[derive(Default)]
 pub struct RunCursor {
     tables: Rc<[Rc<Table>]>,
+    /// Empty. It replaces `tables` when the walk is retired.
+    no_tables: Rc<[Rc<Table>]>,
     table: usize,
     part: usize,
     forward: bool,
     stage: Stage,
     goal: Goal,
+    sought: Vec<u8>,
     /// Entries beyond it are not wanted; blocks there are not fetched ahead.
-    limit: Bound<Vec<u8>>,
+    limit: Vec<u8>,
+    /// Whether the limit itself is wanted; `None` without a limit.
+    includes_limit: Option<bool>,
     index: BlockCursor,
     data: BlockCursor,
     /// What all versions of the table count as written at, if they stand at another time.
@@ -87,23 +96,27 @@ impl RunCursor {
         limit: Bound<Vec<u8>>,
         reading: Reading,
     ) -> RunCursor {
-        RunCursor {
-            tables: tables.into(),
-            table: 0,
-            part: 0,
-            forward,
-            stage: Stage::End,
-            goal: Goal::Edge,
-            limit,
-            index: BlockCursor::default(),
-            data: BlockCursor::default(),
-            stamp: None,
-            block_is_within: false,
-            window_bytes: if reading.eager { reading.read_ahead_bytes } else { 1 },
-            reading,
-            ahead: Ahead::default(),
-            loaded_index: None,
+        let mut run = RunCursor::default();
+        run.restart(tables.into(), forward, &limit, reading);
+        run
+    }
+
+    /// The same in the memory of a walk that is new or retired.
+    pub fn restart(&mut self, tables: Rc<[Rc<Table>]>, forward: bool, limit: &Bound<Vec<u8>>, reading: Reading) {
+        (self.tables, self.forward, self.reading, self.includes_limit) = (tables, forward, reading, None);
+        self.window_bytes = if reading.eager { reading.read_ahead_bytes } else { 1 };
+        if let Bound::Included(key) | Bound::Excluded(key) = limit {
+            self.limit.clone_from(key);
+            self.includes_limit = Some(matches!(limit, Bound::Included(_)));
         }
+    }
+
+    /// Forgets the walk and lets go of its tables. Returns the bytes of the buffers that it keeps.
+    pub fn retire(&mut self) -> usize {
+        self.release();
+        self.data.stand_at(&[], Timestamp::MIN);
+        (self.tables, self.stage, self.stamp, self.block_is_within) = (self.no_tables.clone(), Stage::End, None, false);
+        self.sought.capacity() + self.limit.capacity() + self.index.buffer_bytes() + self.data.buffer_bytes()
     }
 
     /// Lets go of the blocks of a walk that is over.
@@ -129,10 +142,10 @@ impl RunCursor {
                 self.table = self.tables.partition_point(|table| table.meta.smallest() <= key).wrapping_sub(1);
             }
         }
-        self.goal = match target {
-            Some((key, timestamp)) => Goal::Seek(key.to_vec(), timestamp),
-            None => Goal::Edge,
-        };
+        self.goal = target.map_or(Goal::Edge, |(_, timestamp)| Goal::Seek(timestamp));
+        if let Some((key, _)) = target {
+            key.clone_into(&mut self.sought);
+        }
     }
 
     /// After [`RunCursor::seek`]: if the table that it aims at lies wholly ahead, reads nothing until [`RunCursor::open`]. Until then
@@ -143,8 +156,8 @@ impl RunCursor {
             if self.forward { (table.meta.smallest(), Timestamp::MAX) } else { (table.meta.largest(), Timestamp::MIN) };
         let is_ahead = match &self.goal {
             Goal::Edge => true,
-            Goal::Seek(key, _) if self.forward => key.as_slice() < edge,
-            Goal::Seek(key, _) => key.as_slice() > edge,
+            Goal::Seek(_) if self.forward => self.sought.as_slice() < edge,
+            Goal::Seek(_) => self.sought.as_slice() > edge,
         };
         if is_ahead {
             self.data.stand_at(edge, timestamp);
@@ -356,8 +369,8 @@ impl RunCursor {
         }
         let parts = table.metadata.parts.len();
         self.part = match &self.goal {
-            Goal::Seek(key, timestamp) if self.forward => table.metadata.part_for(key, *timestamp),
-            Goal::Seek(key, timestamp) => table.metadata.part_for(key, *timestamp).min(parts.wrapping_sub(1)),
+            Goal::Seek(timestamp) if self.forward => table.metadata.part_for(&self.sought[..], *timestamp),
+            Goal::Seek(timestamp) => table.metadata.part_for(&self.sought[..], *timestamp).min(parts.wrapping_sub(1)),
             Goal::Edge if self.forward => 0,
             Goal::Edge => parts.wrapping_sub(1),
         };
@@ -378,9 +391,9 @@ impl RunCursor {
         };
         self.index.enter(block);
         let found = match (&self.goal, self.forward) {
-            (Goal::Seek(key, timestamp), true) => self.index.seek(key, *timestamp),
+            (Goal::Seek(timestamp), true) => self.index.seek(&self.sought[..], *timestamp),
             // The block that holds (key, timestamp) holds what is before it, too, or the block before does.
-            (Goal::Seek(key, timestamp), false) => match self.index.seek(key, *timestamp) {
+            (Goal::Seek(timestamp), false) => match self.index.seek(&self.sought[..], *timestamp) {
                 Ok(false) => self.index.seek_before(None),
                 found => found,
             },
@@ -399,8 +412,8 @@ impl RunCursor {
         self.data.enter(block);
         self.block_is_within = self.forward && self.is_within(self.index.key());
         let found = match (&self.goal, self.forward) {
-            (Goal::Seek(key, timestamp), true) => self.data.seek(key, *timestamp),
-            (Goal::Seek(key, timestamp), false) => self.data.seek_before(Some((key, *timestamp))),
+            (Goal::Seek(timestamp), true) => self.data.seek(&self.sought[..], *timestamp),
+            (Goal::Seek(timestamp), false) => self.data.seek_before(Some((&self.sought[..], *timestamp))),
             (Goal::Edge, true) => self.data.advance(),
             (Goal::Edge, false) => self.data.seek_before(None),
         };
@@ -518,13 +531,10 @@ impl RunCursor {
 
     /// Whether a key lies before the limit.
     fn is_within(&self, key: &[u8]) -> bool {
-        match (&self.limit, self.forward) {
-            (Bound::Unbounded, _) => true,
-            (Bound::Included(limit), true) => key <= limit.as_slice(),
-            (Bound::Excluded(limit), true) => key < limit.as_slice(),
-            (Bound::Included(limit), false) => key >= limit.as_slice(),
-            (Bound::Excluded(limit), false) => key > limit.as_slice(),
-        }
+        self.includes_limit.is_none_or(|includes_limit| match key.cmp(&self.limit[..]) {
+            std::cmp::Ordering::Equal => includes_limit,
+            order => order.is_lt() == self.forward,
+        })
     }
 
     /// Whether the limit need not be compared with the current entry: its whole block lies within.

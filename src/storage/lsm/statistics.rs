@@ -74,7 +74,17 @@ impl Engine {
     /// What waits to be flushed and compacted.
     pub fn debt(&self) -> Debt {
         let usage = self.account.get();
-        Debt { memtable_bytes: usage.active + usage.sealed, level_zero_depth: self.level_zero_depth.get() }
+        let level_zero_depth = self.level_zero_depth.get().saturating_sub(self.merged_depth.get());
+        Debt { memtable_bytes: usage.active + usage.sealed, level_zero_depth }
+    }
+
+    /// False if no writer has to wait. Every write asks, and this is cheaper than to compute the wait.
+    #[inline]
+    pub fn may_throttle(&self) -> bool {
+        let (debt, options) = (self.debt(), &self.options);
+        debt.level_zero_depth > options.level_zero_depth.min(options.level_zero_depth_max)
+            || debt.memtable_bytes > options.memtable_bytes
+            || self.store.memory.exceeds_one_memtable()
     }
 
     /// See `Statistics`.

@@ -12,7 +12,7 @@ pub const DELAY_MAX: Duration = Duration::from_millis(500);
 pub struct Debt {
     /// Bytes of all memtables.
     pub memtable_bytes: usize,
-    /// Tables of level 0 that overlap.
+    /// Tables of level 0 that overlap, less the [`credit`] of a running compaction.
     pub level_zero_depth: usize,
 }
 
@@ -46,7 +46,24 @@ pub fn flush_backlog(bytes: usize, full: usize) -> f64 {
 /// The wait before the next write.
 pub fn delay(debt: Debt, options: &Options) -> Duration {
     let depth = share(debt.level_zero_depth as f64, slowing_depth(options), options.level_zero_depth_max as f64);
-    memtable_delay(debt.memtable_bytes, options.memtable_bytes, options.memtables_max).max(delay_at(depth))
+    memtable_delay(debt.memtable_bytes, options.memtable_bytes, options.memtables_max).max(depth_delay(depth))
+}
+
+/// The depth moves in whole tables, so the curve is flat at first, where a wait is as long as a commit and halves a writer's rate.
+fn depth_delay(share: f64) -> Duration {
+    if share <= 0.0 {
+        return Duration::ZERO;
+    }
+    let millis = (DELAY_MAX.as_millis() as f64 + 1.0).powf(share * share) - 1.0;
+    Duration::from_micros((millis * 1000.0).round() as u64)
+}
+
+/// How much of the `depth` that a compaction will remove from level 0 counts as gone when it has read `done` of `all` entries.
+/// Otherwise the debt would peak just before a long compaction ends, and writers would alternate between full speed and a stall.
+pub fn credit(depth: usize, (done, all): (u64, u64), options: &Options) -> usize {
+    let earned = depth as u64 * done.min(all) / all.max(1);
+    // Readers still search all of those tables.
+    (earned as usize).min(options.level_zero_depth_max / 2)
 }
 
 /// The wait for memtables alone. One may fill while another is flushed; beyond that the wait grows.
@@ -83,6 +100,20 @@ mod tests {
         assert_eq!(wait(10_000, 4), DELAY_MAX);
         assert!(wait(0, 15) < wait(0, 18));
         assert_eq!(wait(0, 100), DELAY_MAX);
+    }
+
+    #[test]
+    fn one_more_table_does_not_stall_a_writer() {
+        let options = Options::new("/", 1 << 20);
+        let commit =
+            |level_zero_depth| Duration::from_millis(1) + delay(Debt { memtable_bytes: 0, level_zero_depth }, &options);
+        assert!((0..16).all(|depth| commit(depth + 1) < 2 * commit(depth)));
+    }
+
+    #[test]
+    fn a_compaction_earns_bounded_credit_as_it_goes() {
+        let options = Options::new("/", 1 << 20);
+        assert_eq!([0, 25, 50, 100].map(|done| credit(16, (done, 100), &options)), [0, 4, 8, 10]);
     }
 
     #[test]

@@ -17,12 +17,16 @@ use super::arena::Place;
 use super::head::{common_bytes, compare_start, head_of, partition_point};
 use super::memtable::Memtable;
 use crate::base::time::Timestamp;
-use std::cmp::Ordering;
+use std::{cmp::Ordering, hint::black_box};
 
 const FAN_OUT: usize = 64;
 /// Runs of keys that are told apart; see [`Tree::recent`].
 const RUNS: usize = 16;
 const NO_PLACE: u32 = u32::MAX;
+/// A node has a copy of so much of its keys' common prefix, which saves a cache miss in the arena.
+const START_BYTES: usize = 32;
+/// Heads or places in a cache line.
+const PER_LINE: usize = 8;
 
 /// The keys of a node, in order.
 #[derive(Clone)]
@@ -30,6 +34,7 @@ struct Keys {
     len: usize,
     /// All keys of the node begin with the same bytes, this many.
     shared_bytes: usize,
+    start: [u8; START_BYTES],
     heads: [u64; FAN_OUT],
     places: [Option<Place>; FAN_OUT],
 }
@@ -48,7 +53,7 @@ struct Inner {
 /// A place among the entries, valid for the tree's state it was taken from.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
-    leaf: u32,
+    pub leaf: u32,
     slot: u32,
     generation: u64,
 }
@@ -101,27 +106,34 @@ impl Tree {
         (children[0].0, self.inners.len() as u32 - 1)
     }
 
-    /// Puts an entry in its order; false if it replaced the same version.
-    pub fn insert(&mut self, memtable: &Memtable, key: &[u8], timestamp: Timestamp, place: Place) -> bool {
+    /// Puts an entry in its order, trying the leaf `near` first. Returns its leaf, and false if it replaced the same version.
+    pub fn insert(
+        &mut self,
+        memtable: &Memtable,
+        (key, timestamp): (&[u8], Timestamp),
+        place: Place,
+        near: Option<u32>,
+    ) -> (u32, bool) {
         self.generation += 1;
         if self.leaves.is_empty() {
             self.leaves.push(Box::new(Leaf { keys: Keys::default(), previous: NO_PLACE, next: NO_PLACE }));
         }
         let mut path = Path::default();
         let run = run_of(key);
-        let (leaf, slot) = self.room_in(self.recent[run], memtable, key, timestamp).unwrap_or_else(|| {
-            let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
-            (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
-        });
+        let (leaf, slot) =
+            self.room_in(near.unwrap_or(self.recent[run]), memtable, key, timestamp).unwrap_or_else(|| {
+                let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
+                (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
+            });
         self.recent[run] = leaf;
         let keys = &mut self.leaves[leaf as usize].keys;
         if keys.holds(memtable, slot, key, timestamp) {
             keys.places[slot] = Some(place);
-            return false;
+            return (leaf, false);
         }
         if keys.len < FAN_OUT {
             keys.insert(memtable, slot, key, place);
-            return true;
+            return (leaf, true);
         }
         let right = self.split_leaf(memtable, leaf, slot);
         let left_len = self.leaves[leaf as usize].keys.len;
@@ -132,9 +144,10 @@ impl Tree {
         };
         self.leaves[target as usize].keys.insert(memtable, at, key, place);
         self.recent[run] = target;
-        let Some(first) = self.leaves[right as usize].keys.places[0] else { return true };
-        self.add_child(memtable, &path, first, right);
-        true
+        if let Some(first) = self.leaves[right as usize].keys.places[0] {
+            self.add_child(memtable, &path, first, right);
+        }
+        (target, true)
     }
 
     /// The leaf and the slot for (key, timestamp), if that is behind the first entry of this leaf, and it need not split.
@@ -396,7 +409,7 @@ impl Inner {
 
 impl Default for Keys {
     fn default() -> Keys {
-        Keys { len: 0, shared_bytes: 0, heads: [0; FAN_OUT], places: [None; FAN_OUT] }
+        Keys { len: 0, shared_bytes: 0, start: [0; START_BYTES], heads: [0; FAN_OUT], places: [None; FAN_OUT] }
     }
 }
 
@@ -404,6 +417,9 @@ impl Keys {
     /// The first slot whose entry is at or after (key, timestamp).
     #[inline]
     fn lower_bound(&self, memtable: &Memtable, key: &[u8], timestamp: Timestamp) -> usize {
+        // Leaves are seldom in the processor's cache, and a binary search would wait for one line after the other.
+        let line = |line: usize| self.heads[line * PER_LINE] ^ u64::from(self.places[line * PER_LINE].is_some());
+        black_box((0..FAN_OUT / PER_LINE).map(line).fold(0, u64::wrapping_add));
         self.partition(memtable, key, timestamp, false)
     }
 
@@ -416,9 +432,7 @@ impl Keys {
     /// The number of entries before (key, timestamp), or at or before it if `through`.
     #[inline]
     fn partition(&self, memtable: &Memtable, key: &[u8], timestamp: Timestamp, through: bool) -> usize {
-        let Some(first) = self.places[0] else { return 0 };
-        let shared = &memtable.entry(first).key[..self.shared_bytes];
-        match compare_start(key, shared) {
+        match compare_start(key, self.shared(memtable)) {
             Ordering::Less => return 0,
             Ordering::Greater => return self.len,
             Ordering::Equal => {}
@@ -428,7 +442,29 @@ impl Keys {
             Ordering::Equal => through,
             order => order.is_lt(),
         };
-        partition_point(&self.heads[..self.len], |other| other.cmp(&head), is_before)
+        let heads = &self.heads[..self.len];
+        if through {
+            return partition_point(heads, |other| other.cmp(&head), is_before);
+        }
+        // In a leaf, equal heads are mostly the versions of one key, and the search is for the newest.
+        let first = heads.partition_point(|other| *other < head);
+        if heads.get(first) != Some(&head) || !is_before(first) {
+            return first;
+        }
+        first + 1 + partition_point(&heads[first + 1..], |other| other.cmp(&head), |slot| is_before(first + 1 + slot))
+    }
+
+    /// What all keys begin with.
+    #[inline]
+    fn shared<'a>(&'a self, memtable: &'a Memtable) -> &'a [u8] {
+        let in_arena = || self.places[0].map_or(&[][..], |first| &memtable.entry(first).key[..self.shared_bytes]);
+        self.start.get(..self.shared_bytes).unwrap_or_else(in_arena)
+    }
+
+    fn set_shared(&mut self, shared: &[u8]) {
+        let kept = shared.len().min(START_BYTES);
+        self.start[..kept].copy_from_slice(&shared[..kept]);
+        self.shared_bytes = shared.len();
     }
 
     fn compare(&self, memtable: &Memtable, slot: usize, key: &[u8], timestamp: Timestamp) -> Ordering {
@@ -438,14 +474,16 @@ impl Keys {
     }
 
     fn holds(&self, memtable: &Memtable, slot: usize, key: &[u8], timestamp: Timestamp) -> bool {
-        slot < self.len && self.compare(memtable, slot, key, timestamp).is_eq()
+        slot < self.len
+            && self.heads[slot] == head_of(key, self.shared_bytes)
+            && self.compare(memtable, slot, key, timestamp).is_eq()
     }
 
     fn insert(&mut self, memtable: &Memtable, at: usize, key: &[u8], place: Place) {
         if self.len == 0 {
-            self.shared_bytes = key.len();
-        } else if let Some(first) = self.places[0] {
-            let shared = common_bytes(memtable.entry(first).key, key);
+            self.set_shared(key);
+        } else {
+            let shared = common_bytes(self.shared(memtable), key);
             if shared < self.shared_bytes {
                 self.shared_bytes = shared;
                 self.refresh_heads(memtable);
@@ -460,21 +498,31 @@ impl Keys {
 
     /// Keeps the first `at` entries and gives the rest.
     fn split_off(&mut self, memtable: &Memtable, at: usize) -> Keys {
-        let mut right = Keys { len: self.len - at, ..Keys::default() };
+        let mut right = Keys { len: self.len - at, shared_bytes: self.shared_bytes, ..Keys::default() };
         right.places[..right.len].copy_from_slice(&self.places[at..self.len]);
+        right.heads[..right.len].copy_from_slice(&self.heads[at..self.len]);
         self.places[at..].fill(None);
         self.len = at;
-        self.narrow(memtable);
-        right.narrow(memtable);
+        for half in [self, &mut right] {
+            if half.find_shared(memtable) {
+                half.refresh_heads(memtable);
+            }
+        }
         right
     }
 
-    /// Finds anew what all keys have in common.
+    /// Computes the heads of a node that has only places.
     fn narrow(&mut self, memtable: &Memtable) {
-        let Some(last) = self.len.checked_sub(1) else { return };
-        let (Some(first), Some(last)) = (self.places[0], self.places[last]) else { return };
-        self.shared_bytes = common_bytes(memtable.entry(first).key, memtable.entry(last).key);
+        self.find_shared(memtable);
         self.refresh_heads(memtable);
+    }
+
+    /// Finds anew what all keys have in common. Returns whether its length has changed.
+    fn find_shared(&mut self, memtable: &Memtable) -> bool {
+        let (Some(first), Some(last)) = (self.places[0], self.places[self.len.saturating_sub(1)]) else { return false };
+        let (first, before) = (memtable.entry(first).key, self.shared_bytes);
+        self.set_shared(&first[..common_bytes(first, memtable.entry(last).key)]);
+        self.shared_bytes != before
     }
 
     fn refresh_heads(&mut self, memtable: &Memtable) {

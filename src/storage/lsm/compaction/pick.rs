@@ -93,6 +93,14 @@ pub fn level_zero_depth(state: &State, damaged: &BTreeSet<u64>) -> usize {
     depth(&mergeable(state, 0, damaged))
 }
 
+/// By how much level 0 becomes shallower without these tables.
+pub(super) fn depth_removed(state: &State, removed: &[(usize, u64)]) -> usize {
+    let mut tables = Vec::from_iter(&state.levels[0]);
+    let before = depth(&tables);
+    tables.retain(|table| !removed.contains(&(0, table.number)));
+    before.saturating_sub(depth(&tables))
+}
+
 fn depth(tables: &[&TableMeta]) -> usize {
     let covers =
         |table: &&TableMeta| tables.iter().filter(|other| other.overlaps(table.smallest(), table.smallest())).count();
@@ -190,14 +198,14 @@ fn resting_level(state: &State, table: &TableMeta, from: usize, options: &Option
     let overlapped = |level: usize| overlapping(state, level, table.smallest(), table.largest());
     let mut target = from;
     for level in from + 1..LEVELS {
-        let below: u64 = overlapped(level + 1).iter().map(|table| table.file_bytes).sum();
+        let below: u64 = overlapped(level + 1).iter().map(|table| table.weight()).sum();
         if !overlapped(level).is_empty() || below > GRANDPARENT_TABLES_MAX * options.table_bytes {
             break;
         }
         target = level;
         // Where it fits, it stays: deeper levels are for what pushes it there.
-        let bytes: u64 = state.levels[level].iter().map(|table| table.file_bytes).sum();
-        if bytes + table.file_bytes <= options.level_bytes_max(level) {
+        let bytes: u64 = state.levels[level].iter().map(|table| table.weight()).sum();
+        if bytes + table.weight() <= options.level_bytes_max(level) {
             break;
         }
     }
@@ -225,7 +233,7 @@ fn largest_need(state: &State, situation: &Situation, options: &Options) -> Opti
     };
     let zero_percent = (depth(&zero) * 100 / depth_wanted.max(1)) as u64;
     let percent = |level: usize| {
-        let bytes: u64 = mergeable(state, level, &situation.damaged).iter().map(|table| table.file_bytes).sum();
+        let bytes: u64 = mergeable(state, level, &situation.damaged).iter().map(|table| table.weight()).sum();
         bytes.saturating_mul(100) / options.level_bytes_max(level).max(1)
     };
     let (worst, level) =
@@ -245,26 +253,26 @@ fn largest_need(state: &State, situation: &Situation, options: &Options) -> Opti
 /// Whether level 0 is mostly the spills of large transactions, and small beside what a merge would rewrite in level 1. More spills
 /// will follow, and each merge would rewrite the same data again.
 fn is_early_for_spills(state: &State, zero: &[&TableMeta]) -> bool {
-    let bytes: u64 = zero.iter().map(|table| table.file_bytes).sum();
+    let bytes: u64 = zero.iter().map(|table| table.weight()).sum();
     let spills = zero.iter().filter(|table| !table.provisionals().is_empty());
     let below = state.levels[1].iter().filter(|table| is_touching(zero, table));
-    2 * spills.map(|table| table.file_bytes).sum::<u64>() > bytes
-        && below.map(|table| table.file_bytes).sum::<u64>() > 2 * bytes
+    2 * spills.map(|table| table.weight()).sum::<u64>() > bytes
+        && below.map(|table| table.weight()).sum::<u64>() > 2 * bytes
 }
 
 /// The oldest of these tables of level 0, with what must and may go along, into level 1.
 fn level_zero<'a>(state: &'a State, zero: &[&'a TableMeta]) -> Option<Choice> {
     let oldest = *zero.last()?;
-    let (mut taken, mut bytes) = (vec![oldest], oldest.file_bytes);
+    let (mut taken, mut bytes) = (vec![oldest], oldest.weight());
     // Newer ones that overlap come along up to a bound. Each brings all older ones that overlap what is taken by then.
     for &newer in zero.iter().rev().skip(1) {
         let mut trial = taken.clone();
-        if !is_touching(&trial, newer) || bytes + newer.file_bytes > LEVEL_ZERO_BYTES_MAX {
+        if !is_touching(&trial, newer) || bytes + newer.weight() > LEVEL_ZERO_BYTES_MAX {
             continue;
         }
         trial.push(newer);
         close_over_older(zero, &mut trial);
-        bytes = trial.iter().map(|table| table.file_bytes).sum();
+        bytes = trial.iter().map(|table| table.weight()).sum();
         taken = trial;
     }
     let smallest = taken.iter().map(|table| table.smallest()).min()?;
@@ -296,8 +304,8 @@ pub(super) fn close_over_older<'a>(zero: &[&'a TableMeta], taken: &mut Vec<&'a T
 fn one_table_down(state: &State, level: usize, situation: &Situation, options: &Options) -> Option<Choice> {
     let cost = |table: &&TableMeta| {
         let below: u64 =
-            overlapping(state, level + 1, table.smallest(), table.largest()).iter().map(|t| t.file_bytes).sum();
-        (below.saturating_mul(1000) / table.file_bytes.max(1), table.number)
+            overlapping(state, level + 1, table.smallest(), table.largest()).iter().map(|t| t.weight()).sum();
+        (below.saturating_mul(1000) / table.weight().max(1), table.number)
     };
     let table = mergeable(state, level, &situation.damaged).into_iter().min_by_key(cost)?;
     let target = resting_level(state, table, level, options);

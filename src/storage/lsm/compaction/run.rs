@@ -8,7 +8,7 @@
 
 use super::keep::Keeper;
 use super::manual::Request;
-use super::pick::{Choice, Situation, pick, tables};
+use super::pick::{Choice, Situation, depth_removed, pick, tables};
 use super::settled::Settled;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
@@ -21,6 +21,7 @@ use crate::storage::lsm::output::{Cuts, Output};
 use crate::storage::lsm::retention::Resolution;
 use crate::storage::lsm::run::{Reading, RunCursor};
 use crate::storage::lsm::table::builder::Shape;
+use crate::storage::lsm::throttle::credit;
 use crate::storage::lsm::version::Version;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -234,8 +235,12 @@ async fn merge(
     let deleted = Deleted::new(version.deleted.iter().filter(|range| range.at <= horizon).cloned());
     let mut keeper = Keeper::new(horizon, provisional, engine.gone()).without(deleted.clone());
     let next_number = || engine.next_number();
-    let cuts = Cuts { table_bytes: options.table_bytes, prefix_bytes: options.table_bytes / 4 };
+    let cuts = Cuts { table_bytes: options.table_bytes, is_weighted: true, prefix_bytes: options.table_bytes / 4 };
+    let entries: u64 = inputs.iter().map(|(_, table)| table.meta.properties.entries).sum();
+    let depth = depth_removed(&engine.state.borrow(), &removed);
+    let on_progress = |done: u64| engine.merged_depth.set(credit(depth, (done, entries), options));
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
+    output.on_progress = Some(&on_progress);
     output.spare(version.levels.iter().skip(target + 1).flatten());
     output.separate_indexes_of(inputs.iter().map(|(_, table)| table));
     let mut merge = Merge::new(sources(inputs, options.read_ahead_bytes), true);
@@ -264,6 +269,7 @@ async fn merge(
         }
         Err(error) => Err(error),
     };
+    engine.merged_depth.set(0);
     if committed.is_err() {
         engine.store.garbage.borrow_mut().extend(numbers);
     }

@@ -46,6 +46,11 @@ pub struct TableMeta {
 }
 
 impl TableMeta {
+    /// See [`Properties::weight`].
+    pub fn weight(&self) -> u64 {
+        self.properties.weight(self.file_bytes)
+    }
+
     /// The first user key.
     pub fn smallest(&self) -> &[u8] {
         &self.properties.smallest

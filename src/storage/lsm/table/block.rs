@@ -23,11 +23,15 @@
 //!
 //! Invariants: keys ascend, versions of a key descend by timestamp.
 
+mod cursor;
+
+pub use cursor::BlockCursor;
+
 use super::varint;
 use crate::base::time::Timestamp;
 use crate::storage::lsm::head::{common_bytes, compare_start, head_of, partition_point};
+use crate::storage::lsm::preload;
 use std::cmp::Ordering;
-use std::rc::Rc;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -36,6 +40,10 @@ pub const ENTRY_OVERHEAD_BYTES_MAX: usize = 5 + 5 + 10 + 5 + 4;
 
 /// So much of what all keys of a block begin with is kept beside it.
 const START_BYTES: usize = 16;
+/// Longer entries are not preloaded: a search would skip most of their bytes.
+const PRELOADED_ENTRY_BYTES_MAX: usize = 384;
+/// The entries that a search preloads if it does not know how many it will pass.
+const USUAL_RESTART_INTERVAL: usize = 4;
 
 /// Contents that pass their checksum and yet make no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +76,8 @@ pub struct Block {
     newest: Timestamp,
     plain: bool,
     entries: u32,
+    /// The mean length of an entry, or 0 if they are not preloaded.
+    preload_bytes: u16,
 }
 
 /// A place to start reading from.
@@ -106,7 +116,9 @@ impl Block {
         if !is_sorted || restarts[0].at != 0 || restarts[restarts.len() - 1].at as usize >= entries_end {
             return Err(Malformed("restarts out of order"));
         }
+        let entry_bytes = entries_end.div_ceil(tail.entries.get().max(1) as usize);
         let mut block = Block {
+            preload_bytes: if entry_bytes <= PRELOADED_ENTRY_BYTES_MAX { entry_bytes as u16 } else { 0 },
             entries_end,
             restarts,
             shared_bytes: 0,
@@ -202,6 +214,13 @@ impl Block {
                 let value = usize::from(low & 0x7f) | (usize::from(entries[at + 4]) << 7);
                 (shared as usize, unshared as usize, u64::from(delta), value)
             }
+            // Rows that were written at different times.
+            Some(&[shared, unshared, ..]) if (shared | unshared) < 0x80 => {
+                next += 2;
+                let rest = varint::read(entries, &mut next).zip(varint::read(entries, &mut next));
+                let (delta, value) = rest.ok_or(Malformed("an entry's lengths end early"))?;
+                (shared as usize, unshared as usize, delta, usize::try_from(value).unwrap_or(usize::MAX))
+            }
             _ => Self::long_head(entries, &mut next).ok_or(Malformed("an entry's lengths end early"))?,
         };
         let value_start = next.checked_add(unshared).ok_or(Malformed("a key longer than its block"))?;
@@ -211,6 +230,7 @@ impl Block {
         Ok(Head { shared, key_start: next, value_start, value_end, live: value > 0, timestamp })
     }
 
+    #[cold]
     fn long_head(entries: &[u8], at: &mut usize) -> Option<(usize, usize, u64, usize)> {
         let shared = usize::try_from(varint::read(entries, at)?).ok()?;
         let unshared = usize::try_from(varint::read(entries, at)?).ok()?;
@@ -248,22 +268,38 @@ impl Block {
         Ok(before.saturating_sub(1))
     }
 
-    /// The newest version of a key from `timestamp` back, without a cursor. The search begins at `restart` if that is known.
-    pub(crate) fn find(
-        &self,
-        restart: Option<usize>,
-        key: &[u8],
-        timestamp: Timestamp,
-    ) -> Result<Option<(Timestamp, Span, Spot)>, Malformed> {
-        let restart = restart.map_or_else(|| self.restart_before(key, timestamp), Ok)?;
-        let found = self.search(restart, key, timestamp)?.filter(|found| found.is_key);
-        Ok(found.map(|Found { head, spot, .. }| (head.timestamp, head.span(), spot)))
+    /// Brings about so many entries from `at` on into the processor's cache. A walk would wait for one after the other.
+    #[inline]
+    pub(crate) fn preload(&self, at: usize, entries: usize) {
+        let end = self.entries_end.min(at + entries * usize::from(self.preload_bytes));
+        preload::bytes(self.bytes.get(at..end).unwrap_or_default());
     }
 
-    /// The first entry at or after (key, timestamp), from a restart on. No key is put together.
+    /// The route to an entry.
+    #[inline]
+    pub(crate) fn route(&self, Spot { restart, passed }: Spot) -> Route {
+        Route { start: self.restart(restart), passed }
+    }
+
+    /// The newest version of a key from `timestamp` back, without a cursor.
+    pub(crate) fn find(&self, key: &[u8], timestamp: Timestamp) -> Result<Option<(Timestamp, Span, Route)>, Malformed> {
+        let start = self.restart(self.restart_before(key, timestamp)?);
+        self.preload(start, USUAL_RESTART_INTERVAL);
+        let found = self.search(start, key, timestamp)?.filter(|found| found.is_key);
+        Ok(found.map(|Found { head, passed, .. }| (head.timestamp, head.span(), Route { start, passed })))
+    }
+
+    /// The same, if that version is at the end of a route.
+    pub(crate) fn find_along(&self, route: Route, key: &[u8], timestamp: Timestamp) -> Option<(Timestamp, Span)> {
+        self.preload(route.start, route.passed + 1);
+        let Found { head, passed, is_key, .. } = self.search(route.start, key, timestamp).ok()??;
+        (is_key && passed == route.passed).then(|| (head.timestamp, head.span()))
+    }
+
+    /// The first entry at or after (key, timestamp), from the restart at `start` on. No key is put together.
     #[inline(always)]
-    fn search(&self, restart: usize, key: &[u8], timestamp: Timestamp) -> Result<Option<Found>, Malformed> {
-        let (mut at, mut passed) = (self.restart(restart), 0);
+    fn search(&self, start: usize, key: &[u8], timestamp: Timestamp) -> Result<Option<Found>, Malformed> {
+        let (mut at, mut passed) = (start, 0);
         // Of the entry before: the length of its key, and how much of that is as in the key looked for.
         let (mut before_bytes, mut common) = (0, 0);
         while at < self.entries_end {
@@ -278,7 +314,7 @@ impl Block {
                 let equal = common_bytes(suffix, rest);
                 let order = suffix.get(equal).cmp(&rest.get(equal));
                 if order.is_gt() || order.is_eq() && head.timestamp <= timestamp {
-                    return Ok(Some(Found { at, head, spot: Spot { restart, passed }, is_key: order.is_eq() }));
+                    return Ok(Some(Found { at, head, passed, is_key: order.is_eq() }));
                 }
                 common = head.shared + equal;
             }
@@ -308,8 +344,16 @@ impl Head {
 struct Found {
     at: usize,
     head: Head,
-    spot: Spot,
+    passed: usize,
     is_key: bool,
+}
+
+/// A [`Spot`] that can be reached without reading the block's restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    /// Where the restart's entry begins.
+    pub start: usize,
+    pub passed: usize,
 }
 
 /// An entry of a block.
@@ -328,269 +372,4 @@ pub struct Span {
     pub end: u32,
     /// False for a tombstone.
     pub live: bool,
-}
-
-/// Walks a block both ways. The key is put together in a buffer that is kept from block to block.
-#[derive(Default)]
-pub struct BlockCursor {
-    block: Option<Rc<Block>>,
-    /// Where the current entry begins, and the one after it.
-    here: usize,
-    next: usize,
-    /// Where the last seek ended.
-    spot: Spot,
-    key: Vec<u8>,
-    timestamp: Timestamp,
-    value: Span,
-    valid: bool,
-    /// The entry's key is that of the entry before, in the direction walked.
-    same_key: bool,
-    /// For walking back: the entries from the restart up to the current one.
-    trail: Vec<Step>,
-    trail_keys: Vec<u8>,
-    /// Memory for the key of the walk that finds them.
-    spare_key: Vec<u8>,
-}
-
-/// An entry passed on the way to the current one.
-#[derive(Clone, Copy)]
-struct Step {
-    here: usize,
-    next: usize,
-    key_start: usize,
-    key_end: usize,
-    timestamp: Timestamp,
-    value: Span,
-}
-
-impl BlockCursor {
-    /// Stands before the first entry of a block. The key last seen is kept, to tell whether the next is the same.
-    pub fn enter(&mut self, block: Rc<Block>) {
-        (self.here, self.next, self.valid) = (0, 0, false);
-        self.trail.clear();
-        self.block = Some(block);
-    }
-
-    /// Leaves the block, holding none.
-    pub fn leave(&mut self) {
-        self.block = None;
-        self.valid = false;
-    }
-
-    /// Leaves the block, and reports this key and time until it enters another one.
-    pub fn stand_at(&mut self, key: &[u8], timestamp: Timestamp) {
-        self.leave();
-        self.key.clear();
-        self.key.extend_from_slice(key);
-        self.timestamp = timestamp;
-    }
-
-    /// Whether it stands on the first entry of its block, and has not drained any.
-    #[inline]
-    pub fn is_at_first(&self) -> bool {
-        self.here == 0 && self.valid && self.next == self.value.end as usize
-    }
-
-    /// Goes to the next entry; false behind the last.
-    #[inline]
-    pub fn advance(&mut self) -> Result<bool, Malformed> {
-        let Some(block) = &self.block else { return Ok(false) };
-        self.here = self.next;
-        if self.here >= block.entries_end {
-            self.valid = false;
-            return Ok(false);
-        }
-        let head = block.head(self.here)?;
-        let suffix = &block.bytes[head.key_start..head.value_start];
-        if head.shared > 0 {
-            if head.shared > self.key.len() || !self.valid {
-                return Err(Malformed("a key shares more than there is"));
-            }
-            self.same_key = suffix.is_empty() && head.shared == self.key.len();
-            if !self.same_key {
-                self.key.truncate(head.shared);
-                self.key.extend_from_slice(suffix);
-            }
-        } else {
-            self.same_key = self.key == suffix;
-            if !self.same_key {
-                self.key.clear();
-                self.key.extend_from_slice(suffix);
-            }
-        }
-        self.timestamp = head.timestamp;
-        self.value = head.span();
-        self.next = head.value_end;
-        self.valid = true;
-        Ok(true)
-    }
-
-    /// Walks on over a plain block without putting keys together: gives the values behind the current entry, to the
-    /// block's end or, once `wanted` were given, to the next restart. Afterwards the cursor's key is one passed before;
-    /// `advance` goes on.
-    pub fn drain<'a>(&'a mut self, wanted: usize, values: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
-        let Some(block) = self.block.as_ref().filter(|block| block.plain) else { return Ok(()) };
-        let (mut at, begin) = (self.next, values.len());
-        let mut restart = block.restart_after(at);
-        // A restart may lie a few entries behind the last one that is wanted.
-        values.reserve(wanted.saturating_add(8).min(block.entries()).min(block.entries_end));
-        while at < block.entries_end && values.len() - begin < wanted {
-            let end = block.restart(restart);
-            while at < end {
-                let head = block.head(at)?;
-                if !head.live {
-                    return Err(Malformed("a tombstone in a plain block"));
-                }
-                at = head.value_end;
-                values.push(&block.bytes[head.value_start..at]);
-            }
-            restart += 1;
-        }
-        self.next = at;
-        Ok(())
-    }
-
-    /// Whether nothing of the block is left to walk over.
-    pub fn is_at_end(&self) -> bool {
-        self.block.as_ref().is_none_or(|block| self.next >= block.entries_end)
-    }
-
-    /// Goes to the first entry at or after (key, timestamp); false if there is none.
-    #[inline]
-    pub fn seek(&mut self, key: &[u8], timestamp: Timestamp) -> Result<bool, Malformed> {
-        let Some(block) = &self.block else { return Ok(false) };
-        let restart = block.restart_before(key, timestamp)?;
-        self.seek_from(restart, key, timestamp)
-    }
-
-    /// The entry that the last seek has found.
-    #[inline]
-    pub fn spot(&self) -> Spot {
-        self.spot
-    }
-
-    /// The same, if the restart of this number does not lie behind what is looked for.
-    pub fn seek_from(&mut self, restart: usize, key: &[u8], timestamp: Timestamp) -> Result<bool, Malformed> {
-        let Some(block) = &self.block else { return Ok(false) };
-        self.key.clear();
-        (self.here, self.next, self.valid) = (block.entries_end, block.entries_end, false);
-        let Some(Found { at, head, spot, .. }) = block.search(restart, key, timestamp)? else { return Ok(false) };
-        // With room for the keys that follow, so that the buffer is allocated once.
-        self.key.reserve(head.shared + (head.value_start - head.key_start) + START_BYTES);
-        self.key.extend_from_slice(&key[..head.shared]);
-        self.key.extend_from_slice(&block.bytes[head.key_start..head.value_start]);
-        (self.spot, self.same_key, self.timestamp, self.value) = (spot, false, head.timestamp, head.span());
-        (self.here, self.next, self.valid) = (at, head.value_end, true);
-        Ok(true)
-    }
-
-    /// Goes to the last entry before (key, timestamp), or without a key to the very last; false if there is none.
-    pub fn seek_before(&mut self, before: Option<(&[u8], Timestamp)>) -> Result<bool, Malformed> {
-        let Some(block) = self.block.clone() else { return Ok(false) };
-        let restart = match before {
-            Some((key, timestamp)) => block.restart_before(key, timestamp)?,
-            None => block.restarts.len() - 1,
-        };
-        self.collect(&block, block.restart(restart), |cursor| match before {
-            Some((key, timestamp)) => cursor.key.as_slice().cmp(key).then(timestamp.cmp(&cursor.timestamp)).is_lt(),
-            None => true,
-        })?;
-        self.step_on_trail();
-        Ok(self.valid)
-    }
-
-    /// Goes to the entry before; false if there is none.
-    pub fn retreat(&mut self) -> Result<bool, Malformed> {
-        let Some(block) = self.block.clone() else { return Ok(false) };
-        if self.trail.is_empty() {
-            let here = self.here;
-            if here == 0 || !self.valid {
-                self.valid = false;
-                return Ok(false);
-            }
-            let key = std::mem::take(&mut self.key);
-            // The first restart is at 0, so there is one before.
-            self.collect(&block, block.restart(block.restart_after(here - 1) - 1), |cursor| cursor.here < here)?;
-            self.key = key;
-        }
-        self.step_on_trail();
-        Ok(self.valid)
-    }
-
-    /// Notes the entries from `start` on for which `wanted` holds.
-    fn collect(&mut self, block: &Rc<Block>, start: usize, wanted: impl Fn(&Self) -> bool) -> Result<(), Malformed> {
-        let key = std::mem::take(&mut self.spare_key);
-        let mut walker = BlockCursor { block: Some(block.clone()), next: start, key, ..BlockCursor::default() };
-        self.trail.clear();
-        self.trail_keys.clear();
-        while walker.advance()? && wanted(&walker) {
-            let key_start = self.trail_keys.len();
-            self.trail_keys.extend_from_slice(&walker.key);
-            self.trail.push(Step {
-                here: walker.here,
-                next: walker.next,
-                key_start,
-                key_end: self.trail_keys.len(),
-                timestamp: walker.timestamp,
-                value: walker.value,
-            });
-        }
-        self.spare_key = walker.key;
-        Ok(())
-    }
-
-    fn step_on_trail(&mut self) {
-        let Some(step) = self.trail.pop() else {
-            self.valid = false;
-            return;
-        };
-        let key = &self.trail_keys[step.key_start..step.key_end];
-        self.same_key = self.key == key;
-        self.key.clear();
-        self.key.extend_from_slice(key);
-        (self.here, self.next) = (step.here, step.next);
-        (self.timestamp, self.value, self.valid) = (step.timestamp, step.value, true);
-    }
-
-    /// Whether the cursor stands on an entry.
-    #[inline]
-    pub fn is_valid(&self) -> bool {
-        self.valid
-    }
-
-    /// The current entry's key.
-    #[inline]
-    pub fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    /// Whether the current key is that of the entry walked over before.
-    #[inline]
-    pub fn same_key(&self) -> bool {
-        self.same_key
-    }
-
-    /// The current entry's timestamp.
-    #[inline]
-    pub fn timestamp(&self) -> Timestamp {
-        self.timestamp
-    }
-
-    /// Where the current entry's value lies.
-    #[inline]
-    pub fn span(&self) -> Span {
-        self.value
-    }
-
-    /// The current entry's value; `None` for a tombstone.
-    #[inline]
-    pub fn value(&self) -> Option<&[u8]> {
-        let block = self.block.as_ref()?;
-        self.value.live.then(|| block.slice(self.value.start, self.value.end))
-    }
-
-    /// The block walked.
-    pub fn block(&self) -> Option<&Rc<Block>> {
-        self.block.as_ref()
-    }
 }

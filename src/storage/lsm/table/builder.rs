@@ -152,6 +152,12 @@ impl TableBuilder {
         self.position() + self.data.len() as u64
     }
 
+    /// See [`Properties::weight`].
+    #[inline]
+    pub fn weight(&self) -> u64 {
+        self.properties.weight(self.file_bytes())
+    }
+
     /// What was produced since the last call. Its owner may be as slow as it likes; nothing is overwritten later.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.output

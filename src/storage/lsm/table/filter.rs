@@ -43,6 +43,12 @@ pub fn may_contain(filter: &[u8], hash: u64) -> bool {
     bits_of(hash).all(|bit| line[bit / 8] >> (bit % 8) & 1 == 1)
 }
 
+/// A byte of the line that a hash probes, to bring that into the processor's cache.
+#[inline]
+pub(crate) fn first_byte(filter: &[u8], hash: u64) -> Option<u8> {
+    filter.get(line_of(hash, filter.len() / LINE_BYTES)).copied()
+}
+
 #[inline]
 fn line_of(hash: u64, lines: usize) -> usize {
     ((hash >> 32).wrapping_mul(lines as u64) >> 32) as usize * LINE_BYTES

@@ -55,6 +55,13 @@ impl Default for Properties {
 }
 
 impl Properties {
+    /// The size that a table of so many bytes counts as for compaction. The time to merge it follows its uncompressed bytes, so
+    /// compression beyond the usual half does not count: levels of such tables would take many times as long to rewrite.
+    #[inline]
+    pub fn weight(&self, file_bytes: u64) -> u64 {
+        file_bytes.max(self.raw_bytes / 2)
+    }
+
     /// Appends the coded form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for number in [self.entries, self.tombstones, self.superseded, self.raw_bytes, self.oldest.0, self.newest.0] {

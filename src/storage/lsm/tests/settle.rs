@@ -1,6 +1,6 @@
 //! What becomes of the versions of a transaction once it has committed.
 
-use super::tiny;
+use super::{open, simulated, tiny, write_rows};
 use crate::base::ids::{IndexId, PartitionId, StorageId};
 use crate::base::key;
 use crate::base::time::Timestamp;
@@ -163,4 +163,21 @@ fn a_tree_that_is_written_steadily_is_not_at_rest_between_flushes() {
         lsm.close().await.unwrap();
     });
     assert!(done.is_some());
+}
+
+#[test]
+fn rows_that_compress_well_fill_levels_by_their_uncompressed_size() {
+    simulated(|env| async move {
+        let options = Options { table_bytes: 128 << 10, level_one_bytes: 256 << 10, ..Options::new("/lsm", 64 << 20) };
+        options.retention.horizon.set(Timestamp(10));
+        let lsm = open(&env, &options).await;
+        for at in 1..=2 {
+            write_rows(&lsm, 1, 0..2000, Some(&[7; 500]), at);
+            lsm.flush().await.unwrap();
+        }
+        lsm.settle().await.unwrap();
+        let levels = lsm.statistics().levels;
+        assert!(levels.iter().map(|(_, bytes)| bytes).sum::<u64>() < options.level_one_bytes, "{levels:?}");
+        assert!(levels[2].0 >= 2, "{levels:?}");
+    });
 }
