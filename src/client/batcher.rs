@@ -1,19 +1,19 @@
 //! Packs the gets, puts and deletes that wait for one core into batches, and sends all other calls one by one.
 //!
-//! No timer is involved. An operation leaves at once unless its lane has several batches in flight; then it leaves when one of them
-//! is answered, or when enough others have joined it. Gets and writes have separate lanes, so that no get waits for a sync.
+//! No timer is involved. An operation leaves at once if its lane has no batch in flight. Otherwise it may wait for an answer, or for
+//! enough others to join it ([`Lane::is_due`]). Gets and writes have separate lanes, so that no get waits for a sync.
 //!
 //! A batch is sent once. What it leaves undone goes to [`Dispatcher::send`] as a single call, which waits, retries and finds errors.
 
 use super::{
-    dispatch::{Delivery, Dispatcher, Target, completion_unknown},
-    job::{Job, Operation, batch_item},
+    dispatch::{CachedMap, Delivery, Dispatcher, Target},
+    job::{Answered, Job, Operation},
 };
 use crate::{
     base::sqlstate::SqlState,
     env::{Env, TaskClass, signal::Signal, wait::Promise},
     error::{Effect, Error, Result},
-    transport::kv::{self, BatchItem, ItemEffect, Login, Outcome, Request, Response, batch::Packer},
+    transport::kv::{self, Login, Request, batch::Packer},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -39,13 +39,25 @@ struct Lane {
     is_write: bool,
     queued: RefCell<VecDeque<Queued>>,
     batches_in_flight: Cell<usize>,
+    items_in_flight: Cell<usize>,
+    /// The most operations that were lately queued or in flight together.
+    load: Cell<usize>,
+    /// It is in [`Batcher::due`].
+    is_listed: Cell<bool>,
     refused_until: Cell<Duration>,
 }
 
 struct Queued {
     job: Job,
-    item: BatchItem,
     deadline: Duration,
+}
+
+/// The routing of the operations that have arrived together, so that only the first for a tablet has to choose its server.
+struct Routes {
+    namespace: String,
+    map: Option<CachedMap>,
+    /// By tablet, and by whether they write.
+    lanes: BTreeMap<(u32, bool), Option<Rc<Lane>>>,
 }
 
 /// By target, and by whether they write.
@@ -60,31 +72,36 @@ pub(super) struct Batcher {
     lanes: RefCell<BTreeMap<String, Lanes>>,
     /// The lanes that may have a batch to send.
     due: RefCell<Vec<Rc<Lane>>>,
+    /// Since the last flush.
+    routes: RefCell<Option<Routes>>,
     unanswered: Cell<usize>,
     answered: Signal,
 }
 
 impl Batcher {
     pub fn new(env: Env, dispatcher: Rc<Dispatcher>, login: Option<Login>) -> Rc<Batcher> {
-        let (lanes, due, unanswered, answered) = Default::default();
-        Rc::new(Batcher { env, dispatcher, login, lanes, due, unanswered, answered })
+        let (lanes, due, routes, unanswered, answered) = Default::default();
+        Rc::new(Batcher { env, dispatcher, login, lanes, due, routes, unanswered, answered })
     }
 
     /// Sends a call, or queues it until [`Batcher::flush`].
     pub fn accept(self: &Rc<Self>, job: Job) {
         self.unanswered.set(self.unanswered.get() + 1);
         let deadline = self.env.recently().saturating_add(job.operation.settings.delivery.timeout);
-        let Some((lane, item)) = self.route(&job.operation) else { return self.send_alone(job, deadline) };
-        let mut queued = lane.queued.borrow_mut();
-        queued.push_back(Queued { job, item, deadline });
-        if matches!(queued.len(), 1 | ENOUGH_ITEMS) {
-            self.due.borrow_mut().push(lane.clone());
+        let Some(lane) = self.route(&job.operation) else { return self.send_alone(job, deadline) };
+        lane.queued.borrow_mut().push_back(Queued { job, deadline });
+        if !lane.is_listed.replace(true) {
+            self.due.borrow_mut().push(lane);
         }
     }
 
     /// Sends the batches that are due.
     pub fn flush(self: &Rc<Self>) {
-        self.due.borrow_mut().drain(..).for_each(|lane| self.send_due(&lane));
+        self.routes.take();
+        for lane in self.due.borrow_mut().drain(..) {
+            lane.is_listed.set(false);
+            self.send_due(&lane);
+        }
     }
 
     /// Waits until fewer calls are unanswered.
@@ -96,11 +113,21 @@ impl Batcher {
         }
     }
 
-    fn route(&self, operation: &Operation) -> Option<(Rc<Lane>, BatchItem)> {
-        let ((key, value), namespace) = (operation.batchable()?, &operation.settings.request.namespace);
-        let lane = self.lane(namespace, self.dispatcher.batch_target(namespace, key)?, kv::is_write(&operation.call));
-        let is_open = self.env.recently() >= lane.refused_until.get();
-        is_open.then(|| (lane, batch_item(key, value)))
+    fn route(&self, operation: &Operation) -> Option<Rc<Lane>> {
+        let ((key, _), namespace) = (operation.batchable()?, &operation.settings.request.namespace);
+        let (mut routes, is_write) = (self.routes.borrow_mut(), kv::is_write(&operation.call));
+        routes.take_if(|routes| routes.namespace != *namespace);
+        let Routes { map, lanes, .. } = routes.get_or_insert_with(|| Routes {
+            namespace: namespace.clone(),
+            map: self.dispatcher.batch_map(namespace),
+            lanes: BTreeMap::new(),
+        });
+        let tablet = map.as_ref().map_or(0, |map| map.0.message.partitions[map.0.partition_of(key)].tablet);
+        let choose = || {
+            let lane = self.lane(namespace, self.dispatcher.batch_target(namespace, key)?, is_write);
+            (self.env.recently() >= lane.refused_until.get()).then_some(lane)
+        };
+        lanes.entry((tablet, is_write)).or_insert_with(choose).clone()
     }
 
     fn lane(&self, namespace: &str, target: Target, is_write: bool) -> Rc<Lane> {
@@ -112,9 +139,18 @@ impl Batcher {
         if all.len() >= NAMESPACES_MAX {
             all.pop_first();
         }
-        let (queued, batches_in_flight, refused_until) = Default::default();
-        let lane =
-            Rc::new(Lane { namespace: namespace.into(), target, is_write, queued, batches_in_flight, refused_until });
+        let (queued, batches_in_flight, items_in_flight, load, is_listed, refused_until) = Default::default();
+        let lane = Rc::new(Lane {
+            namespace: namespace.into(),
+            target,
+            is_write,
+            queued,
+            batches_in_flight,
+            items_in_flight,
+            load,
+            is_listed,
+            refused_until,
+        });
         all.entry(namespace.into()).or_default().insert((target, is_write), lane.clone());
         lane
     }
@@ -122,10 +158,12 @@ impl Batcher {
     fn send_due(self: &Rc<Self>, lane: &Rc<Lane>) {
         while let Some((packer, batch)) = lane.take_batch() {
             lane.batches_in_flight.set(lane.batches_in_flight.get() + 1);
-            let (this, lane) = (self.clone(), lane.clone());
+            let (this, lane, count) = (self.clone(), lane.clone(), batch.len());
+            lane.items_in_flight.update(|items| items + count);
             let sending = async move {
                 this.send_batch(&lane, packer, batch).await;
                 lane.batches_in_flight.set(lane.batches_in_flight.get() - 1);
+                lane.items_in_flight.update(|items| items - count);
                 this.send_due(&lane);
             };
             self.env.spawn(TaskClass::Query, sending).detach();
@@ -141,9 +179,9 @@ impl Batcher {
             Ok((results, _)) => results,
             Err(error) => return self.fail_batch(lane, batch, &error),
         };
-        for (Queued { job, deadline, .. }, result) in batch.into_iter().zip(results) {
+        for (Queued { job, deadline }, result) in batch.into_iter().zip(results) {
             match result.effect {
-                Some(effect) => self.answer(job.answer, response_of(effect)),
+                Some(effect) => self.answer(job.answer, Ok(Answered::InBatch(effect))),
                 None => self.send_alone(job, deadline),
             }
         }
@@ -157,7 +195,7 @@ impl Batcher {
         // The queued operations would meet the same failure.
         let sent = batch.into_iter().map(|queued| (queued, error.effect()));
         let unsent = lane.queued.take().into_iter().map(|queued| (queued, Effect::NotDone));
-        for (Queued { job, deadline, .. }, effect) in sent.chain(unsent) {
+        for (Queued { job, deadline }, effect) in sent.chain(unsent) {
             if effect == Effect::Unknown || effect == error.effect() && now >= deadline {
                 self.answer(job.answer, Err(error.clone()));
             } else {
@@ -170,11 +208,14 @@ impl Batcher {
         let (this, Operation { settings, session, call, .. }) = (self.clone(), operation);
         let request = Request { session, call: Some(call), login: self.login.clone(), ..settings.request.clone() };
         let delivery = Delivery { timeout: deadline.saturating_sub(self.env.recently()), ..settings.delivery.clone() };
-        let sending = async move { this.answer(answer, this.dispatcher.send(request, &delivery).await) };
+        let sending = async move {
+            let response = this.dispatcher.send(request, &delivery).await;
+            this.answer(answer, response.map(|response| Answered::Alone(Box::new(response))));
+        };
         self.env.spawn(TaskClass::Query, sending).detach();
     }
 
-    fn answer(&self, promise: Promise<Result<Response>>, response: Result<Response>) {
+    fn answer(&self, promise: Promise<Result<Answered>>, response: Result<Answered>) {
         promise.fulfil(response);
         self.unanswered.set(self.unanswered.get() - 1);
         self.answered.set();
@@ -182,27 +223,23 @@ impl Batcher {
 }
 
 impl Lane {
+    /// Whether so many queued operations leave now. Beside other batches they must be a fair part of the load: callers that wait
+    /// for their answers return in the groups in which they left, so small batches would stay small.
+    fn is_due(&self, queued: usize) -> bool {
+        let (batches, batches_max) =
+            (self.batches_in_flight.get(), if self.is_write { WRITE_BATCHES } else { GET_BATCHES });
+        batches == 0 || queued >= ENOUGH_ITEMS || batches < batches_max && queued >= self.load.get() / batches_max
+    }
+
     /// The oldest operations, if a batch is due.
     fn take_batch(&self) -> Option<(Packer, Vec<Queued>)> {
         let (mut queued, mut packer) = (self.queued.borrow_mut(), Packer::default());
-        let is_busy = self.batches_in_flight.get() >= if self.is_write { WRITE_BATCHES } else { GET_BATCHES };
-        if queued.is_empty() || is_busy && queued.len() < ENOUGH_ITEMS {
+        if queued.is_empty() || !self.is_due(queued.len()) {
             return None;
         }
-        let count = queued.iter().take_while(|next| packer.push(&next.item)).count();
+        self.load.update(|load| (load * 7 / 8).max(queued.len() + self.items_in_flight.get()));
+        let items = queued.iter().map_while(|next| next.job.operation.batchable());
+        let count = items.take_while(|&(key, value)| packer.push(key, value)).count();
         Some((packer, queued.drain(..count).collect()))
     }
-}
-
-/// The response that a single call would have had, as far as its caller needs it.
-fn response_of(effect: ItemEffect) -> Result<Response> {
-    let outcome = match effect {
-        ItemEffect::Found(value) => {
-            Outcome::Lookup(kv::Lookup { record: Some(kv::Record { value, ..kv::Record::default() }) })
-        }
-        ItemEffect::Absent(_) => Outcome::Lookup(kv::Lookup { record: None }),
-        ItemEffect::Committed(timestamp) => Outcome::Receipt(kv::Receipt { timestamp, ..kv::Receipt::default() }),
-        ItemEffect::Unknown(why) => return Err(completion_unknown(&why)),
-    };
-    Ok(Response { result: Some(outcome), ..Response::default() })
 }

@@ -56,7 +56,7 @@ pub(super) enum Target {
 }
 
 /// A map, and the version that it came with.
-type CachedMap = Rc<(PartitionMap, u64)>;
+pub(super) type CachedMap = Rc<(PartitionMap, u64)>;
 
 /// The connections and caches of one driver or router.
 pub(super) struct Dispatcher {
@@ -114,9 +114,12 @@ impl Dispatcher {
         if self.directory.is_behind_routers() {
             return Some(Target::AnyRouter);
         }
-        let maps = self.maps.borrow();
-        let map = maps.get(namespace).map(|cached| &cached.0).filter(|map| !map.has_readable_replicas())?;
-        self.directory.choose(map.tablet_of(key), false, &[]).map(Target::Core)
+        self.directory.choose(self.batch_map(namespace)?.0.tablet_of(key), false, &[]).map(Target::Core)
+    }
+
+    /// The map by which [`Dispatcher::batch_target`] chooses a core.
+    pub fn batch_map(&self, namespace: &str) -> Option<CachedMap> {
+        self.maps.borrow().get(namespace).filter(|cached| !cached.0.has_readable_replicas()).cloned()
     }
 
     /// Brings the map of a request's namespace into the cache.

@@ -1,10 +1,10 @@
 //! A call on its way from a handle to the driver's thread.
 
-use super::dispatch::Delivery;
+use super::dispatch::{Delivery, completion_unknown};
 use crate::{
     env::wait::Promise,
     error::Result,
-    transport::kv::{self, BatchItem, Call, Request, Response, batch},
+    transport::kv::{self, Call, ItemEffect, Outcome, Request, Response, batch},
 };
 use bytes::Bytes;
 use std::sync::{Arc, atomic::AtomicUsize};
@@ -33,7 +33,32 @@ pub(super) struct Operation {
 
 pub(super) struct Job {
     pub operation: Operation,
-    pub answer: Promise<Result<Response>>,
+    pub answer: Promise<Result<Answered>>,
+}
+
+/// What goes back to the caller. It is small, because each cache line that passes between the threads costs both a miss.
+pub(super) enum Answered {
+    InBatch(ItemEffect),
+    Alone(Box<Response>),
+}
+
+impl Answered {
+    /// The response that a single call would have had, as far as its caller needs it.
+    #[inline]
+    pub fn into_response(self) -> Result<Response> {
+        let outcome = match self {
+            Answered::Alone(response) => return Ok(*response),
+            Answered::InBatch(ItemEffect::Found(value)) => {
+                Outcome::Lookup(kv::Lookup { record: Some(kv::Record { value, ..kv::Record::default() }) })
+            }
+            Answered::InBatch(ItemEffect::Absent(_)) => Outcome::Lookup(kv::Lookup { record: None }),
+            Answered::InBatch(ItemEffect::Committed(timestamp)) => {
+                Outcome::Receipt(kv::Receipt { timestamp, ..kv::Receipt::default() })
+            }
+            Answered::InBatch(ItemEffect::Unknown(why)) => return Err(completion_unknown(&why)),
+        };
+        Ok(Response { result: Some(outcome), ..Response::default() })
+    }
 }
 
 impl Operation {
@@ -49,9 +74,4 @@ impl Operation {
         let is_plain = self.settings.delivery.node.is_none() && !batch::has_options(&self.settings.request);
         (is_plain && bytes <= ITEM_BYTES_MAX).then_some((key, value))
     }
-}
-
-pub(super) fn batch_item(key: &kv::Key, value: Option<&Bytes>) -> BatchItem {
-    let kv::Key { partition_key, clustering_key } = key.clone();
-    BatchItem { partition_key, clustering_key, value: value.cloned() }
 }

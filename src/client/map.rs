@@ -5,18 +5,23 @@ use crate::{
     base::{
         ids::{NodeId, Seat, ShardId},
         key,
-        position::Position,
+        position::{HASH_POSITION_BYTES, Position, hash_to_number},
     },
     error::Result,
     transport::kv,
 };
 use std::collections::BTreeMap;
 
+/// Keys whose encoding cannot be longer than this are encoded on the stack.
+const STACK_BYTES: usize = 128;
+
 /// A map that was checked to have partitions in order, each with a known tablet.
 pub(crate) struct PartitionMap {
     /// As it came, for a router to pass on.
     pub message: kv::PartitionMap,
     buckets: u16,
+    /// Where each partition begins, if the map is by hash.
+    hash_starts: Vec<u128>,
     replicas: BTreeMap<u32, Vec<Seat>>,
 }
 
@@ -27,8 +32,12 @@ impl PartitionMap {
         let is_valid = !partitions.is_empty()
             && partitions.is_sorted_by(|lower, upper| lower.start < upper.start)
             && partitions.iter().all(|partition| replicas.contains_key(&partition.tablet));
+        let hashed = partitions.iter().filter(|_| message.buckets > 0);
+        let hash_starts = hashed
+            .map(|partition| hash_to_number(&partition.start) + u128::from(partition.start.len() > HASH_POSITION_BYTES))
+            .collect();
         match u16::try_from(message.buckets) {
-            Ok(buckets) if is_valid => Ok(PartitionMap { message, buckets, replicas }),
+            Ok(buckets) if is_valid => Ok(PartitionMap { message, buckets, hash_starts, replicas }),
             _ => Err(unexpected("a partition map that is not valid")),
         }
     }
@@ -45,16 +54,26 @@ impl PartitionMap {
 
     /// The partition that has a key.
     pub fn partition_of(&self, key: &kv::Key) -> usize {
-        let mut encoded = vec![0; 2 * (key.partition_key.len() + key.clustering_key.len() + 3)];
-        let mut length = key::write_bytes(&key.partition_key, &mut encoded);
+        let bytes_max = 2 * (key.partition_key.len() + key.clustering_key.len() + 3);
+        let (mut stack, mut heap) = ([0u8; STACK_BYTES], Vec::new());
+        let encoded = if bytes_max <= STACK_BYTES {
+            &mut stack[..]
+        } else {
+            heap.resize(bytes_max, 0);
+            &mut heap[..]
+        };
+        let mut length = key::write_bytes(&key.partition_key, encoded);
         if self.message.includes_clustering_key {
             length += key::write_bytes(&key.clustering_key, &mut encoded[length..]);
         }
-        let position = match self.buckets {
-            0 => Position::Key(&encoded[..length]),
-            buckets => Position::of_hashed_key(&encoded[..length], buckets),
+        let after = match self.buckets {
+            0 => self.message.partitions.partition_point(|partition| partition.start[..] <= encoded[..length]),
+            buckets => {
+                let position = hash_to_number(&Position::of_hashed_key(&encoded[..length], buckets));
+                self.hash_starts.partition_point(|start| *start <= position)
+            }
         };
-        self.message.partitions.partition_point(|partition| partition.start[..] <= position[..]).saturating_sub(1)
+        after.saturating_sub(1)
     }
 
     /// The tablet that has a key, and its replicas.

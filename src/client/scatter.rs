@@ -67,7 +67,7 @@ fn split(dispatcher: &Dispatcher, namespace: &str, items: &[BatchItem]) -> BTree
         let key = kv::Key { partition_key: item.partition_key.clone(), clustering_key: item.clustering_key.clone() };
         let Some(target) = dispatcher.batch_target(namespace, &key) else { continue };
         let (packer, places) = parts.entry(target).or_default();
-        places.extend(packer.push(item).then_some(place));
+        places.extend(packer.push(&key, item.value.as_ref()).then_some(place));
     }
     parts
 }

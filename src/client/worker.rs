@@ -37,7 +37,7 @@ impl Worker {
         let effect = if kv::is_write(&operation.call) { Effect::Unknown } else { Effect::NotDone };
         let (answer, answered) = wait::oneshot();
         self.0.send(Job { operation, answer }).await.map_err(|_| ended())?;
-        answered.await.unwrap_or_else(|| Err(ended().with_effect(effect)))
+        answered.await.unwrap_or_else(|| Err(ended().with_effect(effect)))?.into_response()
     }
 
     /// Queues a request whose answer nobody needs, if there is room.

@@ -5,7 +5,7 @@
 
 use super::{RecordKey, Records, namespace::Namespace};
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
+    base::time::Timestamp,
     coordinator::Coordinator,
     error::Result,
     kv::{
@@ -19,8 +19,14 @@ use crate::{
         batch::{RESPONSE_BYTES_MAX, not_supported},
     },
 };
-use bytes::Bytes;
+use bytes::BytesMut;
 use std::{cell::RefCell, mem::take, rc::Rc, time::Duration};
+
+/// The operations of a batch of this size are only sampled for the detection of hot spots, as shard-local calls are.
+const SAMPLED_ITEMS_MIN: usize = 8;
+/// The room that is made in advance for each stored key, and for each value.
+const USUAL_KEY_BYTES: usize = 64;
+const USUAL_VALUE_BYTES: usize = 128;
 
 /// A batch of gets that has begun.
 pub struct Gets {
@@ -29,6 +35,8 @@ pub struct Gets {
     results: Vec<ItemResult>,
     /// Bytes of values that the response still takes.
     room: usize,
+    /// Memory that the values share.
+    values: BytesMut,
     /// The stored keys that need a read barrier or the disk, each with its place.
     waiting: Batch<Vec<u8>, usize>,
 }
@@ -41,12 +49,26 @@ impl Gets {
         check_mode(kv, &namespace)?;
         let view = namespace.view(kv.control().read_timestamp_for_latest(router.tablets().clock().now()));
         let (began, results) = (router.env().recently(), vec![ItemResult::default(); items.len()]);
-        let mut gets = Gets { namespace, began, results, room: RESPONSE_BYTES_MAX, waiting: Batch::default() };
+        let (mut keys, mut located) =
+            (Vec::with_capacity(items.len() * USUAL_KEY_BYTES), Vec::with_capacity(items.len()));
         for (place, item) in items.iter().enumerate() {
-            let Ok((tablet, stored)) = locate(&gets.namespace, item) else { continue };
-            match router.try_read(tablet, &view, &stored, |row| gets.answer(kv, place, &stored, Some(row))) {
-                Ok(LocalRead::WouldWait) => gets.waiting.push(tablet, stored, place),
-                Ok(LocalRead::Committed(None)) => gets.answer(kv, place, &stored, None),
+            let start = keys.len();
+            if let Ok(tablet) = namespace.locate(key_of(item), &mut keys) {
+                located.push((tablet, place, start..keys.len()));
+            }
+        }
+        for run in located.chunk_by(|left, right| left.0 == right.0).filter(|run| run.len() > 1) {
+            if let Some(transactions) = router.tablets().peek(run[0].0) {
+                transactions.lsm().preload(run.iter().map(|(.., range)| &keys[range.clone()]));
+            }
+        }
+        let values = BytesMut::with_capacity(items.len() * USUAL_VALUE_BYTES);
+        let mut gets = Gets { namespace, began, results, room: RESPONSE_BYTES_MAX, values, waiting: Batch::default() };
+        for (tablet, place, range) in located {
+            let stored = &keys[range];
+            match router.try_read(tablet, &view, stored, |row| gets.answer(kv, place, stored, Some(row))) {
+                Ok(LocalRead::WouldWait) => gets.waiting.push(tablet, stored.to_vec(), place),
+                Ok(LocalRead::Committed(None)) => gets.answer(kv, place, stored, None),
                 _ => {}
             }
         }
@@ -80,12 +102,15 @@ impl Gets {
             Ok(None) => ItemEffect::Absent(Empty {}),
             Ok(Some(value)) if value.len() <= self.room => {
                 self.room -= value.len();
-                ItemEffect::Found(Bytes::copy_from_slice(value))
+                self.values.extend_from_slice(value);
+                ItemEffect::Found(self.values.split().freeze())
             }
             Ok(Some(_)) | Err(_) => return,
         };
         self.results[place].effect = Some(effect);
-        self.namespace.count_op(kv, stored);
+        if let Some(weight) = weight_of_item(kv, self.results.len()) {
+            self.namespace.count_weighted(kv, stored, weight);
+        }
     }
 }
 
@@ -108,21 +133,26 @@ pub async fn write(coordinator: &Coordinator, namespace: &str, items: &[BatchIte
     }
     let mut writes = Batch::default();
     for (place, item) in items.iter().enumerate() {
-        if let Ok((tablet, stored)) = locate(&namespace, item)
-            && let Ok(write) = namespace.blind_write(kv, stored.clone(), key_of(item), item.value.as_deref())
+        let mut stored = Vec::new();
+        if let Ok(tablet) = namespace.locate(key_of(item), &mut stored)
+            && let Ok(write) = namespace.blind_write(kv, stored, key_of(item), item.value.as_deref())
         {
-            writes.push(tablet, write, (place, stored));
+            writes.push(tablet, write, place);
         }
     }
     let results = RefCell::new(vec![ItemResult::default(); items.len()]);
-    let answer = |(place, stored): (usize, Vec<u8>), outcome: Option<Result<Timestamp>>| {
+    let answer = |place: usize, outcome: Option<Result<Timestamp>>| {
         let effect = match outcome {
             None => return,
             Some(Ok(at)) => ItemEffect::Committed(at.0),
             Some(Err(error)) => ItemEffect::Unknown(error.detail().unwrap_or(error.message()).to_owned()),
         };
         results.borrow_mut()[place].effect = Some(effect);
-        namespace.count_op(kv, &stored);
+        if let Some(weight) = weight_of_item(kv, items.len())
+            && let Ok(stored) = namespace.stored_key(key_of(&items[place]))
+        {
+            namespace.count_weighted(kv, &stored, weight);
+        }
     };
     batch::write(kv, namespace.version(), writes, answer).await;
     Ok(counted(coordinator, began, results.into_inner()))
@@ -137,9 +167,8 @@ fn key_of(item: &BatchItem) -> RecordKey<'_> {
     RecordKey { partition: &item.partition_key, clustering: &item.clustering_key }
 }
 
-fn locate(namespace: &Namespace, item: &BatchItem) -> Result<(TabletId, Vec<u8>)> {
-    let stored = namespace.stored_key(key_of(item))?;
-    Ok((namespace.tablet_of(&stored)?, stored))
+fn weight_of_item(kv: &Kv, items: usize) -> Option<u64> {
+    if items < SAMPLED_ITEMS_MIN { Some(1) } else { kv.ops().weight_of_local_call() }
 }
 
 fn counted(coordinator: &Coordinator, began: Duration, results: Vec<ItemResult>) -> Vec<ItemResult> {

@@ -20,12 +20,21 @@ use crate::{
     },
     catalog::{Catalog, Column, Index, Keyspace, RECORDS_COLUMNS, Table, trigger::TriggerEvent},
     error::{Error, Result},
-    kv::{Kv, records::check_value},
+    kv::{
+        Kv,
+        records::{bucket_tablets, check_value},
+    },
     rpc::calls,
     sql::modify::Layout,
     txn::{ReadView, SchemaVersion, TableUse},
 };
-use std::{cell::RefCell, collections::BTreeMap, ops::Range, rc::Rc, sync::Arc};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    ops::Range,
+    rc::Rc,
+    sync::Arc,
+};
 
 /// The namespace of the built-in table, whatever name the catalog has recorded for that.
 pub const DEFAULT_NAMESPACE: &str = "records";
@@ -109,6 +118,7 @@ pub(super) struct Namespace {
     /// Whether its columns are `text`, and not `bytea`.
     pub is_text: bool,
     is_plain: bool,
+    bucket_tablets: OnceCell<Vec<Option<TabletId>>>,
 }
 
 /// The schema and the name of the table that a namespace is, or would be.
@@ -147,6 +157,7 @@ impl Namespace {
             is_plain: table.indexes.is_empty()
                 && table.triggers.is_empty()
                 && table.live_columns().count() == RECORDS_COLUMNS.len(),
+            bucket_tablets: OnceCell::new(),
             table: table.clone(),
             keyspace: keyspace.clone(),
         })
@@ -180,6 +191,11 @@ impl Namespace {
         kv.ops().record(&self.catalog, &self.table, stored);
     }
 
+    /// The same for a sampled operation, which stands for `weight` of them.
+    pub fn count_weighted(&self, kv: &Kv, stored: &[u8], weight: u64) {
+        kv.ops().record_weighted(&self.catalog, &self.table, stored, weight);
+    }
+
     /// The indexes on fields of the value, each with its field.
     pub fn field_indexes(&self) -> impl Iterator<Item = (&Index, &str)> {
         self.table.indexes.iter().filter_map(|index| {
@@ -207,20 +223,35 @@ impl Namespace {
 
     /// The user key of a record's row.
     pub fn stored_key(&self, key: RecordKey<'_>) -> Result<Vec<u8>> {
+        let mut stored = Vec::new();
+        self.locate(key, &mut stored)?;
+        Ok(stored)
+    }
+
+    /// Appends that key to `out`, and returns its tablet. After an error, `out` may end with a part of it.
+    pub fn locate(&self, key: RecordKey<'_>, out: &mut Vec<u8>) -> Result<TabletId> {
         self.check_encoding(key.partition)?;
         self.check_encoding(key.clustering)?;
         let bytes = key.partition.len() + key.clustering.len();
         check_key_bytes(bytes, RECORD_KEY_BYTES_MAX)?;
-        let mut stored = Vec::with_capacity(PREFIX_BYTES + 2 * (bytes + 3));
-        stored.resize(PREFIX_BYTES, 0);
-        encode_column(key.partition, &mut stored);
-        encode_column(key.clustering, &mut stored);
-        if !self.table.has_record_limits() {
-            check_key_bytes(stored.len(), KEY_BYTES_MAX)?;
+        let start = out.len();
+        out.resize(start + PREFIX_BYTES + 2 * (bytes + 3), 0);
+        let (prefix, columns) = out[start..].split_at_mut(PREFIX_BYTES);
+        let first_end = key::write_bytes(key.partition, columns);
+        let end = first_end + key::write_bytes(key.clustering, &mut columns[first_end..]);
+        if PREFIX_BYTES + end > KEY_BYTES_MAX && !self.table.has_record_limits() {
+            check_key_bytes(PREFIX_BYTES + end, KEY_BYTES_MAX)?;
         }
-        let prefix = self.prefix_of(&stored[PREFIX_BYTES..]);
-        stored[..PREFIX_BYTES].copy_from_slice(&prefix);
-        Ok(stored)
+        let partition_key = match self.table.partition_columns {
+            Some(1) => &columns[..first_end],
+            _ => self.table.partition_key(&columns[..end]),
+        };
+        let position = self.keyspace.partitioner().position(partition_key);
+        prefix.copy_from_slice(&key::prefix(self.table.storage, IndexId::PRIMARY, position.bucket()));
+        let tablets = self.bucket_tablets.get_or_init(|| bucket_tablets(&self.keyspace));
+        let tablet = tablets[usize::from(position.bucket().0)].unwrap_or_else(|| self.keyspace.tablet_at(&position));
+        out.truncate(start + PREFIX_BYTES + end);
+        Ok(tablet)
     }
 
     /// What precedes the encoded key columns of a row in its user key.

@@ -72,14 +72,10 @@ impl RecordLayout {
             return Err(unusable(catalog, "has another conflict mode than 'lww', which the key-value calls need"));
         }
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
-        let only_tablet = |bucket| {
-            let positions = positions_of(keyspace, PartitionId(bucket));
-            let tablet = keyspace.tablet_at(positions.bounds().first()?);
-            keyspace.owned_by(tablet).covers(&positions).then_some(tablet)
-        };
+
         Ok(RecordLayout {
             catalog_version: catalog.version(),
-            bucket_tablets: (0..keyspace.partitioner().buckets()).map(only_tablet).collect(),
+            bucket_tablets: bucket_tablets(keyspace),
             is_placed_by_key: table.partition_columns == Some(1),
             // Multi-leader replicas derive their indexes themselves.
             is_plain: (table.indexes.is_empty() || table.is_multi())
@@ -239,6 +235,16 @@ pub fn decode_record(row: &[u8]) -> Result<Option<(&[u8], &[u8])>> {
         [Some(key), Some([]), Some(value)] => Some((key, value)),
         _ => None,
     })
+}
+
+/// The tablet of each bucket; `None` where several share it.
+pub(crate) fn bucket_tablets(keyspace: &Keyspace) -> Vec<Option<TabletId>> {
+    let only_tablet = |bucket| {
+        let positions = positions_of(keyspace, PartitionId(bucket));
+        let tablet = keyspace.tablet_at(positions.bounds().first()?);
+        keyspace.owned_by(tablet).covers(&positions).then_some(tablet)
+    };
+    (0..keyspace.partitioner().buckets()).map(only_tablet).collect()
 }
 
 /// A range table has one bucket for all its positions.

@@ -18,6 +18,7 @@ mod read;
 mod scan;
 mod write;
 
+pub(crate) use layout::bucket_tablets;
 pub use layout::{KeyBuffer, RecordLayout};
 pub(crate) use read::{copy_value, get_at_once};
 pub use read::{get, get_here, get_many};

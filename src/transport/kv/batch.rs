@@ -1,12 +1,15 @@
 //! The items of a batch, and its bounds in both directions.
 
-use super::{BatchItem, BatchRequest, BatchResults, Call, ItemResult, Outcome, Request, Response};
+use super::{BatchItem, BatchRequest, BatchResults, Call, ItemResult, Key, Outcome, Request, Response};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
 };
 use bytes::Bytes;
-use prost::Message;
+use prost::{
+    Message,
+    encoding::{WireType, encode_key, encode_varint, key_len},
+};
 
 /// The most items. A core reads that many cached keys without giving other tasks a turn.
 pub const ITEMS_MAX: usize = 128;
@@ -24,17 +27,24 @@ pub struct Packer {
 
 impl Packer {
     /// Adds an item; false if the batch has no room for it.
-    pub fn push(&mut self, item: &BatchItem) -> bool {
-        let before = self.encoded.len();
-        if self.count < ITEMS_MAX
-            && item.encode_length_delimited(&mut self.encoded).is_ok()
-            && self.encoded.len() <= REQUEST_BYTES_MAX
-        {
-            self.count += 1;
-            return true;
+    pub fn push(&mut self, key: &Key, value: Option<&Bytes>) -> bool {
+        // The fields of a `BatchItem`. To make one would change the reference counts of another thread's buffers.
+        let [partition, clustering] =
+            [&key.partition_key, &key.clustering_key].map(|key| (!key.is_empty()).then_some(key));
+        let fields =
+            || [(1, partition), (2, clustering), (3, value)].into_iter().filter_map(|(tag, field)| Some((tag, field?)));
+        let length: usize = fields().map(|(tag, field)| key_len(tag) + delimited_len(field.len())).sum();
+        if self.count == ITEMS_MAX || self.encoded.len() + delimited_len(length) > REQUEST_BYTES_MAX {
+            return false;
         }
-        self.encoded.truncate(before);
-        false
+        encode_varint(length as u64, &mut self.encoded);
+        for (tag, field) in fields() {
+            encode_key(tag, WireType::LengthDelimited, &mut self.encoded);
+            encode_varint(field.len() as u64, &mut self.encoded);
+            self.encoded.extend_from_slice(field);
+        }
+        self.count += 1;
+        true
     }
 
     /// A `WriteBatch` or a `GetBatch` of the items.
@@ -42,6 +52,10 @@ impl Packer {
         let batch = BatchRequest { items: self.encoded.into() };
         if is_write { Call::WriteBatch(batch) } else { Call::GetBatch(batch) }
     }
+}
+
+fn delimited_len(length: usize) -> usize {
+    prost::length_delimiter_len(length) + length
 }
 
 /// The items of a request, or `None` if it is no batch. Fails with 54000 beyond the bounds, and with 22023 for fields that a batch

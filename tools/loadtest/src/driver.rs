@@ -15,17 +15,19 @@ use crate::{
     ledger::{Ledger, Outcome},
     operation::{Answer, Effect, Failure, Kind, Operation, Transfer},
     statistics::{Interval, Statistics},
-    target::Session,
+    target::{Session, timed_out},
     workload::Plan,
 };
 use rand::{SeedableRng, rngs::SmallRng};
 use std::{
+    pin::{Pin, pin},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
+use tokio::time::Sleep;
 
 /// A request this near to its time is sent at once: timers are no finer.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);
@@ -89,20 +91,25 @@ impl Shared {
     }
 
     fn stopped(&self) -> bool {
-        let over = |duration| self.begin.elapsed() >= self.options.warm_up + duration;
+        self.stopped_at(Instant::now())
+    }
+
+    fn stopped_at(&self, now: Instant) -> bool {
+        let over = |duration: Duration| now - self.begin >= self.options.warm_up + duration;
         self.stop.load(Ordering::Relaxed) || self.options.duration.is_some_and(over)
     }
 
     /// Waits for the next request's time and returns it; None when the run is over.
     async fn pace(&self) -> Option<Instant> {
-        if self.stopped() {
+        let now = Instant::now();
+        if self.stopped_at(now) {
             return None;
         }
         let ticket = self.ticket.fetch_add(1, Ordering::Relaxed);
         if self.options.operations.is_some_and(|operations| ticket >= operations) {
             return None;
         }
-        let Some(rate) = self.options.rate else { return Some(Instant::now()) };
+        let Some(rate) = self.options.rate else { return Some(now) };
         let intended = self.begin + Duration::from_secs_f64(ticket as f64 / rate);
         while let Some(wait) = intended.checked_duration_since(Instant::now() + TIMER_GRAIN) {
             // Short naps, so that Ctrl-C is heard at low rates.
@@ -235,6 +242,7 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
     let mut rng = SmallRng::seed_from_u64(mix(shared.options.seed) ^ mix(number as u64));
     let mut session = session;
     let (mut sequence, mut failures) = (0, 0);
+    let mut timer = pin!(tokio::time::sleep(shared.options.timeout));
     while let Some(intended) = shared.pace().await {
         let home = number % shared.cluster.len();
         if session.as_ref().is_none_or(|(node, _)| *node != shared.cluster.seat(home)) {
@@ -244,7 +252,7 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
         let Some(operation) = shared.plan.next(&mut rng, number, sequence) else { return };
         sequence += 1;
         let start = Instant::now();
-        let result = attempt(&shared, connected, &operation).await;
+        let result = attempt(&shared, connected, &operation, timer.as_mut(), start).await;
         let end = Instant::now();
         note(&shared.ledger, &operation, &result, shared.nanos_at(start), shared.nanos_at(end));
         if let (Operation::Tpcc(transaction), Some(tpcc)) = (&operation, &shared.plan.tpcc) {
@@ -277,9 +285,22 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
 }
 
 /// Does an operation, again where the target says that this may help.
-async fn attempt(shared: &Shared, session: &mut Session, operation: &Operation) -> Result<Answer, Failure> {
+async fn attempt(
+    shared: &Shared,
+    session: &mut Session,
+    operation: &Operation,
+    mut timer: Pin<&mut Sleep>,
+    start: Instant,
+) -> Result<Answer, Failure> {
     for tried in 1.. {
-        match session.execute_within(operation, shared.options.timeout).await {
+        let began = if tried == 1 { start } else { Instant::now() };
+        let executing = pin!(session.execute(operation));
+        let result = tokio::select! {
+            biased;
+            result = executing => result,
+            failure = expiry(timer.as_mut(), began, shared.options.timeout) => Err(failure),
+        };
+        match result {
             Err(failure) if failure.retry && tried < shared.options.tries_max && !failure.reconnect => {
                 shared.statistics.retries.fetch_add(1, Ordering::Relaxed);
             }
@@ -287,6 +308,16 @@ async fn attempt(shared: &Shared, session: &mut Session, operation: &Operation) 
         }
     }
     Err(Failure::new("answer", "no try was made"))
+}
+
+/// Waits until a request has taken `limit`. The timer is that of an earlier request, and is set again only when it fires: one for
+/// each request would cost as much as a batched read.
+async fn expiry(mut timer: Pin<&mut Sleep>, began: Instant, limit: Duration) -> Failure {
+    loop {
+        timer.as_mut().await;
+        let Some(left) = limit.checked_sub(began.elapsed()) else { return timed_out(limit) };
+        timer.set(tokio::time::sleep(left));
+    }
 }
 
 /// Tries to get a session, at home or elsewhere, until the run is over.

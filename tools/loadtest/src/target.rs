@@ -185,7 +185,12 @@ impl Session {
     pub async fn execute_within(&mut self, operation: &Operation, limit: Duration) -> Result<Answer, Failure> {
         match tokio::time::timeout(limit, self.execute(operation)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Failure::new("timeout", format!("no answer within {limit:?}")).unknown().reconnect()),
+            Err(_) => Err(timed_out(limit)),
         }
     }
+}
+
+/// The failure of an operation that was given up after `limit`.
+pub fn timed_out(limit: Duration) -> Failure {
+    Failure::new("timeout", format!("no answer within {limit:?}")).unknown().reconnect()
 }
