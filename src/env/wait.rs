@@ -1,4 +1,6 @@
 //! How a thread outside the node waits for a core: a slot for one answer, and a blocking wait that spins before it parks.
+//!
+//! The thread yields its CPU while it spins, because the core that it waits for may need that CPU.
 
 use std::{
     cell::Cell,
@@ -13,15 +15,17 @@ use std::{
 };
 
 /// About what it takes to wake a core and to get the answer to a read from it. Parking and being woken costs as much again.
-const SPIN: Duration = Duration::from_micros(30);
+const SPIN: Duration = Duration::from_micros(80);
+/// A spin that takes this long has given a whole time slice to a busy thread, which a parked thread would have preempted.
+const LOST_SLICE: Duration = Duration::from_micros(500);
 /// The most waits that a thread goes without spinning after its spins were in vain.
-const SKIPPED_MAX: u32 = 256;
+const SKIPPED_MAX: u32 = 1024;
 
 thread_local! {
     static BACKOFF: Cell<Backoff> = const { Cell::new(Backoff { penalty: 0, skips_left: 0 }) };
 }
 
-/// Keeps a thread from spinning while that does not pay: its calls wait for the disk, or it shares its CPU with the core.
+/// Keeps a thread from spinning while that does not pay: its calls wait for the disk, or other programs take the CPU that it yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Backoff {
     penalty: u32,
@@ -55,15 +59,18 @@ impl Wake for Parker {
 }
 
 impl Parker {
-    fn spin(&self) -> bool {
-        let began = Instant::now();
-        while !self.is_woken.load(Ordering::Relaxed) {
-            if began.elapsed() >= SPIN {
-                return false;
+    /// Spins for a short time, unless that has not paid lately.
+    fn spin(&self) {
+        let mut took = Duration::ZERO;
+        let backoff = BACKOFF.get().after(|| {
+            let began = Instant::now();
+            while took < SPIN && !self.is_woken.load(Ordering::Relaxed) {
+                thread::yield_now();
+                took = began.elapsed();
             }
-            std::hint::spin_loop();
-        }
-        true
+            took < SPIN
+        });
+        BACKOFF.set(if took < LOST_SLICE { backoff } else { Backoff { skips_left: SKIPPED_MAX, ..backoff } });
     }
 }
 
@@ -75,7 +82,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return output;
         }
-        BACKOFF.set(BACKOFF.get().after(|| parker.spin()));
+        parker.spin();
         while !parker.is_woken.swap(false, Ordering::Acquire) {
             thread::park();
         }
