@@ -17,7 +17,7 @@ PostgreSQL unless noted:
   tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
   large      point reads, ordered reads and TPC-B on four times as much data as memory, on a single node
   sustained  INSERTs of 100 rows by four clients for ten minutes, with the slowest second, on a single node
-  library    Node::get, Node::get_many and Node::scan from application threads, beside RocksDB
+  library    Node::get, Node::get_many and Node::scan from application threads, and shard-local calls on one core, beside RocksDB
   etcd       durable writes by the driver on three nodes, beside three members of etcd
   valkey     reads and durable writes by the driver on a single node, 128 in flight, beside Valkey
 
@@ -204,14 +204,20 @@ class Run:
     def library(self) -> None:
         options = self.options
         binary = options.compare or peers.build_compare(options.peers)
-        flags = ["--records", str(options.records), "--cores", str(options.cores)]
-        flags += ["--seconds", str(options.seconds), "--turns", str(options.turns)]
+        flags = ["--records", str(options.records), "--seconds", str(options.seconds), "--turns", str(options.turns)]
         tests = {
             "library": {"read-random": "`Node::get`", "read-100": "`Node::get_many` of 100, keys"},
             "ordered": {"scan-100": "`Node::scan` of 100 keys"},
+            "distdb": {
+                "read-random": "Shard-local cached reads, one core",
+                "ycsb-a": "Shard-local YCSB A, one core",
+                "sync-1": "Shard-local synced writes from one writer, one core",
+                "sync-64": "Shard-local synced writes from 64 writers, one core",
+            },
         }
         for engine, titles in tests.items():
             named = ["--engines", f"rocksdb,{engine}", "--workloads", ",".join(titles)]
+            named += ["--cores", "1" if engine == "distdb" else str(options.cores)]
             turns = clients.compare(binary, self.machine.folder, [*named, *flags])
             for workload, title in titles.items():
                 self.record(title, {"RocksDB": turns[workload, "rocksdb"], engine: turns[workload, engine]})

@@ -50,7 +50,7 @@ pub struct Options {
     #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     pub seconds: f64,
 
-    /// How often the engines take turns in each workload that only reads; --json has every turn
+    /// How often the engines take turns in each workload but the fills; --json has every turn
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub turns: u16,
     /// Cores that each engine may use
@@ -83,7 +83,7 @@ impl Options {
 
     /// The same with each as often as it runs.
     pub fn runs(&self) -> Vec<&'static Workload> {
-        let times = |workload: &Workload| if workload.writes() { 1 } else { usize::from(self.turns) };
+        let times = |workload: &Workload| if workload.fills() { 1 } else { usize::from(self.turns) };
         self.workloads().into_iter().flat_map(|workload| std::iter::repeat_n(workload, times(workload))).collect()
     }
 }
