@@ -5,11 +5,12 @@ use crate::{
     base::{
         ids::{NodeId, Seat, ShardId, TransactionId},
         join::join_all,
+        lock_mode::LockMode,
     },
     catalog::system_tablet,
     error::Result,
     rpc::{Router, calls},
-    txn::{LockInfo, Sequencer},
+    txn::{LockInfo, LockTarget, Sequencer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,7 +72,7 @@ impl Kv {
         let (reports, sessions) = self.lock_reports().await;
         let locks = reports.into_iter().flat_map(|report| report.locks);
         let locks = locks.map(|lock| LockInfo { session: sessions.get(&lock.transaction).copied(), ..lock });
-        Ok(locks.collect::<BTreeSet<_>>().into_iter().collect())
+        Ok(merge_table_waits(locks.collect()).into_iter().collect())
     }
 
     /// Each waiting session with one that it waits for: a holder, or the one ahead of it in a queue.
@@ -96,4 +97,19 @@ impl Kv {
         }
         (reports, sessions)
     }
+}
+
+/// A table lock gets its name first, and then waits for writers at tablets that do not know its mode. It is not granted until then.
+fn merge_table_waits(mut locks: BTreeSet<LockInfo>) -> BTreeSet<LockInfo> {
+    let awaits_writers = |lock: &LockInfo| {
+        matches!(lock, LockInfo { target: LockTarget::Table(_), mode: LockMode::Share, is_granted: false, .. })
+    };
+    for wait in Vec::from_iter(locks.iter().copied().filter(awaits_writers)) {
+        let mut modes = LockMode::ALL.into_iter().rev().filter(|mode| *mode >= wait.mode);
+        if let Some(named) = modes.find_map(|mode| locks.take(&LockInfo { mode, is_granted: true, ..wait })) {
+            locks.remove(&wait);
+            locks.insert(LockInfo { is_granted: false, ..named });
+        }
+    }
+    locks
 }

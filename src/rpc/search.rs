@@ -48,11 +48,11 @@ async fn search<T, F: Future<Output = Result<T>>>(
     env: &Env,
     network: &Network,
     (tablet, origin): (TabletId, Origin),
-    changes: bool,
+    (changes, search_time): (bool, Duration),
     attempt: impl Fn(Route) -> F,
 ) -> Result<T> {
     let began = env.recently();
-    let (until, mut forward_at) = (began + SEARCH_MAX, began);
+    let (until, mut forward_at) = (began + search_time, began);
     loop {
         let (mut last, now) = (None, env.recently());
         let may_forward = now >= forward_at;
@@ -99,6 +99,7 @@ pub(super) async fn call(
     let body = encode_with(router, tablet, &request, &catalog, router.is_enabled(Feature::ObjectLocks))?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
     let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
+    let search_time = if request.awaits_election() { SEARCH_MAX } else { Duration::ZERO };
     let first = RefCell::new(Some(request));
     let attempt = |route: Route| {
         let (catalog, mut body, request) = (catalog.clone(), body.clone(), first.borrow_mut().take());
@@ -123,7 +124,7 @@ pub(super) async fn call(
             }
         }
     };
-    search(router.env(), network, (tablet, origin), changes, attempt).await
+    search(router.env(), network, (tablet, origin), (changes, search_time), attempt).await
 }
 
 /// Starts a fragment at a leader on another node, or finds that this node leads the tablet.
@@ -155,7 +156,7 @@ pub(super) async fn fragment(
             }
         }
     };
-    search(env, network, (tablet, origin), request.modify.is_some(), attempt).await
+    search(env, network, (tablet, origin), (request.modify.is_some(), SEARCH_MAX), attempt).await
 }
 
 /// A request as it travels between nodes, in the encoding that all of them read.

@@ -187,8 +187,12 @@ impl Transactions {
         self.check_space()?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
-        while let Some(gate) = self.changing(changes.clone().map(|(key, _)| key)) {
+        if let Some(gate) = self.changing(changes.clone().map(|(key, _)| key)) {
             gate.wait().await;
+            // A hot key always has a pending commit, and only a synced write can follow that.
+            if self.changing(changes.clone().map(|(key, _)| key)).is_some() {
+                return Ok(false);
+            }
         }
         // After the last wait, so that none of this changes before the write.
         let may_meet_open = !self.0.retained.retention.provisional.borrow().is_empty();

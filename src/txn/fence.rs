@@ -189,6 +189,13 @@ impl Fences {
         writers.map(|waiter| (waiter.table, waiter.transaction))
     }
 
+    /// The transactions that wait to get a fence, or for the writers behind theirs, with their tables.
+    pub fn waiting_owners(&self) -> impl Iterator<Item = (TableId, TransactionId)> {
+        let owners =
+            self.waiters.iter().filter(|waiter| waiter.statement.is_none() && !waiter.edges.borrow().is_empty());
+        owners.map(|waiter| (waiter.table, waiter.transaction))
+    }
+
     /// The gate that opens when a new leader has the current catalog; `None` if it has.
     pub fn closed(&self) -> Option<Gate> {
         self.closed.clone()

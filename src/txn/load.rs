@@ -23,7 +23,7 @@ use super::{
     pending::{HashedMap, Pending, key_hash},
     record::Encoder,
     state::{Counters, Open},
-    write::{Obstacle, Writer},
+    write::{Obstacle, Tried, Writer},
 };
 use crate::{
     base::{ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
@@ -133,6 +133,8 @@ enum Next {
     /// Others are at work on keys that may be among these.
     Hash,
     Wait(Obstacle),
+    /// A commit of this key is pending. A hot row always has one, and only its lock stops them.
+    Lock(Vec<u8>),
     Install,
 }
 
@@ -359,6 +361,11 @@ impl Transactions {
                 },
                 Ok(Next::Hash) => hashes = Some(self.hashes(&bulk).await),
                 Ok(Next::Wait(obstacle)) => self.wait_out(writer, obstacle).await?,
+                Ok(Next::Lock(key)) => {
+                    if let Tried::Wait(obstacle) = self.try_lock(writer, &key)? {
+                        self.wait_out(writer, obstacle).await?;
+                    }
+                }
                 Err(stop) => {
                     look = None;
                     self.get_over(writer, stop).await?;
@@ -473,7 +480,10 @@ impl Transactions {
                 let Some(hashes) = hashes else { return Ok(Next::Hash) };
                 let contains = |hash| hashes.contains_key(&hash);
                 if let Some(pending) = state.pending.on_keys(&storages, contains, others) {
-                    return Ok(Next::Wait(Obstacle::Commit(pending.gate())));
+                    return Ok(match pending.keys().find(|key| contains(key_hash(key))) {
+                        Some(key) => Next::Lock(key.to_vec()),
+                        None => Next::Wait(Obstacle::Commit(pending.gate())),
+                    });
                 }
                 if let Some(lock) = state.locks.held_by_other(contains, transaction) {
                     return Ok(Next::Wait(Obstacle::Lock(lock, LockMode::of_write(false))));

@@ -117,6 +117,10 @@ impl Transactions {
         for (table, transaction) in state.fences.waiting_writers() {
             add(LockTarget::Table(table), LockMode::RowExclusive, transaction, false);
         }
+        // SHARE is the weakest mode that waits for writers. Table 0 stands for the catalog.
+        for (table, transaction) in state.fences.waiting_owners().filter(|(table, _)| table.0 != 0) {
+            add(LockTarget::Table(table), LockMode::Share, transaction, false);
+        }
         locks
     }
 }

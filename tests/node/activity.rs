@@ -47,6 +47,7 @@ fn check(nodes: [&Node; 3]) {
         .batch_execute("CREATE TABLE watched (id int PRIMARY KEY, n int); INSERT INTO watched VALUES (1, 0)")
         .unwrap();
     waits_are_shown_and_stopped(&mut watcher, nodes);
+    a_table_lock_that_waits_for_a_writer_is_shown(&mut watcher, nodes);
     statements_are_added_up(&mut watcher, nodes);
     secrets_are_hidden(&mut watcher, nodes);
 }
@@ -79,6 +80,23 @@ fn waits_are_shown_and_stopped(watcher: &mut Client, nodes: [&Node; 3]) {
     wait_for(watcher, &holder_state, "");
     assert!(holder.simple_query("ROLLBACK").is_err());
     assert!(nodes[0].http("POST", &terminate).0.contains("404"));
+}
+
+fn a_table_lock_that_waits_for_a_writer_is_shown(watcher: &mut Client, nodes: [&Node; 3]) {
+    for (mode, name) in [("SHARE", "ShareLock"), ("ACCESS EXCLUSIVE", "AccessExclusiveLock")] {
+        let (mut writer, mut locker) = (nodes[1].connect(), nodes[2].connect());
+        let pid = value(&mut locker, "SELECT pg_backend_pid()");
+        let shown = format!("SELECT mode, granted FROM pg_locks WHERE pid = {pid} AND relation = 'watched'::regclass");
+        writer.batch_execute("BEGIN; UPDATE watched SET n = 1 WHERE id = 1").unwrap();
+        let locking =
+            spawn(move || locker.batch_execute(&format!("BEGIN; LOCK watched IN {mode} MODE")).map(|()| locker));
+        wait_for(watcher, &shown, &format!("{name}|f"));
+        wait_for(watcher, &format!("SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}"), "relation");
+        writer.batch_execute("ROLLBACK").unwrap();
+        let mut locker = locking.join().unwrap().unwrap();
+        wait_for(watcher, &shown, &format!("{name}|t"));
+        locker.batch_execute("ROLLBACK").unwrap();
+    }
 }
 
 fn statements_are_added_up(watcher: &mut Client, nodes: [&Node; 3]) {

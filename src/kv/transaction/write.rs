@@ -221,6 +221,7 @@ impl Transaction {
                 return Ok(None);
             }
         };
+        self.kv.router().note_commit(at);
         self.note_committed();
         Ok(Some(at))
     }
@@ -233,7 +234,8 @@ impl Transaction {
         let writes = batch.pending.iter().map(|(tablet, pending)| (*tablet, pending.writes.as_slice())).collect();
         let tables = self.written_tables(batch.tables.clone());
         let committed = one_round::commit(&self.kv, snapshot, writes, &tables).await?;
-        if committed.is_some() {
+        if let Some(at) = committed {
+            self.kv.router().note_commit(at);
             self.note_committed();
         }
         Ok(committed)

@@ -118,7 +118,8 @@ impl<'a> Batch<'a> {
 
     /// Builds on a commit that is being synced. The batch must not be finished before that commit is published.
     pub fn after(self, state: State, syncing: Written) -> Batch<'a> {
-        Batch { state, syncing, ..self }
+        let is_ignored = Broken::IgnoresSyncingRecords.is_selected(self.replica.host.broken);
+        Batch { state, syncing: if is_ignored { Written::new() } else { syncing }, ..self }
     }
 
     /// Whether the catalog and the topology are still those that it checks its jobs against.

@@ -1,7 +1,7 @@
 //! Multi-leader tables under faults, with their controls; and what replicas do after long absences.
 
 use super::{
-    cost::{Shape, with_meter},
+    cost::{Shape, with_meter, with_meter_of},
     statement_tests::{ask, session, shard},
     tests::{found, plan, with_table_of},
     workload::divergence,
@@ -149,12 +149,15 @@ fn insert_set(elements: u32) -> String {
 
 #[test]
 fn an_update_of_a_large_set_sends_few_bytes() {
-    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+    // The record is longer than the simulator's memtables. Each write would throttle its replica, which would then get read repairs.
+    let adjust: Adjust = |options| {
+        options.lsm.memtable_bytes = 8 << 20;
+        options.replication.iter_mut().for_each(|replication| replication.lsm.memtable_bytes = 8 << 20);
+    };
+    with_meter_of(Plan { adjust, ..plan(1) }, Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
         let received =
             || -> u64 { meter.shards().map(|shard| shard.router().network().unwrap().received_bytes()).sum() };
-        // All replicas acknowledge, or one that the simulator's tiny memtables throttle would get read repairs.
-        let options = "replication = 'multi', write_quorum = 'all'";
-        meter.setup(&[&format!("CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH ({options})")]).await;
+        meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH (replication = 'multi')"]).await;
         let empty = received();
         meter.setup(&[&insert_set(3000)]).await;
         let filled = received();
@@ -213,6 +216,38 @@ fn deltas_that_are_lost_or_overtaken_lose_no_update() {
 #[test]
 fn trusting_a_delta_is_caught() {
     check_deltas(|options| options.transactions.broken = Some(Broken::TrustsDeltas), false);
+}
+
+/// The control also shows that the writer does compute during its syncs.
+#[test]
+fn increments_that_are_computed_during_a_sync_survive_a_power_loss() {
+    let control: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresSyncingRecords);
+    let (single, three) = (Shape::Single { cores: 1 }, Shape::Cluster { nodes: 3, cores: 1 });
+    for (plan, shape, is_sound) in
+        [(plan(1), single, true), (plan(1), three, true), (Plan { adjust: control, ..plan(1) }, three, false)]
+    {
+        with_meter_of(plan, shape, move |meter| async move {
+            let Scenario { env, machines, .. } = &meter.scenario;
+            let create = "CREATE TABLE t (k INT PRIMARY KEY, n pncounter) WITH (replication = 'multi')";
+            meter.setup(&[create, "INSERT INTO t VALUES (1, 0)"]).await;
+            let increment = async |writer: u64| {
+                let mut session = meter.session(0, 0);
+                for _ in 0..10 {
+                    env.sleep(Duration::from_micros(70 * writer)).await;
+                    run_all(&mut session, &["UPDATE t SET n = n + 1 WHERE k = 1"]).await;
+                }
+            };
+            crate::base::join::join_all((0..8).map(|writer| Box::pin(increment(writer))).collect()).await;
+            machines.all.iter().for_each(|machine| machines.stop(machine, true));
+            meter.scenario.begin_with_table().await;
+            meter.settle().await;
+            assert_eq!(
+                count(&mut meter.session(0, 0), "t WHERE k = 1 AND n = 80").await == "Int8(1)",
+                is_sound,
+                "{shape:?}"
+            );
+        });
+    }
 }
 
 #[test]

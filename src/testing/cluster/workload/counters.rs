@@ -61,6 +61,7 @@ impl Counters {
             counter.check(value, reached + 1, trace);
         }
         if answer.is_ok() {
+            trace.count("increments of no row", u64::from(value.is_none()));
             counter.reached.update(|known| known.max(value.unwrap_or(reached + 1)));
         }
     }
@@ -70,7 +71,9 @@ impl Counters {
         for (key, counter) in self.0.iter().enumerate() {
             let least = counter.reached.get();
             let rows = read(client, &format!("SELECT n FROM counters WHERE k = {key}")).await;
-            counter.check(rows.first().map_or(-1, |row| number(row, 0)), least, trace);
+            let value = rows.first().map_or(-1, |row| number(row, 0));
+            counter.check(value, least, trace);
+            counter.reached.update(|known| known.max(value));
         }
     }
 }
