@@ -18,7 +18,7 @@ const SETUP: &str = "CREATE ROLE guest; CREATE TABLE d (id INT PRIMARY KEY, a IN
 const QUERIES: [&str; 3] = ["SELECT a FROM d WHERE id = 7", "SELECT max(a) FROM d", "SELECT v FROM shown WHERE id = 7"];
 /// Each change, with the value or SQLSTATE of each query after it. The first changes nothing.
 const CHANGES: [(&str, [&str; 3]); 7] = [
-    ("SELECT", ["Int4(1)", "Int4(1)", "Int4(1)"]),
+    ("SELECT 1", ["Int4(1)", "Int4(1)", "Int4(1)"]),
     ("REVOKE SELECT ON d FROM guest", ["42501", "42501", "Int4(1)"]),
     ("GRANT SELECT ON d TO guest", ["Int4(1)", "Int4(1)", "Int4(1)"]),
     ("CREATE OR REPLACE VIEW shown AS SELECT id, b AS v FROM d", ["Int4(1)", "Int4(1)", "Int4(2)"]),
