@@ -245,9 +245,8 @@ impl Shard {
             }
             CoreRequest::HoldFiles(call) => {
                 // All writers wait for it, as they do for the log.
-                self.env()
-                    .spawn(TaskClass::Log, self.tablets().clone().hold_files(call.orders.0, call.reports.0))
-                    .detach();
+                let holding = self.tablets().clone().hold_files(call.orders.0, call.reports.0);
+                self.env().spawn(TaskClass::Log, holding).detach();
                 CoreReply::HoldFiles(())
             }
             other => return Handling::pending(self.finish_core_call(other), Response::Core),

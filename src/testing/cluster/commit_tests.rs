@@ -143,11 +143,9 @@ fn costs(plan: Plan, nodes: u32, script: fn(u64) -> String) -> [Cost; 2] {
 #[test]
 fn a_statement_that_writes_to_several_tablets_commits_in_one_round() {
     let [before, after] = costs(small(1), 3, at_once);
-    // Each tablet has two calls instead of three, and its followers answer appends only.
-    assert!(
-        after.calls < 0.72 * before.calls && after.control_messages < 0.4 * before.control_messages,
-        "{before:?} {after:?}"
-    );
+    // Each tablet has one call instead of three, and its followers answer appends only.
+    let has_barriers = |cost: &Cost| cost.control_messages > 1.1 * cost.entry_messages;
+    assert!(after.calls < 0.4 * before.calls && has_barriers(&before) && !has_barriers(&after), "{before:?} {after:?}");
     assert!(after.micros < 0.75 * before.micros, "{before:?} {after:?}");
 }
 

@@ -96,7 +96,7 @@ fn statements_on_a_single_node_stay_within_their_budgets() {
         [1.1, 3.2, 0.05, 0.0],
         [1.25, 2.5, 0.05, 0.0],
         [0.65, 1.3, 1.05, 0.0],
-        [4.5, 9.0, 2.0, 0.0],
+        [3.3, 5.9, 1.9, 0.0],
     ];
     assert_budgets(Shape::Single { cores: 2 }, budgets);
 }
@@ -109,7 +109,7 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
         // Seven of the ten branches lie on the other core.
         [1.35, 2.7, 0.05, 0.1],
         [0.65, 1.3, 1.05, 0.1],
-        [4.7, 9.5, 2.0, 0.1],
+        [3.8, 6.9, 1.9, 0.1],
     ];
     assert_budgets(Shape::Cluster { nodes: 1, cores: 2 }, budgets);
 }
@@ -118,10 +118,10 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
 fn statements_on_three_nodes_stay_within_their_budgets() {
     let budgets = [
         [0.85, 2.6, 0.1, 0.2],
-        [2.3, 10.0, 0.1, 1.25],
+        [2.2, 6.8, 0.1, 0.2],
         [1.7, 5.0, 0.1, 0.2],
-        [0.9, 7.0, 3.2, 0.2],
-        [5.5, 35.0, 10.0, 1.3],
+        [0.9, 6.2, 3.2, 0.2],
+        [3.4, 20.0, 6.2, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }
