@@ -22,6 +22,7 @@ from cluster import start_etcd
 
 HOST = "127.0.0.1"
 START_SECONDS_MAX = 60
+STOP_SECONDS_MAX = 60
 # The number of nodes, and whether they are a cluster.
 SHAPES = {"single": (1, False), "one": (1, True), "three": (3, True)}
 
@@ -168,5 +169,11 @@ def distdb(machine: Machine, name: str, shape: str, binary: Path) -> Iterator[Se
         first, pids = cluster.nodes[0], [node.process.pid for node in cluster.nodes]
         driver = f"distdb://{first.host}:{first.port}?certs={cluster.certs}&name=bench"
         yield Server(name, pids, [(node.host, node.pg_port) for node in cluster.nodes], [driver])
+        # An instrumented node (benches/pgo.py) writes its counts only if it exits by itself.
+        for node in cluster.nodes:
+            node.process.terminate()
+        for node in cluster.nodes:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                node.process.wait(STOP_SECONDS_MAX)
     finally:
         cluster.stop()
