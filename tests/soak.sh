@@ -11,10 +11,11 @@ run() { cargo test --workspace --profile checked --test "$@" --show-output; }
 export DISTDB_THOROUGH=1
 status=0
 
-# Commits in one round, bulk loads and read shortcuts under faults, from a seed on and for so many seconds. A process runs few
+# Commits in one round, bulk loads, read shortcuts, hot rows, batches and cached plans under faults, from a seed on and for so many seconds. A process runs few
 # seeds, because a simulated node that was switched off leaves memory behind.
 shortcuts() {
   local seed=$1 until=$((SECONDS + $2)) tests=(whole_under_faults durable_under_faults shortcuts_hold_under_faults)
+  tests+=(increment_under_faults linearizable_under_faults faults_take_effect_once cached_plans_follow_the_changes)
   while ((SECONDS < until)); do
     if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then
       echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --profile checked --lib -- ${tests[*]}"

@@ -9,7 +9,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::{catch_up_late, has_skipped_clock, reads_latest},
+        catch_up::reads_latest,
         write::{batch_for, route_writes, send_writes},
     },
     error::{Effect, Error, Result},
@@ -97,9 +97,6 @@ impl Run<'_> {
 
     /// Changes the row in the session's transaction.
     async fn change(&self, execution: &mut Execution<'_>) -> Result<Applied> {
-        if has_skipped_clock(execution, self.statement) {
-            Box::pin(catch_up_late(execution, self.statement, &self.context.parameters)).await?;
-        }
         let router = execution.connection.core.shard.router();
         // The caller of a nested statement may write the row again under the same statement number.
         let wants_row = execution.state.depth == 0 && router.local_core(self.tablet) != Some(router.core());

@@ -34,7 +34,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::{before_nested_reads, catch_up_late, has_skipped_clock, reads_latest},
+        catch_up::{before_nested_reads, reads_latest},
         kept::Kept,
         visibility::restart_command,
     },
@@ -62,9 +62,7 @@ pub async fn run_statement(
         },
         _ => {}
     }
-    if has_skipped_clock(execution, statement) {
-        Box::pin(catch_up_late(execution, statement, &context.parameters)).await?;
-    } else if reads_latest(execution) && !matches!(statement.body, Body::Insert(_)) {
+    if reads_latest(execution) && !matches!(statement.body, Body::Insert(_)) {
         // Only a program can change the latest row without a current snapshot.
         Box::pin(before_nested_reads(execution)).await?;
     }

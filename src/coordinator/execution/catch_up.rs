@@ -120,8 +120,8 @@ fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
         _ if !statement.subplans.is_empty() => false,
         // The reads of a pipeline share the snapshot of the first.
         _ if !has_snapshot && !execution.state.ahead.has_expected() && is_left_to_leader(execution, statement) => true,
-        // It changes what its tablet has now, or else calls `catch_up_late`.
-        _ if matches!(statement.program, Some(Program::Change(_))) => execution.is_autocommit(),
+        // It needs no snapshot in autocommit, but without an epoch it could commit below snapshots that began before it.
+        _ if matches!(statement.program, Some(Program::Change(_))) => false,
         // It reads what its tablet has now.
         Body::PointRead(_) => execution.connection.transaction.is_none(),
         // It reads nothing; but statements after it would, at its snapshot.
@@ -142,12 +142,7 @@ fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
     true
 }
 
-/// Whether a change was expected to commit in one call, and so has not brought the clock up to date.
-pub fn has_skipped_clock(execution: &Execution<'_>, statement: &Statement) -> bool {
-    execution.state.has_old_clock && execution.is_autocommit() && !matches!(statement.body, Body::Insert(_))
-}
-
-/// Precedes the snapshot of such a change, if it needs one after all. Fails if its plan turns out to be outdated.
+/// Precedes the snapshot of a statement that was left to its leader, if it needs one after all. Fails if its plan turns out to be outdated.
 pub async fn catch_up_late(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     let core = execution.connection.core.clone();
     let control = core.shard.control();

@@ -48,6 +48,21 @@ fn no_snapshot_has_a_change_without_the_earlier_commits_of_its_session() {
     });
 }
 
+#[test]
+fn no_snapshot_has_a_change_by_key_that_began_after_it() {
+    let one_copy = |machine: &Machine| machine.configure.set(|config| config.replication_factor = 1);
+    with_meter_on(plan(1), THREE, one_copy, |meter| async move {
+        meter.setup(&SETUP).await;
+        for turn in 10..100 {
+            let (mut reader, mut writer) = (meter.session(turn % 3, 0), meter.session(turn / 3 % 3, 0));
+            ask(&mut reader, &format!("BEGIN; SELECT n FROM t WHERE k = {turn}")).await.unwrap();
+            ask(&mut writer, &format!("UPDATE t SET n = {turn} WHERE k = {}", turn % 10)).await.unwrap();
+            assert_eq!(ask(&mut reader, &format!("SELECT k FROM t WHERE n = {turn}")).await.unwrap(), "SELECT 0");
+            ask(&mut reader, "COMMIT").await.unwrap();
+        }
+    });
+}
+
 /// Cuts all power as soon as a client is told that an increment has changed no row. Random power losses hardly ever fall between
 /// such a reply and the sync: with slow disks, all but the first come before the cluster serves again.
 async fn lose_power_after_a_reply(scenario: &Scenario, counters: &Counters) {

@@ -43,8 +43,8 @@ fn an_autocommit_change_by_key_is_one_call() {
                     let text = |n: u64| change.replace('?', &(first + n).to_string());
                     meter.statements(&mut session, ROWS, text).await;
                     let cost = meter.statements(&mut session, ROWS, |n| text(ROWS + n)).await;
-                    // Heartbeats are calls too.
-                    let is_one = cost.calls + cost.fragments < 1.3;
+                    // Heartbeats are calls too. Several nodes also need an epoch, which concurrent statements share.
+                    let is_one = cost.calls - cost.oracle_calls + cost.fragments < 1.3;
                     assert_eq!(is_one, programs == "on", "{shape:?}, {programs}, {change}: {cost:?}");
                 }
             }
@@ -153,7 +153,8 @@ fn counters(seed: u64) -> Plan {
 
 #[test]
 fn hot_rows_lose_and_repeat_no_increment_under_faults() {
-    for (seed, tables) in [(1, Tables::Default), (2, Tables::Range)] {
+    for seed in super::commit_tests::seeds(1..3) {
+        let tables = if seed % 2 == 0 { Tables::Range } else { Tables::Default };
         let outcome = run(&Plan { tables, repartitions: true, ..counters(seed) });
         assert!(outcome.violations.is_empty(), "seed {seed}: {}\n{:#?}", outcome.trace.join("\n"), outcome.violations);
         assert!(outcome.counts["increments"] > 30, "seed {seed}: {:#?}", outcome.counts);
