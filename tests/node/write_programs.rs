@@ -3,6 +3,7 @@
 use crate::{
     cluster::{Plan, start_all},
     harness::{Folder, Node},
+    locks,
     sql::{rows, state},
 };
 use postgres::{Client, SimpleQueryMessage};
@@ -57,7 +58,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("INSERT INTO heap (n) VALUES (1) RETURNING id, at = now()", "1"),
     ("INSERT INTO heap (n, at) VALUES (0, NULL)", "23514"),
     ("INSERT INTO heap (n) VALUES (NULL) RETURNING id", "1"),
-    ("UPDATE t SET n = n + floor(random()) + 1 WHERE k = 1 RETURNING n, clock_timestamp() >= now()", "1"),
+    ("UPDATE t SET n = n + floor(random()) + 1 WHERE k = 1 RETURNING n, random() < 1", "1"),
     ("UPDATE c SET n = (gen_random_uuid() = gen_random_uuid())::int WHERE a = 'a' AND b = 1 RETURNING n", "1"),
     ("INSERT INTO c VALUES ('a', 1, floor(random())) ON CONFLICT (a, b) DO UPDATE SET n = excluded.n + 2", "1"),
     ("INSERT INTO child (a, b) VALUES ('a', 1) RETURNING *", "1"),
@@ -174,6 +175,45 @@ fn locking_reads_and_new_children_hold_and_await_the_same_locks() {
             assert_eq!(answer(&mut client, text)[0], expected, "{programs}: {text} after {held}");
             holder.batch_execute("ROLLBACK").unwrap();
         }
+    }
+}
+
+#[test]
+fn an_insert_skips_foreign_keys_only_while_they_are_disabled() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute(SETUP).unwrap();
+    let orphan = client.prepare("INSERT INTO child (a, b) VALUES ('z', 9)").unwrap();
+    for (disable, enable) in [
+        ("SET session_replication_role = replica", "RESET session_replication_role"),
+        ("ALTER TABLE child DISABLE TRIGGER ALL", "ALTER TABLE child ENABLE TRIGGER ALL"),
+    ] {
+        client.batch_execute(disable).unwrap();
+        assert_eq!(client.execute(&orphan, &[]).expect(disable), 1);
+        client.batch_execute(enable).unwrap();
+        assert_eq!(locks::code(&client.execute(&orphan, &[]).expect_err(enable)), "23503");
+    }
+}
+
+#[test]
+fn a_change_that_waits_for_its_row_reads_the_clock_afterwards() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut holder = node.connect();
+    holder
+        .batch_execute("CREATE TABLE t (k int PRIMARY KEY, at timestamptz CHECK (at > 'epoch'), was timestamptz)")
+        .unwrap();
+    holder.batch_execute("INSERT INTO t VALUES (1)").unwrap();
+    for change in [
+        "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET at = clock_timestamp()",
+        "UPDATE t SET at = clock_timestamp() WHERE k = 1",
+    ] {
+        holder.batch_execute("BEGIN; UPDATE t SET at = NULL").unwrap();
+        let waiting = locks::begin(&node, node.connect(), change);
+        holder.batch_execute("UPDATE t SET was = clock_timestamp(); COMMIT").unwrap();
+        waiting.join().unwrap().0.unwrap();
+        assert_eq!(rows(&mut holder, "SELECT at >= was FROM t"), [["t"]], "{change}");
     }
 }
 

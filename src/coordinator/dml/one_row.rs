@@ -54,7 +54,7 @@ pub async fn insert_row(
         Some(row) => row,
         None => Box::pin(execution.evaluate(evaluate)).await?,
     };
-    let parents = parents_of(program, &row, &context.session.catalog);
+    let parents = parents_of(execution, program, &row, &context.session.catalog);
     let (Some(returned), Some(parents)) = (program.results(&row, context), parents) else {
         return Box::pin(insert_by_plan(execution, (statement, table), row, context)).await;
     };

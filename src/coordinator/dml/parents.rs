@@ -1,7 +1,7 @@
 //! Writes the row of an INSERT program that has foreign keys, with the locks of the write pipeline and in its order: first the row,
 //! and then KEY SHARE on each parent. In autocommit, one call does it all if the row and its parents are on one tablet.
 
-use super::{Reference, by_key::can_commit};
+use super::{Reference, by_key::can_commit, pipeline::is_replica};
 use crate::{
     base::{
         features::Feature,
@@ -31,8 +31,16 @@ pub struct ParentRow<'a> {
 
 /// The parents that a new row must have. After `None` the general plan must insert it.
 #[inline]
-pub fn parents_of<'a>(program: &'a InsertProgram, row: &[Value], catalog: &Catalog) -> Option<Vec<ParentRow<'a>>> {
+pub fn parents_of<'a>(
+    execution: &Execution<'_>,
+    program: &'a InsertProgram,
+    row: &[Value],
+    catalog: &Catalog,
+) -> Option<Vec<ParentRow<'a>>> {
     let mut rows = Vec::new();
+    if program.parents.is_empty() || program.table.foreign_keys_disabled || is_replica(execution) {
+        return Some(rows);
+    }
     for parent in program.parents.iter().filter(|parent| !parent.exempts(row)) {
         let (tablet, key) = parent.locate(row, catalog)?;
         rows.push(ParentRow { parent, tablet, key });

@@ -5,6 +5,7 @@ use super::{
     change::{Action, Code, CompiledChange, Results},
     is_plain, is_repeatable,
     parent::Parent,
+    reads_clock,
     scalar::{is_leaf, is_supported},
     write::{ChangeProgram, InsertProgram},
 };
@@ -235,6 +236,10 @@ fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[E
     };
     let (Results { checks, returning }, mut parts) = (&mut code.results, 0);
     for expression in values.iter_mut().chain(&mut code.filter).chain(checks).chain(returning) {
+        // Arguments are computed before the row is locked, so the row's time could go backwards.
+        if any(expression, &reads_clock) {
+            return None;
+        }
         hoist(expression, table.columns.len(), &mut constants);
         parts += size(expression);
         if parts > PARTS_MAX || any(expression, &reads_session) {

@@ -28,7 +28,8 @@ use std::sync::Arc;
 const EXPRESSION_PARTS_MAX: usize = 64;
 
 /// Volatile functions without side effects, whose results a program may discard.
-const WITHOUT_EFFECTS: [&str; 5] = ["random", "gen_random_uuid", "uuid_generate_v4", "clock_timestamp", "timeofday"];
+const RANDOM: &[&str] = &["random", "gen_random_uuid", "uuid_generate_v4"];
+const CLOCKS: &[&str] = &["clock_timestamp", "timeofday"];
 
 /// The compiled form of a statement.
 #[derive(Clone, Debug)]
@@ -63,8 +64,15 @@ pub fn is_plain(expr: &Expr) -> bool {
 }
 
 fn has_effects(part: &Expr) -> bool {
-    own_volatility(part) == Volatility::Volatile
-        && !matches!(part, Expr::Call { function, .. } if function.overloads().any(|it| WITHOUT_EFFECTS.contains(&it.name)))
+    own_volatility(part) == Volatility::Volatile && !calls(part, RANDOM) && !reads_clock(part)
+}
+
+fn reads_clock(part: &Expr) -> bool {
+    calls(part, CLOCKS)
+}
+
+fn calls(part: &Expr, names: &[&str]) -> bool {
+    matches!(part, Expr::Call { function, .. } if function.overloads().any(|it| names.contains(&it.name)))
 }
 
 /// Like [`is_plain`], but it may also read the clock and draw random values.

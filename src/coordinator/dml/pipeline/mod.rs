@@ -76,7 +76,6 @@ pub struct Pipeline {
 impl Pipeline {
     /// Numbers the statement, so the view that it reads must be taken before.
     pub fn new(execution: &mut Execution<'_>, context: Arc<Context>) -> Pipeline {
-        let role = execution.connection.settings.get("session_replication_role");
         Pipeline {
             context,
             output: Output::new(execution),
@@ -86,7 +85,7 @@ impl Pipeline {
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
             changed: changed::key_map(execution),
-            as_replica: role.is_some_and(|role| role == "replica"),
+            as_replica: is_replica(execution),
         }
     }
 
@@ -108,6 +107,11 @@ impl Pipeline {
         self.rules.insert(id, rules.clone());
         Ok(rules)
     }
+}
+
+/// Whether `session_replication_role` is `replica`.
+pub fn is_replica(execution: &Execution<'_>) -> bool {
+    execution.connection.settings.get("session_replication_role").is_some_and(|role| role == "replica")
 }
 
 /// Binds or plans with the transaction's catalog.
