@@ -167,6 +167,9 @@ impl Part {
         let transactions = &self.tablet.transactions;
         let mut changing =
             RowChange { transactions, writer, key: &run.key, snapshot: view.snapshot, may_move, is_latest };
+        if may_wait && matches!(run.change.code.action, Action::Lock) {
+            Box::pin(changing.lock_for_update(&tables.uses)).await?;
+        }
         // The coordinator sends no program that writes to other tablets.
         let applied = changing.run(&tables.uses, |row, writes| Ok(run.apply(row, writes).0)).await?;
         Ok(if let Applied::Changed(returned) = applied { Some(BatchResult::Changed(returned)) } else { None })

@@ -3,9 +3,13 @@
 //! Under the row's lock, and with no commit of it pending, the newest version answers all three questions: whether the snapshot is
 //! too old, what the row holds, and whether the write conflicts.
 
-use super::{Failure, ReadView, TableUse, Transactions, Writer, buffer::Own, write::Tried};
+use super::{
+    Failure, ReadView, TableUse, Transactions, Writer,
+    buffer::Own,
+    write::{Tried, take_lock},
+};
 use crate::{
-    base::{time::Timestamp, write::Write},
+    base::{lock_mode::LockMode, time::Timestamp, write::Write},
     storage::lsm::{Newest, Resolution, ValueRef},
 };
 
@@ -56,6 +60,19 @@ impl RowChange<'_> {
         let first = if writes[0].key == self.key { newest } else { Newest::Unknown };
         transactions.write_admitted(&self.writer, writes, first).await.map_err(Failure::interrupted)?;
         Ok(reply)
+    }
+
+    /// Precedes [`RowChange::run`] for FOR UPDATE. That takes the lock of an update first, and holding it while waiting for a holder of
+    /// KEY SHARE would deadlock with that holder's own update.
+    pub(crate) async fn lock_for_update(&self, tables: &[TableUse]) -> Result<(), Failure> {
+        let (transactions, mode) = (self.transactions, LockMode::of_write(true));
+        transactions.admit(&self.writer, tables).await?;
+        loop {
+            transactions.check_open(&self.writer)?;
+            let obstacle = take_lock(&mut transactions.0.state.borrow_mut(), &self.writer, self.key, mode)?;
+            let Some(obstacle) = obstacle else { return Ok(()) };
+            transactions.wait_for(&self.writer, obstacle).await?;
+        }
     }
 
     fn view(&self, snapshot: Timestamp) -> ReadView {

@@ -176,11 +176,7 @@ fn check_conflicts(node: &Node) {
         other.batch_execute("BEGIN; SELECT FROM m WHERE k = 1 FOR UPDATE").unwrap();
         let mut client = Mixed::new(node);
         client.send(&format!("committed {script} commit ."));
-        let waits = |_| {
-            std::thread::sleep(std::time::Duration::from_millis(10));
-            other.execute("SELECT FROM pg_locks WHERE NOT granted", &[]).unwrap() > 0
-        };
-        assert!((0..6000).any(waits), "{script}");
+        assert!(sees_waiter(&mut other), "{script}");
         other
             .batch_execute("SELECT FROM m WHERE k < 6 FOR UPDATE NOWAIT; UPDATE m SET v = 7 WHERE k < 6; COMMIT")
             .unwrap();
@@ -188,9 +184,28 @@ fn check_conflicts(node: &Node) {
     }
 }
 
+/// While FOR UPDATE waits for KEY SHARE, as that of a new child row, the holder can still update the row.
+fn check_wait_for_key_share(node: &Node) {
+    let (mut other, mut client) = (node.connect(), Mixed::new(node));
+    other.batch_execute("BEGIN; SELECT FROM m WHERE k = 1 FOR KEY SHARE").unwrap();
+    client.send("committed lock:1 bump:1 get:1 commit .");
+    assert!(sees_waiter(&mut other));
+    other.batch_execute("UPDATE m SET v = 20 WHERE k = 1; COMMIT").unwrap();
+    assert_eq!(client.answers(1), "120 21");
+}
+
+/// Whether any session comes to wait for a lock.
+fn sees_waiter(client: &mut postgres::Client) -> bool {
+    (0..6000).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        client.execute("SELECT FROM pg_locks WHERE NOT granted", &[]).unwrap() > 0
+    })
+}
+
 fn check_pipelines(node: &Node) {
     check_mixed(node);
     check_conflicts(node);
+    check_wait_for_key_share(node);
     check_writes(node);
     let mut other = node.connect();
     let table = "CREATE TABLE t (k INT PRIMARY KEY, v INT); INSERT INTO t SELECT g, g FROM generate_series(0, 300) g";
