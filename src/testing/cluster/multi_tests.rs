@@ -175,8 +175,8 @@ fn an_update_of_a_large_set_sends_few_bytes() {
     });
 }
 
-/// The nodes update one set in turn. Each push that no quorum waits for is overtaken by the next node's, and one node misses some
-/// altogether. Between the rounds the row is deleted, and its tombstone is purged once.
+/// The nodes update one set in turn. One push is overtaken by the next node's, and one node misses some altogether.
+/// Between the rounds the row is deleted, and its tombstone is purged once.
 fn check_deltas(adjust: Adjust, is_sound: bool) {
     with_table_of(Plan { adjust, ..plan(1) }, move |Scenario { env, machines, .. }| async move {
         let create = "CREATE TABLE t (k INT PRIMARY KEY, n pncounter, s orset) WITH (replication = 'multi', read_quorum = 'one')";
@@ -188,8 +188,15 @@ fn check_deltas(adjust: Adjust, is_sound: bool) {
             run_all(&mut session(&machines.all[0]), &[&insert_set(50)]).await;
             env.sleep(Duration::from_secs(1)).await;
             for step in 1..=30 {
-                if step == 25 {
-                    machines.stop(&machines.all[2], true);
+                match step {
+                    // The third node gets the second's delta without the first's update, on which it builds.
+                    6 => clock_tests::cut(&machines, 0, &[2]),
+                    8 => {
+                        env.sleep(Duration::from_millis(100)).await;
+                        machines.simulation.mend_all();
+                    }
+                    25 => machines.stop(&machines.all[2], true),
+                    _ => {}
                 }
                 let change = match step % 5 {
                     0 => format!("array_remove(s, 'element {step}')"),
