@@ -146,8 +146,8 @@ impl Part {
     }
 
     fn writer_at(&self, place: usize) -> Option<Writer> {
-        let patience = if place == 0 { self.caller.lock_timeout } else { Some(Duration::ZERO) };
-        Some(Writer { statement: self.statements[place], patience, ..self.writer? })
+        let lock_timeout = if place == 0 { self.caller.lock_timeout } else { Some(Duration::ZERO) };
+        Some(Writer { statement: self.statements[place], patience: lock_timeout, ..self.writer? })
     }
 
     /// The view of a step, with the writes of the steps before it.

@@ -152,7 +152,7 @@ pub async fn forget_before(kv: &Kv, before: Timestamp) -> Result<()> {
 
 async fn commit(transaction: Transaction, writes: Vec<Write>) -> Result<Timestamp> {
     let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
-    writes.into_iter().try_for_each(|write| batch.push(write).map(drop))?;
+    batch.push_all(writes)?;
     transaction.commit_with(batch, Some(RETRY_TIME_MAX)).await
 }
 

@@ -341,10 +341,7 @@ impl Tablet {
 
     async fn commit_child(&self, call: calls::CommitChild) -> Result<CommitResult, Failure> {
         let calls::CommitChild { snapshot, writes, tables, parents } = call;
-        Ok(match self.transactions.commit_child(snapshot, writes, &tables.uses, &parents).await? {
-            Whole::Committed(at) => CommitResult::Committed(at),
-            Whole::Locked(writes) => CommitResult::Locked(writes),
-        })
+        self.transactions.commit_child(snapshot, writes, &tables.uses, &parents).await.map(commit_result)
     }
 
     async fn commit_one(&self, call: calls::CommitOne) -> Result<CommitResult, Failure> {
@@ -354,10 +351,7 @@ impl Tablet {
         if let Err(Failure::Duplicate { .. }) = committed {
             self.read_barrier().await?;
         }
-        Ok(match committed? {
-            Whole::Committed(at) => CommitResult::Committed(at),
-            Whole::Locked(writes) => CommitResult::Locked(writes),
-        })
+        committed.map(commit_result)
     }
 
     pub(super) async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Failure> {
@@ -411,5 +405,12 @@ impl Tablet {
             }
         };
         future::or(lsm.flush(), failing).await
+    }
+}
+
+fn commit_result(whole: Whole) -> CommitResult {
+    match whole {
+        Whole::Committed(at) => CommitResult::Committed(at),
+        Whole::Locked(writes) => CommitResult::Locked(writes),
     }
 }

@@ -153,7 +153,7 @@ async fn buffer(
 async fn deliver(execution: &mut Execution<'_>, table: &Table, writes: Vec<Write>) -> Result<()> {
     execution.connection.begin_statement();
     let mut pending = batch_for(execution.connection, table);
-    writes.into_iter().try_for_each(|write| pending.push(write).map(drop))?;
+    pending.push_all(writes)?;
     deliver_writes(execution, &mut pending).await
 }
 

@@ -86,7 +86,7 @@ async fn write_and_lock(
 ) -> Result<()> {
     execution.transaction().begin_statement();
     let mut pending = batch_for(execution.connection, table);
-    writes.into_iter().try_for_each(|write| pending.push(write).map(drop))?;
+    pending.push_all(writes)?;
     send_in_row_order(execution, &mut pending).await?;
     for ParentRow { parent, key, .. } in parents {
         let states =

@@ -25,7 +25,6 @@ use crate::{
         access::Need,
         plan::{Body, Insert, MultiUse, Node, Statement, table_of},
         point::{locate, only_row},
-        program::Program,
         utility::Utility,
     },
     txn::{Broken, ReadView, stale_snapshot},
@@ -120,13 +119,12 @@ fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
         _ if !statement.subplans.is_empty() => false,
         // The reads of a pipeline share the snapshot of the first.
         _ if !has_snapshot && !execution.state.ahead.has_expected() && is_left_to_leader(execution, statement) => true,
-        // It needs no snapshot in autocommit, but without an epoch it could commit below snapshots that began before it.
-        _ if matches!(statement.program, Some(Program::Change(_))) => false,
         // It reads what its tablet has now.
         Body::PointRead(_) => execution.connection.transaction.is_none(),
         // It reads nothing; but statements after it would, at its snapshot.
         Body::Insert(insert) => execution.is_autocommit() && reads_nothing(insert),
         Body::Utility(utility) => utility.is_brief(),
+        // Even a change that commits in one call needs an epoch, or it could commit below snapshots that began before it.
         _ => false,
     };
     execution.state.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;

@@ -395,7 +395,7 @@ impl RecordTransaction {
                         }
                     }
                 };
-                writes.into_iter().try_for_each(|write| batch.push(write).map(drop))?;
+                batch.push_all(writes)?;
                 self.kv().router().env().yield_if_needed().await;
             }
         }

@@ -85,6 +85,11 @@ impl WriteBatch {
         Ok(is_full.then_some(tablet))
     }
 
+    /// Adds writes that are sent together, however many a tablet gets.
+    pub(crate) fn push_all(&mut self, writes: impl IntoIterator<Item = Write>) -> Result<()> {
+        writes.into_iter().try_for_each(|write| self.push(write).map(drop))
+    }
+
     /// Its writes with their tablets in the order in which they were added, if they go to several tablets and none was sent.
     pub(super) fn copy_if_spread(&self) -> Option<Vec<(TabletId, Write)>> {
         let bytes = || self.pending.values().map(|pending| pending.bytes).sum::<usize>();

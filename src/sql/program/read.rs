@@ -55,6 +55,12 @@ pub(crate) struct Chain {
     pub steps: Vec<Step>,
 }
 
+impl Chain {
+    fn has_join(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Join(_)))
+    }
+}
+
 /// The index that is read, and how its entries become rows.
 #[derive(Debug)]
 pub(crate) struct Source {
@@ -143,8 +149,7 @@ impl ReadProgram {
     }
 
     pub(super) fn name(&self) -> &'static str {
-        let has_join = self.chain.steps.iter().any(|step| matches!(step, Step::Join(_)));
-        match (self.range().map(|range| range.limit.is_some()), has_join) {
+        match (self.range().map(|range| range.limit.is_some()), self.chain.has_join()) {
             _ if self.locks => "lock by key",
             (None, true) => "join by key",
             (None, false) if self.chain.source.index == IndexId::PRIMARY => "read by key",

@@ -87,10 +87,10 @@ fn a_pipeline_takes_one_call_for_each_core() {
 }
 
 /// The orders whose commits were acknowledged.
-type Told = Rc<RefCell<Vec<i32>>>;
+type Acknowledged = Rc<RefCell<Vec<i32>>>;
 
 /// Gives what is wrong with the rows that a committed order has read.
-async fn place_order(door: Door, id: i32, items: [i32; 3], told: Told) -> Result<Option<String>> {
+async fn place_order(door: Door, id: i32, items: [i32; 3], acknowledged: Acknowledged) -> Result<Option<String>> {
     let mut session = connect(&door).await?;
     ask(&mut session, BEGINS[id as usize % 2]).await?;
     let locks = usize::from(id % 8 < 2);
@@ -98,7 +98,7 @@ async fn place_order(door: Door, id: i32, items: [i32; 3], told: Told) -> Result
     let statements = Vec::from_iter(statements.chain([("peek", items[0] + 1), ("follow", items[0] + 1)]));
     let seen = pipeline_of(&mut session, &statements, false).await?;
     ask(&mut session, "COMMIT").await?;
-    told.borrow_mut().push(id);
+    acknowledged.borrow_mut().push(id);
     let (locked, seen) = seen.split_at(locks);
     if seen[..9].chunks(3).any(|item| item[0] != item[1]) {
         return Ok(Some(format!("order {id} has missed its own write: {seen:?}")));
@@ -113,12 +113,12 @@ fn violations(plan: Plan) -> Vec<String> {
     let result = found.clone();
     with_table_of(plan, async move |scenario| {
         assert!(scenario.within(START_MAX, &SETUP.map(String::from), "a new cluster").await);
-        let (told, is_over, mut client) = (Told::default(), Cell::new(false), scenario.client(0));
+        let (acknowledged, is_over, mut client) = (Acknowledged::default(), Cell::new(false), scenario.client(0));
         let ordering = async {
             for id in (0..).take_while(|_| !is_over.get()) {
                 let items = [0, 4, 8].map(|first| first + client.random.below(4) as i32);
                 if let Some(door) = client.any_door() {
-                    let (placing, found) = (place_order(door.clone(), id, items, told.clone()), found.clone());
+                    let (placing, found) = (place_order(door.clone(), id, items, acknowledged.clone()), found.clone());
                     let checked = async move {
                         // All orders lock their rows in the same order, and no two have the same lines.
                         let wrong = [SqlState::DEADLOCK_DETECTED, SqlState::UNIQUE_VIOLATION];
@@ -137,7 +137,7 @@ fn violations(plan: Plan) -> Vec<String> {
             strike(&scenario, "stock", &is_over).await;
         };
         futures_lite::future::zip(ordering, striking).await;
-        let (first, told) = (&scenario.machines.all[0], told.borrow().clone());
+        let (first, acknowledged) = (&scenario.machines.all[0], acknowledged.borrow().clone());
         let orders = ask_until_answered(&scenario, first, "SELECT id, count(*) FROM lines GROUP BY id").await;
         let query = "SELECT k FROM stock s WHERE taken <> (SELECT count(*) FROM lines WHERE k = s.k)";
         let miscounted = ask_until_answered(&scenario, first, query).await;
@@ -145,7 +145,7 @@ fn violations(plan: Plan) -> Vec<String> {
         found.extend(miscounted.iter().map(|row| format!("item {row:?} differs from its lines")));
         found.extend(orders.iter().filter(|row| row[1] != 3).map(|row| format!("order {row:?} is not whole")));
         let is_lost = |id: i32| orders.iter().all(|row| row[0] != i64::from(id));
-        found.extend(told.iter().filter(|id| is_lost(**id)).map(|id| format!("order {id} is lost")));
+        found.extend(acknowledged.iter().filter(|id| is_lost(**id)).map(|id| format!("order {id} is lost")));
         found.extend((orders.len() < 20).then(|| format!("only {} orders were committed", orders.len())));
     });
     result.take()

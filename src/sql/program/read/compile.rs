@@ -59,8 +59,7 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
         _ => return None,
     };
     let Compiler { evaluates, has_scans, is_plain, locks, .. } = compiler;
-    let has_join = chain.steps.iter().any(|step| matches!(step, Step::Join(_)));
-    if locks && has_join || !is_point && locks == plain_query(statement).is_some() {
+    if locks && chain.has_join() || !is_point && locks == plain_query(statement).is_some() {
         return None;
     }
     let is_plain = is_plain && reads_only_tables(statement);
