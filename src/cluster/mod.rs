@@ -288,6 +288,14 @@ impl Tablet {
     pub fn places(&self) -> impl Iterator<Item = &Place> {
         self.wanted.iter().chain(&self.going)
     }
+
+    /// The replicas without those that a move is still filling, which have the latest incarnations.
+    pub fn established(&self) -> Vec<Place> {
+        let mut places: Vec<Place> = self.places().copied().collect();
+        places.sort_by_key(|place| place.incarnation);
+        places.truncate(self.wanted.len().saturating_sub(self.is_growing.into()));
+        places
+    }
 }
 
 /// By its digest, so that who reads the picture cannot use it.

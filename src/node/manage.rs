@@ -53,7 +53,9 @@ fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(N
     let out: BTreeSet<_> = unfit.map(|one| (one.node, one.tablet)).collect();
     let spare = topology.tablets.iter().map(|(id, tablet)| {
         let works = |place: &&Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, *id));
-        tablet.wanted.iter().filter(works).count().checked_sub(tablet.wanted.len() / 2 + 1)
+        let spare = |places: &[Place]| places.iter().filter(works).count().checked_sub(places.len() / 2 + 1);
+        // Until a move has ended, either set may be the voters.
+        spare(&tablet.established()).min(spare(&tablet.wanted))
     });
     spare.min().flatten()
 }
@@ -284,5 +286,25 @@ mod tests {
         assert_eq!(Value::from(super::ailing(&topology, &statuses)), expected);
         assert_eq!(tolerated_failures(&topology, &[], |_| true), Some(0));
         assert_eq!(tolerated_failures(&topology, &statuses, |_| true), None);
+    }
+
+    #[test]
+    fn a_new_replica_adds_tolerance_only_once_it_votes() {
+        let (tablet, member) = (TabletId(70_000), |name| Member::new(name, ([10, 0, 0, 1], 5000).into(), 1));
+        let [first, third, fourth] = [1, 3, 4].map(|node| Seat { node: NodeId(node), core: ShardId(0) });
+        let changed = |topology: &Topology, change| topology.changed(&change, 0).unwrap().unwrap();
+        let settled = |topology: &Topology| {
+            let voters = topology.tablets[&tablet].wanted.iter().map(Place::id).collect();
+            changed(topology, Change::Settle { tablet, voters })
+        };
+        let two = Topology::first(["a", "b", "c", "d"].map(member).into(), [tablet], 2);
+        let growing = changed(&two, Change::Copy { tablet, to: third });
+        assert_eq!(tolerated_failures(&growing, &[], |_| true), Some(0));
+        assert_eq!(tolerated_failures(&settled(&growing), &[], |_| true), Some(1));
+
+        let moving = changed(&settled(&growing), Change::Move { tablet, from: first, to: fourth });
+        assert_eq!(tolerated_failures(&moving, &[], |_| true), Some(1));
+        assert_eq!(tolerated_failures(&moving, &[], |node| node != first.node), Some(0));
+        assert_eq!(tolerated_failures(&settled(&moving), &[], |node| node != first.node), Some(1));
     }
 }

@@ -107,8 +107,7 @@ fn a_single_node_grows_to_three_and_its_rows_outlive_it() {
             others.push(started(start_member(&plan, number, &["--join", &own, "--token", &token])));
         }
     }));
-    let has_three = |partition: &serde_json::Value| partition["replicas"].as_array().is_some_and(|all| all.len() == 3);
-    wait_until(&first, "replication", |health| partitions(&first).iter().all(has_three) && is_at_rest(health));
+    wait_until(&first, "replication", |health| health["tolerated_node_failures"] == 1 && is_at_rest(health));
     first.kill();
 
     for node in &others {
