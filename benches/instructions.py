@@ -68,7 +68,10 @@ def profiles(options: argparse.Namespace) -> Iterator[tuple[str, Profile, int]]:
         wrapper = [*callgrind.COMMAND, f"--callgrind-out-file={folder / 'out'}"]
         with local_node.running(binary, folder, port, flags, wrapper) as node:
             workload.fill_cache()
+            first_write = next(filter(writes, options.only), None)
             for name in options.only:
+                if name == first_write:
+                    workload.fill_memtable()
                 runs = max(options.operations // operations_in_run(name), 20)
                 workload.run(name, runs // 2, 0)
                 # The difference of a short and a long run leaves out connecting and planning.

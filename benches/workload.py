@@ -56,6 +56,10 @@ class Workload:
     def fill_cache(self) -> None:
         run("pgbench", "-n", "-M", "prepared", "-c", 8, "-t", 10, "-Dn=0", "-f-", conninfo(self.port), text=WARM_UP)
 
+    def fill_memtable(self) -> None:
+        """A memtable zeroes its lookup tables once, after its first few hundred rows. A short run must not pay for that."""
+        self.sql("INSERT INTO ins SELECT -n, '' FROM generate_series(1, 1000) n")
+
     def run(self, name: str, runs: int, seed: int) -> None:
         if name in DRIVER:
             url = f"distdb://127.0.0.1:{self.port + 2}?certs={self.folder / 'certs'}&name=bench"
