@@ -129,8 +129,8 @@ async fn buffer(
     mut writes: Vec<Write>,
 ) -> Result<()> {
     let lock_timeout = execution.connection.lock_timeout();
-    // Only between the client's statements does the session send a deferred row.
-    let may_defer = table.primary_key.is_none() && execution.state.depth == 0;
+    // Only between the client's statements does the session send a deferred row, and no timeout of this one would apply then.
+    let may_defer = table.primary_key.is_none() && execution.state.depth == 0 && lock_timeout.is_none();
     let open = execution.transaction();
     open.begin_statement();
     open.add_contacted([tablet]);

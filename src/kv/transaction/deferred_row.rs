@@ -7,6 +7,7 @@
 //! | Fail the commit if that hold is lost | The row's tablet checks the fence and the version again |
 //! | Show the row to later statements | The session sends it before any other statement |
 //! | Delay a partition move | No row is deferred while the catalog shows a move. After any change of the catalog the row is routed again, and sent before the prepare |
+//! | Wait no longer than `lock_timeout` or `statement_timeout` | A session with either defers no row |
 //! | Fail only its own statement | The transaction has no savepoint, so any error ends it |
 //!
 //! The row's tablet is a participant already. So one that has answered "not prepared" has lost the transaction, and refuses the row.

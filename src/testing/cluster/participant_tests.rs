@@ -16,7 +16,7 @@ use crate::{
         features::{Feature, Features},
         join::join_all,
     },
-    coordinator::{PartitionAction, TableName},
+    coordinator::{PartitionAction, Session, TableName},
     txn::Broken,
 };
 use futures_lite::future::zip;
@@ -63,7 +63,11 @@ fn change(k: u64) -> String {
 /// The mean requests to other cores of a read of an own row, of an INSERT, and of the commit of a single participant. Then the
 /// requests to other nodes of a commit on all tablets.
 async fn hops(meter: Meter) -> [f64; 4] {
-    let (mut session, mut hops) = (meter.session(0, 0), [0.0; 4]);
+    hops_of(&meter, meter.session(0, 0)).await
+}
+
+async fn hops_of(meter: &Meter, mut session: Session) -> [f64; 4] {
+    let mut hops = [0.0; 4];
     for k in 0..ROWS {
         done(&mut session, &format!("BEGIN; {}", change(k))).await;
         let read = format!("SELECT v FROM balances WHERE k = {k}");
@@ -101,6 +105,18 @@ fn own_rows_keyless_rows_and_decisions_take_no_calls_once_all_nodes_are_upgraded
     };
     let [read, insert, _, spread] = outcome_on(THREE, SOUND, older, hops);
     assert!(read > 0.3 && insert > 0.3 && spread > 3.9, "{read} {insert} {spread}");
+}
+
+#[test]
+fn a_statement_with_a_timeout_sends_its_row_itself() {
+    for setting in ["lock_timeout", "statement_timeout"] {
+        let [_, insert, ..] = outcome(SINGLE, SOUND, async move |meter: Meter| {
+            let mut session = meter.session(0, 0);
+            done(&mut session, &format!("SET {setting} = '1min'")).await;
+            hops_of(&meter, session).await
+        });
+        assert!(insert > 0.3, "{setting}: {insert}");
+    }
 }
 
 /// The scripts after which a transaction misreads a row that it has changed.
