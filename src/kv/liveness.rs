@@ -37,11 +37,15 @@ pub(super) fn check(kv: &Kv, transactions: &Transactions) {
     let due = RefCell::new(Vec::new());
     kv.0.orphans.abort(transactions, |transaction, used| {
         let node = coordinator_of(transaction);
-        if must_ask && node != router.node() && liveness.begin_probe(node, used, now) {
+        // A node hears from itself while a replica moves between its cores, but never pings itself.
+        if node == router.node() {
+            return false;
+        }
+        if must_ask && liveness.begin_probe(node, used, now) {
             due.borrow_mut().push(node);
         }
         // `orphans.rs` ends the transactions of a node that is no member.
-        if node != router.node() && router.topology().members.contains_key(&node) {
+        if router.topology().members.contains_key(&node) {
             liveness.watch(node, now);
         }
         liveness.has_left(transaction, used, now)

@@ -6,10 +6,14 @@ use super::{
     *,
 };
 use crate::{
-    base::{ids::NodeId, value::Value},
+    base::{
+        ids::{NodeId, ShardId},
+        value::Value,
+    },
     cluster::{Change, Reads, Settings},
     coordinator::{DEFAULT_NAMESPACE, RecordKey, Session, TransactionOptions},
     node::client::run_script,
+    transport::Peer,
     txn::Broken,
 };
 use std::cell::RefCell;
@@ -199,6 +203,23 @@ fn an_idle_transaction_keeps_its_writes() {
     // The control: the next leaders lack its writes, and say so.
     let forgotten = sum_after_restarts(|options| options.transactions.broken = Some(Broken::ForgetsOpenTransactions));
     assert_eq!(forgotten, (Some(SqlState::SERIALIZATION_FAILURE), 0));
+}
+
+/// The snapshot of a replica that moves between two cores arrives like that of another node.
+#[test]
+fn a_node_that_has_heard_from_itself_keeps_its_idle_transactions() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        for machine in machines.all.iter().filter(|machine| machine.is_on()) {
+            let (name, core, (affiliation, build)) = (machine.name().into(), ShardId(0), Default::default());
+            let own = Peer { node: machine.id, name, core, boot: 1, folder: 0, cores: 1, affiliation, build };
+            shard(machine).kv().note_peer(&own);
+            let session = &mut session(machine);
+            ask(session, "BEGIN; INSERT INTO late SELECT generate_series(1, 100)").await.unwrap();
+            env.sleep(Duration::from_secs(5)).await;
+            ask(session, "DELETE FROM late; COMMIT").await.unwrap();
+        }
+    });
 }
 
 /// Rows that are long enough to be spilled, and to be scanned in many batches.
