@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures the figures of docs/performance.md against PostgreSQL 15, in one run, and prints the ratios.
+# Measures a single node against PostgreSQL 15, in one run, and prints the ratios.
 #
 #   benches/compare.sh [--seconds N] [--memory-mib N] [--keep]
 #                      [--only select,insert,tpcb,copy,beside,group,range,updated,tables,local,memory,idle]
