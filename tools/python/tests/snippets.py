@@ -71,7 +71,8 @@ def run(block, work):
 
 def passes(block, work):
     try:
-        run(block, work)
+        with contextlib.chdir(tempfile.mkdtemp(dir=work)):
+            run(block, work)
     except Exception:  # noqa: BLE001
         print(f"FAIL:\n{block}\n{traceback.format_exc()}", flush=True)
         return False
@@ -80,7 +81,7 @@ def passes(block, work):
 
 def main():
     chosen = [it for it in dict.fromkeys(blocks(Path(sys.argv[1]))) if "".join(sys.argv[2:]) in it]
-    with tempfile.TemporaryDirectory() as work, contextlib.chdir(work):
+    with tempfile.TemporaryDirectory() as work:
         with contextlib.redirect_stdout(io.StringIO()):
             assert not passes("rows = []  # Client(), client.query(", work), "a wrong result fails"
         outcomes = [passes(block, work) for block in chosen if not UNSUPPORTED.search(block)]

@@ -115,7 +115,7 @@ class NodeCluster(PartitionControl):
         other = self._endpoint(but=node)
         retry(lambda: other.call("POST", "/cluster/remove", node=node_id))
         wait_until(
-            f"{node_id} has left", lambda: all(it["id"] != node_id for it in other.call("GET", "/nodes")["nodes"])
+            f"{node_id} has left", lambda: all(it["node"] != node_id for it in other.call("GET", "/nodes")["nodes"])
         )
         del self._directory.ports[node.index]
         self._directory.save()
