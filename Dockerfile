@@ -3,13 +3,13 @@ ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG RUNTIME_IMAGE=docker.io/library/debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
-# The build script bundles the console with npm.
-RUN command -v npm || { apt-get update && apt-get install --yes --no-install-recommends nodejs npm; }
+# `off` leaves the console out. Otherwise the build script bundles it with npm, or fails.
+ARG CONSOLE=required
+RUN [ "${CONSOLE}" = off ] || command -v npm || { apt-get update && apt-get install --yes --no-install-recommends nodejs npm; }
 WORKDIR /source
 COPY . .
-# `release` builds sooner, and runs a little slower.
-ARG PROFILE=dist
-RUN cargo build --locked --profile "${PROFILE}" --bin distdb && cp "target/${PROFILE}/distdb" /distdb
+ARG PROFILE=release
+RUN DISTDB_CONSOLE="${CONSOLE}" cargo build --locked --profile "${PROFILE}" -p distdb --bin distdb && cp "target/${PROFILE}/distdb" /distdb
 
 FROM ${RUNTIME_IMAGE}
 # New volumes take their owner from these directories. The root group is for platforms that choose the user id themselves.

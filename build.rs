@@ -3,6 +3,7 @@
 //! The sources are copied into `OUT_DIR` and built there, so the source tree stays untouched. The result is
 //! `$OUT_DIR/console/assets.rs`, an expression of type `&[(&str, &str, &[u8])]`: URL path, content type and bytes.
 //! The list is empty if npm is missing or cannot install, because the database must build without the console.
+//! `DISTDB_CONSOLE=required` makes that an error.
 
 use std::{
     env, fs, io,
@@ -32,9 +33,10 @@ fn build() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed={SWITCH}");
     let mut entries = String::new();
-    if !is_enabled()? {
+    let console = Console::from_variable()?;
+    if console == Console::Off {
         println!("cargo::warning=the web console is left out: {SWITCH}=off");
-    } else if let Some(bundle) = bundle(&sources, &output.join("work"))? {
+    } else if let Some(bundle) = bundle(&sources, &output.join("work"), console)? {
         list_assets(&bundle, "", &mut entries)?;
     }
     fs::write(output.join("assets.rs"), format!("&[\n{entries}]\n"))
@@ -44,18 +46,28 @@ fn cargo_folder(variable: &str) -> io::Result<PathBuf> {
     env::var_os(variable).map(PathBuf::from).ok_or_else(|| io::Error::other(format!("{variable} is not set")))
 }
 
-fn is_enabled() -> io::Result<bool> {
-    match env::var_os(SWITCH) {
-        Some(value) if value == "off" => Ok(false),
-        Some(value) if value != "on" && !value.is_empty() => {
-            Err(io::Error::other(format!("{SWITCH} is {value:?}, but must be \"on\" or \"off\"")))
+#[derive(PartialEq)]
+enum Console {
+    Off,
+    IfPossible,
+    Required,
+}
+
+impl Console {
+    fn from_variable() -> io::Result<Console> {
+        match &*env::var_os(SWITCH).unwrap_or_default().to_string_lossy() {
+            "off" => Ok(Console::Off),
+            "on" | "" => Ok(Console::IfPossible),
+            "required" => Ok(Console::Required),
+            value => {
+                Err(io::Error::other(format!("{SWITCH} is {value:?}, but must be \"on\", \"off\" or \"required\"")))
+            }
         }
-        _ => Ok(true),
     }
 }
 
 /// Returns the folder of the bundle, or `None` after a warning if its dependencies cannot be installed.
-fn bundle(sources: &Path, work: &Path) -> io::Result<Option<PathBuf>> {
+fn bundle(sources: &Path, work: &Path, console: Console) -> io::Result<Option<PathBuf>> {
     fs::create_dir_all(work)?;
     for input in INPUTS {
         println!("cargo::rerun-if-changed=tools/console/{input}");
@@ -63,6 +75,9 @@ fn bundle(sources: &Path, work: &Path) -> io::Result<Option<PathBuf>> {
         copy(&sources.join(input), &work.join(input))?;
     }
     if let Err(error) = install(work) {
+        if console == Console::Required {
+            return Err(error);
+        }
         let cause = error.to_string();
         println!(
             "cargo::warning=the web console is left out: {}",

@@ -2,7 +2,7 @@
 #
 #   docker compose up --build
 #   docker compose exec node1 cat /secrets/password
-#   docker compose up --scale node=5      five more nodes
+#   echo DISTDB_MORE_NODES=5 >> .env && docker compose up      five more nodes
 name: distdb
 
 x-environment: &environment
@@ -15,7 +15,9 @@ x-environment: &environment
   DISTDB_MEMORY: ${DISTDB_MEMORY:-512MiB}
 
 x-service: &service
-  build: .
+  # node1 builds it. A registry's image of this name would be another program.
+  image: distdb
+  pull_policy: never
   # Not on-failure: a node ends with status 0 when its machine shuts down, and must come back after the reboot.
   restart: unless-stopped
   stop_grace_period: 60s
@@ -25,6 +27,7 @@ x-service: &service
 services:
   node1:
     <<: *service
+    build: .
     environment: { <<: *environment, DISTDB_NODE_ID: node1, DISTDB_PORT: "50051" }
     ports: ["8001:8000", "5433:5433", "50051:50051/udp"]
     volumes: ["node1:/data", "secrets:/secrets"]
@@ -45,7 +48,7 @@ services:
   # not depend on the health of the first three, which may need them for a majority.
   node:
     <<: *service
-    deploy: { replicas: 0 }
+    deploy: { replicas: "${DISTDB_MORE_NODES:-0}" }
     environment: *environment
     volumes: ["more-nodes:/data", "secrets:/secrets"]
 

@@ -7,7 +7,7 @@ Each container is a process in network, PID, mount and UTS namespaces of its own
 command and health check come from the Dockerfile and from `docker compose config`. Its root has this machine's /usr and the given
 binary, so the image's build is not tested, and neither are published ports. Names resolve through a shared /etc/hosts.
 
-It needs root, iproute2, util-linux, psql and Docker Compose (no engine). Nothing leaves the namespaces that it makes.
+It needs root, iproute2, util-linux, psql, rustc and Docker Compose (no engine). Nothing leaves the namespaces that it makes.
 The last line is `N passed, M failed`.
 """
 
@@ -51,9 +51,10 @@ def instruction(name: str) -> str:
     return str(re.findall(rf"^{name} (.*)$", (REPOSITORY / "Dockerfile").read_text(), re.MULTILINE)[-1])
 
 
-def compose_services() -> dict[str, Any]:
+def compose_services(*flags: object) -> dict[str, Any]:
     compose = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
-    return dict(json.loads(run(*compose, "--file", REPOSITORY / "compose.yaml", "config", "--format=json"))["services"])
+    text = run(*compose, *flags, "--file", REPOSITORY / "compose.yaml", "config", "--format=json")
+    return dict(json.loads(text)["services"])
 
 
 class Host:
@@ -154,7 +155,8 @@ class Container:
         login = base64.b64encode(f"distdb:{password}".encode()).decode()
         connection.request("GET", path, headers={"Authorization": f"Basic {login}"} if password else {})
         response = connection.getresponse()
-        return response.status, json.loads(response.read())
+        body = response.read().decode()
+        return response.status, json.loads(body) if "json" in response.headers["Content-Type"] else body
 
     def sql(self, text: str, password: str, root: Path) -> str | None:
         """`None` if it fails."""
@@ -207,8 +209,44 @@ def a_single_container(host: Host) -> None:
         stop(node)
 
 
+def an_example_cluster(host: Host) -> None:
+    service = {"volumes": [{"source": "example", "target": "/data"}]}
+    root = host.volume("example") / "demo/node1/tls/server.crt"
+    for example, table, rows in [("hash", "users", "3"), ("router", "orders", "1")]:
+        demo = Container(host, "4f1c0ffee004", service | {"command": ["demo", "--example", example]})
+        wait_until("the demo is ready", lambda demo=demo: demo.is_healthy() and "Ctrl-C" in demo.log.read_text())
+        hint = re.search(r"docker exec 4f1c0ffee004 (cat \S+)", demo.log.read_text())
+        assert hint, "the log says how to read the password"
+        password = demo.execute(*hint[1].split()).stdout.strip()
+        assert len(password) >= 32 and password not in demo.log.read_text()
+        assert "https://127.0.0.1:8000/" in demo.log.read_text()
+        assert "<script" in demo.get("/", None, root)[1], "the console is served"
+        lookup = "/data/query_index?field=color&value=red"
+        assert demo.get(lookup, None, root)[0] == 401
+        assert demo.get(lookup, password, root) == (200, {"keys": ["p1"]})
+        assert len(demo.get("/health", password, root)[1]["nodes"]) == 3
+        assert demo.sql(f"SELECT count(*) FROM {table}", password, root) == rows
+        assert "Alice" in demo.execute("distdb-entrypoint", "sql", "-c", "TABLE users").stdout
+        stop(demo)
+
+
+def the_build_needs_the_console(host: Host) -> None:
+    """Runs the build script without npm, with the Dockerfile's setting and with the others."""
+    script = host.work / "build-script"
+    run("rustc", "--edition=2024", REPOSITORY / "build.rs", "-o", script)
+    (default,) = re.findall(r"^ARG CONSOLE=(.*)$", (REPOSITORY / "Dockerfile").read_text(), re.MULTILINE)
+    folders = {"PATH": str(host.work), "OUT_DIR": str(host.work), "CARGO_MANIFEST_DIR": str(REPOSITORY)}
+    for setting, status in [(default, 1), ("off", 0), ("on", 0)]:
+        done = subprocess.run([script], env=folders | {"DISTDB_CONSOLE": setting}, capture_output=True, check=False)
+        assert (done.returncode, b"cannot run npm" in done.stderr) == (status, bool(status)), done
+
+
 def the_compose_cluster(host: Host) -> None:
-    services = compose_services()
+    (host.work / "env").write_text("DISTDB_MORE_NODES=2\n")
+    assert compose_services("--env-file", host.work / "env")["node"]["deploy"]["replicas"] == 2
+    services = compose_services("--env-file", os.devnull)
+    assert {it["image"] for it in services.values()} == {"distdb"}
+    assert sum("build" in it for it in services.values()) == 1
     published = {(int(port["published"]), port["protocol"]) for it in services.values() for port in it.get("ports", [])}
     assert published >= {(port, "tcp") for port in (8001, 8002, 8003)}
     assert published >= {(port, "udp") for port in (50051, 50052, 50053, 9100)}
@@ -281,7 +319,8 @@ def main() -> int:
     for name in [name for name in os.environ if name.startswith(("DISTDB_", "PG"))]:
         del os.environ[name]
     host = Host(Path(os.environ[INSIDE]), Path(sys.argv[1]))
-    tests = [test for test in (a_single_container, the_compose_cluster) if "".join(sys.argv[2:]) in test.__name__]
+    tests = [a_single_container, an_example_cluster, the_build_needs_the_console, the_compose_cluster]
+    tests = [test for test in tests if "".join(sys.argv[2:]) in test.__name__]
     outcomes = [check(host, test) for test in tests]
     print(f"{sum(outcomes)} passed, {outcomes.count(False)} failed")
     return int(not all(outcomes))

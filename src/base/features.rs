@@ -60,6 +60,8 @@ features! {
     ProtobufCalls = 10, "protobuf_calls";
     /// Multi-leader replicas push the changes of a CRDT instead of its whole state.
     CrdtDeltas = 11, "crdt_deltas";
+    /// Record calls address the rows of any table, and take shared locks.
+    TableRecords = 12, "table_records";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -2,16 +2,20 @@
 //!
 //! The first node runs in this process; the others are processes of their own, so that they can be killed.
 
+mod guide;
+mod samples;
+
 use super::{endpoint::Endpoint, http, show};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    config::{self, NodeAddress, NodeConfig, certificates},
+    client::{DriverOptions, Router},
+    config::{self, NodeAddress, NodeConfig, Password, access, certificates},
     env::shutdown,
-    error::Effect,
-    node::{Client, Node, cluster::Cluster},
+    node::{Node, cluster::Cluster},
 };
 use clap::Args;
+use samples::Example;
 use serde_json::Value;
 use std::{
     net::{IpAddr, SocketAddr},
@@ -25,7 +29,10 @@ pub const LONG_ABOUT: &str = "\
 Start a three-node cluster on this machine, with certificates and sample tables, and run it until Ctrl-C.
 
 One directory holds the certificates and each node's data and log file. Running the command again resumes \
-the same cluster; delete the directory to start over.";
+the same cluster; delete the directory to start over.
+
+With --listen, clients log in as distdb. The password is generated into that directory, unless DISTDB_PASSWORD or \
+--password-file gives one.";
 
 /// Nodes of the cluster.
 const NODES: u16 = 3;
@@ -33,8 +40,7 @@ const NODES: u16 = 3;
 const PORTS_APART: u16 = 32;
 /// What every partition's copies, caches and statements of one node may use.
 const MEMORY_BYTES: u64 = 512 << 20;
-/// Rows of the sample table.
-const ROWS: i32 = 1000;
+const ROUTER_PORT: u16 = 7000;
 /// How often the other nodes are looked after while they start, and after how many times people hear what takes so long.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOOKS_IN_SILENCE: u32 = 100;
@@ -57,6 +63,20 @@ pub struct Demo {
     /// First UDP port for traffic between nodes
     #[arg(long, value_name = "PORT", default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
+    /// Add the tables of an example, and show how to use them
+    #[arg(long, value_name = "NAME")]
+    example: Option<Example>,
+    /// UDP port of the router of `--example router` [default: 7000]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    router_port: Option<u16>,
+    /// Address of the client ports, such as 0.0.0.0 to serve other machines. Clients then need a password
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<IpAddr>,
+    /// File with the first password of the administrator distdb; or set DISTDB_PASSWORD
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[arg(skip)]
+    password: Option<Password>,
 }
 
 impl Demo {
@@ -64,7 +84,13 @@ impl Demo {
     pub fn run(mut self) -> Result<()> {
         self.dir = config::expand_home(self.dir)?;
         super::start_logging("warn")?;
+        if self.router_port.is_some() && self.example != Some(Example::Router) {
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "--router-port is given without a router")
+                .with_hint("Add --example router."));
+        }
+        self.read_access_settings()?;
         self.make_certificates()?;
+        self.generate_password()?;
         shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
         match self.serve() {
             // Somebody had no patience.
@@ -100,14 +126,52 @@ impl Demo {
         }
         let mut node = Node::start(self.config(1))?;
         self.await_others(&mut others, "/ready", |_, answer| answer["ready"] == true)?;
-        fill(&node)?;
-        show(&self.what_to_try(&others)?);
+        let has_records = samples::load(&node, self.example)?;
+        let router = (self.example == Some(Example::Router)).then(|| self.start_router()).transpose()?;
+        show(&guide::Guide::new(self, &others.0)?.text(has_records, router.as_ref().map(Router::address)));
         node.join()?;
         if !shutdown::is_requested() {
             show("node1 has stopped; the other nodes run until Ctrl-C.\n");
             shutdown::wait();
         }
         Ok(())
+    }
+
+    /// The other nodes inherit the variables, so the first must read them too.
+    fn read_access_settings(&mut self) -> Result<()> {
+        let file = self.password_file.as_ref().map(|file| file.display().to_string());
+        let given = config::load_some([("listen", self.listen.map(|it| it.to_string())), ("password_file", file)])?;
+        (self.listen, self.password) = (given.listen, given.password);
+        Ok(())
+    }
+
+    /// A cluster keeps its first password, so none is generated for one that has credentials.
+    fn generate_password(&mut self) -> Result<()> {
+        let file = self.dir.join("password");
+        if self.password.is_none() && (file.exists() || self.listen.is_some() && !self.has_credentials()) {
+            self.password = Some(access::ensure_password(&file)?);
+            self.password_file = Some(file);
+        }
+        Ok(())
+    }
+
+    fn has_credentials(&self) -> bool {
+        access::has_control_token(&self.config(1).data_dir)
+    }
+
+    fn start_router(&self) -> Result<Router> {
+        let config = self.config(1);
+        let nodes: Vec<String> = config.join.iter().map(NodeAddress::to_string).collect();
+        let address = SocketAddr::new(config.listen_host(), self.router_port.unwrap_or(ROUTER_PORT));
+        Router::start(address, DriverOptions::load(&nodes.join(","), self.certs(), "router")?)
+    }
+
+    /// A node with credentials shows its process id only to a client that has some.
+    fn endpoint(&self, number: u16) -> Endpoint {
+        let config = self.config(number);
+        let mut endpoint = Endpoint::local(SocketAddr::new(config.client_host(), config.http_port));
+        endpoint.login.token = access::control_token(&config.data_dir);
+        endpoint
     }
 
     /// The nodes of an earlier start know each other by the ports that they had then.
@@ -146,6 +210,11 @@ impl Demo {
             let hosts = ["127.0.0.1".to_owned()];
             exists(certificates::create_node(&self.certs(), &Demo::name(number), &hosts, 3650).map(drop))?;
         }
+        exists(certificates::create_client(&self.certs(), "client", &[], 3650).map(drop))?;
+        if self.example == Some(Example::Router) {
+            let hosts = ["localhost".to_owned(), self.config(1).client_host().to_string()];
+            exists(certificates::create_client(&self.certs(), "router", &hosts, 3650).map(drop))?;
+        }
         Ok(())
     }
 
@@ -162,6 +231,8 @@ impl Demo {
             memory_bytes: MEMORY_BYTES,
             join: (1..=NODES).map(address).collect(),
             certs_dir: Some(self.certs()),
+            listen: self.listen,
+            password: self.password.clone(),
             ..NodeConfig::default()
         }
     }
@@ -181,7 +252,9 @@ impl Demo {
             ("--certs-dir", self.certs().display().to_string()),
             ("--join", nodes.join(",")),
         ];
-        let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+        let listen = self.listen.map(|address| ("--listen", address.to_string()));
+        let password = self.password_file.iter().map(|file| ("--password-file", file.display().to_string()));
+        let words = words.into_iter().chain(listen).chain(password).flat_map(|(flag, value)| [flag.to_owned(), value]);
         std::iter::once("start".to_owned()).chain(words).collect()
     }
 
@@ -207,8 +280,7 @@ impl Demo {
                 show(&format!("{} has ended: {why}\n", Demo::name(number)));
             }
             let answer = |other: &Other| {
-                let address = SocketAddr::from(([127, 0, 0, 1], self.http_port + other.number - 1));
-                http::get(&Endpoint::local(address), path)
+                http::get(&self.endpoint(other.number), path)
                     .map_or_else(|error| error.message().to_string(), |answer| answer.body)
             };
             let is_missing = |(other, answer): &(&Other, String)| {
@@ -226,102 +298,11 @@ impl Demo {
         }
         Ok(())
     }
-
-    fn what_to_try(&self, others: &Others) -> Result<String> {
-        let program = program()?;
-        let program = program.display();
-        let psql = |number: u16| format!("psql -h 127.0.0.1 -p {} distdb", self.pg_port + number - 1);
-        let url = |number: &u16| format!("postgresql://demo@127.0.0.1:{}/distdb", self.pg_port + number - 1);
-        let numbers: Vec<u16> = std::iter::once(1).chain(others.0.iter().map(|other| other.number)).collect();
-        let urls: Vec<String> = numbers.iter().map(url).collect();
-        let last = others.0.last();
-        let mut things = vec![format!(
-            "Write through one node, read through another:\n       {} -c \"UPDATE places SET visits = visits + 1 WHERE id = 7\"\n       {} -c \"SELECT * FROM places WHERE id = 7\"\n",
-            psql(1),
-            psql(last.map_or(1, |other| other.number))
-        )];
-        things.push(format!(
-            "See one table in each replication mode. The multi-leader table likes takes writes even on the last node left:\n       {0} -c \"SELECT table_name, replication FROM system.tables\"\n       {0} -c \"UPDATE likes SET total = total + 1 WHERE place = 7 RETURNING total\"\n",
-            psql(1)
-        ));
-        // With fewer, those that are left are no majority.
-        if let Some(Other { number, process }) = last.filter(|_| numbers.len() == usize::from(NODES)) {
-            things.push(format!(
-                "Kill a node without warning, and see that everything is still there and can be changed:\n       kill -9 {}\n       {} -c \"SELECT count(*), sum(visits) FROM places\"\n     Then bring it back:\n       {program} {}\n",
-                process.id(),
-                psql(1),
-                self.command(*number).join(" ")
-            ));
-        }
-        things.push(format!(
-            "Add a node, and watch with `SHOW JOBS` how replicas move to it:\n       {program} {} \\\n         --token $({program} token create --http-port {})\n",
-            self.command(NODES + 1).join(" "),
-            self.http_port
-        ));
-        things.push(format!(
-            "Run a load test that verifies every row afterwards:\n       cargo run --release -p loadtest -- bank {}\n",
-            urls.join(" ")
-        ));
-        let mut text = String::from("\nThe cluster is ready. Any node accepts any statement:\n\n");
-        for number in numbers {
-            let http = self.http_port + number - 1;
-            text.push_str(&format!("  {}   {}   http://127.0.0.1:{http}/\n", Demo::name(number), psql(number)));
-        }
-        text.push_str(&format!("\nOpen the console in a browser: http://127.0.0.1:{}/\n", self.http_port));
-        text.push_str("\nSome things to try:\n\n");
-        for (number, thing) in (1..).zip(things) {
-            text.push_str(&format!("  {number}. {thing}"));
-        }
-        text.push_str("\nCtrl-C stops all nodes, except those that you started yourself.\n");
-        Ok(text)
-    }
 }
 
 /// This program, as others find it too.
 fn program() -> Result<PathBuf> {
     std::env::current_exe().map_err(|error| Error::io("cannot find the path of this program", error))
-}
-
-/// Makes the sample tables. Others may just be taking over from each other; nothing here minds being done twice.
-fn fill(node: &Node) -> Result<()> {
-    const TRIES: u32 = 20;
-    let mut tries = 1;
-    loop {
-        match make_tables(&mut node.client()?) {
-            Err(error) if tries < TRIES && (error.is_retryable() || error.effect() == Effect::Unknown) => tries += 1,
-            made => return made,
-        }
-    }
-}
-
-/// One table in each replication mode. `places` is filled last, and so marks a demo that has been set up.
-fn make_tables(client: &mut Client) -> Result<()> {
-    client.execute(
-        "CREATE TABLE IF NOT EXISTS places (id INT PRIMARY KEY, name STRING NOT NULL, visits INT NOT NULL DEFAULT 0)",
-        &[],
-    )?;
-    if !client.query("SELECT id FROM places LIMIT 1", &[])?.is_empty() {
-        return Ok(());
-    }
-    if client.query("SELECT 1 FROM kv.records LIMIT 1", &[])?.is_empty() {
-        client.execute_script(
-            "DROP TABLE kv.records; \
-             CREATE TABLE kv.records (partition_key bytea, clustering_key bytea, value bytea, \
-             PRIMARY KEY (partition_key, clustering_key)) PARTITION BY HASH (partition_key) WITH (replication = 'multi')",
-        )?;
-    }
-    for statement in [
-        "CREATE TABLE IF NOT EXISTS reviews (id INT PRIMARY KEY, place INT NOT NULL, stars INT NOT NULL) \
-         WITH (replication = 'leader')",
-        "INSERT INTO reviews SELECT n, n % 10 + 1, n % 5 + 1 FROM generate_series(1, 100) n ON CONFLICT DO NOTHING",
-        "CREATE TABLE IF NOT EXISTS likes (place INT PRIMARY KEY, total pncounter) \
-         WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')",
-        "INSERT INTO likes SELECT n, 0 FROM generate_series(1, 10) n ON CONFLICT DO NOTHING",
-    ] {
-        client.execute(statement, &[])?;
-    }
-    let text = "INSERT INTO places SELECT n, 'place ' || n, n % 10 FROM generate_series(1, $1) n";
-    client.execute(text, &[ROWS.into()]).map(drop)
 }
 
 /// A node that is a process of its own.

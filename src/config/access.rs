@@ -56,6 +56,14 @@ pub(crate) fn ensure_control_token(data_dir: &Path) -> Result<String> {
     replace(&data_dir.join(CONTROL_TOKEN_FILE), &format!("{token}\n"), 0o600).map(|()| token)
 }
 
+/// The password in a file, which is generated if there is none.
+pub(crate) fn ensure_password(path: &Path) -> Result<Password> {
+    if !path.exists() {
+        replace(path, &format!("{}\n", URL_SAFE_NO_PAD.encode(random::<24>()?)), 0o600)?;
+    }
+    read_password(path)
+}
+
 /// The certificate that the settings name.
 pub(crate) fn given_files(config: &NodeConfig) -> Option<Files> {
     config.tls_cert.clone().zip(config.tls_key.clone()).map(|(certificate, key)| Files { certificate, key })

@@ -28,7 +28,20 @@ pub fn load_some<const N: usize>(settings: [(&'static str, Option<String>); N]) 
     let variables = variables();
     let (mut values, _) = layers(flags, &variables, text_of(None, &variables)?)?;
     values.retain(|key, _| keys.contains(key));
-    parse::validate_some(&values, &Machine::read(), &keys)
+    let mut config = parse::validate_some(&values, &Machine::read(), &keys)?;
+    if keys.contains(&"password_file") {
+        take_password(&mut config, &variables)?;
+    }
+    Ok(config)
+}
+
+fn take_password(config: &mut NodeConfig, variables: &[(String, String)]) -> Result<()> {
+    if let Some((_, password)) = variables.iter().find(|(name, text)| name == PASSWORD && !text.is_empty())
+        && config.password.replace(password.as_str().into()).is_some()
+    {
+        return Err(invalid(format!("both {PASSWORD} and a password file are given")).with_hint("Leave one out."));
+    }
+    Ok(())
 }
 
 /// The `DISTDB_*` variables, with what they say.
@@ -66,11 +79,7 @@ pub(super) fn resolve(
     let (values, mut notes) = layers(flags, variables, file)?;
     let mut config = parse::validate(&values, &machine)?;
     config.encode_all = variables.iter().any(|(name, _)| name == ENCODE_ALL);
-    if let Some((_, password)) = variables.iter().find(|(name, text)| name == PASSWORD && !text.is_empty())
-        && config.password.replace(password.as_str().into()).is_some()
-    {
-        return Err(invalid(format!("both {PASSWORD} and a password file are given")).with_hint("Leave one out."));
-    }
+    take_password(&mut config, variables)?;
     if config.cores > machine.cores {
         notes.push(format!("{} shards share {} processors: expect lower throughput", config.cores, machine.cores));
     }

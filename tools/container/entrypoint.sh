@@ -2,6 +2,7 @@
 # The entry point of the image. See docs/deployment.md.
 #
 #   distdb-entrypoint [start] [FLAGS]   a node that serves other machines
+#   distdb-entrypoint demo [FLAGS]      an example cluster that does so
 #   distdb-entrypoint ready             the health check
 #   distdb-entrypoint COMMAND ...       any other distdb command, with the generated password
 #
@@ -165,6 +166,13 @@ start() {
   exec distdb start "$@"
 }
 
+demo() {
+  local is_joining=
+  DISTDB_DATA_DIR=$volume/demo/node1 prepare_password "$@"
+  export DISTDB_LISTEN=${DISTDB_LISTEN:-0.0.0.0}
+  exec distdb demo "$@"
+}
+
 # The image has no HTTP client, and /ready needs no password.
 ready() {
   local host=${DISTDB_LISTEN:-0.0.0.0} status
@@ -184,6 +192,7 @@ case ${1:-start} in
   start) start "${@:2}" ;;
   -h | --help | -V | --version) exec distdb "$@" ;;
   -*) start "$@" ;;
+  demo) demo "${@:2}" ;;
   ready) ready ;;
   bash | sh) exec "$@" ;;
   *)
