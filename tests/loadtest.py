@@ -1,0 +1,320 @@
+#!/usr/bin/env python3
+"""Runs the load tester's commands against a single node and a cluster of three.
+
+    tests/loadtest.py target/release/distdb target/release/loadtest
+
+Each function whose name begins with `test_` is a test. etcd is a target too if it is on PATH.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+TIMEOUT_S = 120
+SHORT = "--clients 3 --operations 60"
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    """A server that does not answer yet counts as false."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while time.monotonic() < deadline:
+        with suppress(OSError):
+            if condition():
+                return
+        time.sleep(0.05)
+    raise TimeoutError
+
+
+@dataclass
+class Node:
+    """Its PostgreSQL port is `port`, its HTTP port 10 higher and its UDP port 20 higher."""
+
+    port: int
+    certs: Path
+
+    @property
+    def pg(self) -> str:
+        return f"postgresql://distdb@127.0.0.1:{self.port}/distdb"
+
+    @property
+    def http(self) -> str:
+        return f"http://127.0.0.1:{self.port + 10}"
+
+    @property
+    def driver(self) -> str:
+        return f"distdb://127.0.0.1:{self.port + 20}?certs={self.certs}"
+
+    def post(self, path: str, body: object) -> Any:
+        with HTTP.open(self.http + path, json.dumps(body).encode(), TIMEOUT_S) as response:
+            return json.load(response)
+
+    def sql(self, text: str) -> Any:
+        return self.post("/sql", {"sql": text})["rows"]
+
+    def wait(self) -> None:
+        wait_until(lambda: HTTP.open(self.http + "/ready", timeout=TIMEOUT_S).read())
+
+
+@dataclass
+class Process:
+    popen: "subprocess.Popen[bytes]"
+    stdout: Path
+    stderr: Path
+
+    def finish(self, status: int = 0) -> str:
+        """Checks the exit status, and returns standard output followed by standard error."""
+        found = self.popen.wait(TIMEOUT_S)
+        text = self.stdout.read_text() + self.stderr.read_text()
+        assert found == status, f"{self.popen.args!r}: status {found}, not {status}\n{text}"
+        return text
+
+    def interrupt(self, status: int = 0) -> str:
+        self.popen.send_signal(signal.SIGINT)
+        return self.finish(status)
+
+    def report(self) -> Any:
+        """The JSON report of a run that answered requests and verified them."""
+        self.finish()
+        report = json.loads(self.stdout.read_text())
+        for target in report["targets"]:
+            errors = [error for error in target["errors"] if not error["kind"].startswith("40")]
+            assert target["operations"] and target["verifications"] and not errors, (self.popen.args, errors)
+        return report
+
+    def kill(self) -> None:
+        self.popen.kill()
+        self.popen.wait()
+
+
+@dataclass
+class Bench:
+    """Starts each server when a test first uses it. Commands run in `folder`, and are split at spaces."""
+
+    distdb: str
+    loadtest: str
+    port: int
+    folder: Path
+    processes: ExitStack
+
+    def spawn(self, program: str, line: str) -> Process:
+        logs = Path(tempfile.mkdtemp(dir=self.folder))
+        with open(logs / "out", "wb") as out, open(logs / "err", "wb") as err:
+            popen = subprocess.Popen([program, *line.split()], stdout=out, stderr=err, cwd=self.folder)
+        process = Process(popen, logs / "out", logs / "err")
+        self.processes.callback(process.kill)
+        return process
+
+    def run(self, line: str, status: int = 0) -> str:
+        return self.spawn(self.loadtest, line).finish(status)
+
+    def reports(self, *lines: str) -> list[Any]:
+        """Makes short runs at the same time."""
+        return [run.report() for run in [self.spawn(self.loadtest, f"{line} {SHORT} --json -") for line in lines]]
+
+    def report(self, line: str) -> Any:
+        return self.reports(line)[0]
+
+    @contextmanager
+    def running(self, line: str) -> Iterator[Process]:
+        """A run whose clients have started, and that goes on until it is stopped."""
+        run = self.spawn(self.loadtest, f"{line} --clients 3 --rate 50 --warm-up 0 --duration 1000")
+        try:
+            wait_until(lambda: "op/s" in run.stderr.read_text() or run.popen.poll() is not None)
+            assert run.popen.poll() is None, run.stderr.read_text()
+            yield run
+        finally:
+            run.kill()
+
+    def start_nodes(self, ports: list[int]) -> list[Node]:
+        certs = Path(f"certs{ports[0]}")
+        for request in ["init", "client --name client", *(f"node --node-id n{it} --host 127.0.0.1" for it in ports)]:
+            self.spawn(self.distdb, f"cert {request} --certs-dir {certs}").finish()
+        members = "--cluster-nodes " + ",".join(f"n{it}@127.0.0.1:{it + 20}" for it in ports) if ports[1:] else ""
+        for port in ports:
+            identity = f"--data-dir n{port} --node-id n{port} --certs-dir {certs} {members}"
+            listeners = f"--pg-port {port} --http-port {port + 10} --port {port + 20}"
+            self.spawn(self.distdb, f"start --cores 1 --memory 512MiB {identity} {listeners}")
+        nodes = [Node(port, certs) for port in ports]
+        for node in nodes:
+            node.wait()
+        return nodes
+
+    @cached_property
+    def node(self) -> Node:
+        return self.start_nodes([self.port])[0]
+
+    @cached_property
+    def cluster(self) -> list[Node]:
+        return self.start_nodes([self.port + 1, self.port + 2, self.port + 3])
+
+    @cached_property
+    def etcd(self) -> list[str]:
+        if not shutil.which("etcd"):
+            return []
+        client, peer = (f"http://127.0.0.1:{self.port + offset}" for offset in (30, 31))
+        peers = f"--listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster default={peer}"
+        self.spawn("etcd", f"--listen-client-urls {client} --advertise-client-urls {client} {peers}")
+        wait_until(lambda: HTTP.open(client + "/health", timeout=TIMEOUT_S).read())
+        return [client.replace("http", "etcd")]
+
+    @property
+    def targets(self) -> list[str]:
+        return [self.node.pg, self.node.http, self.node.driver, "embedded:embedded", *self.etcd]
+
+
+def kinds(report: Any) -> set[str]:
+    return {latency["kind"] for latency in report["targets"][0]["latencies"]}
+
+
+def test_one_load_serves_many_runs_on_every_target(bench: Bench) -> None:
+    for url in bench.targets:
+        assert "loadtest load ycsb-a" in bench.run(f"run ycsb-a {url}", 1)
+        bench.run(f"load ycsb-a {url} --rows 120 --value-bytes 30 --seed 5")
+        assert "loaded with --rows 120" in bench.run(f"run ycsb-a {url} --rows 121", 1)
+        for workload in ["ycsb-a", "ycsb-d", "ycsb-e --scan-rows 5", "ycsb-f"]:
+            report = bench.report(f"run {workload} {url}")
+            assert (report["rows"], report["value_bytes"]) == (120, 30)
+        bench.run(f"run bulk-load {url} --rows 50 --clients 2")
+        bench.report(f"ycsb-c {url} --reuse")
+        assert "nothing is loaded" in bench.run(f"run ycsb-a {url}", 1)
+    assert bench.node.sql("SELECT tablename FROM pg_tables WHERE tablename LIKE 'loadtest%'") == []
+    assert bench.node.sql("SELECT count(*) FROM kv.records") == [[0]]
+    assert not list((bench.folder / "embedded").iterdir())
+
+
+def test_counters_the_bank_and_aggregates_on_every_target(bench: Bench) -> None:
+    for url in bench.targets:
+        for workload in ["counter"] if url in bench.etcd else ["counter", "bank", "scan-aggregate"]:
+            bench.report(f"{workload} {url} --rows 50 --keep")
+            bench.report(f"run {workload} {url} {'--read-ratio 0.5' if workload == 'counter' else ''}")
+            bench.run(f"clean {workload} {url}")
+
+
+def test_read_ratio_batch_and_pipeline(bench: Bench) -> None:
+    for url in bench.targets:
+        flags = f"--rows 50 --read-ratio 50% --batch 4 --pipeline {1 if url == bench.node.http else 3}"
+        for workload, write in [("kv-get", "update"), ("ycsb-c", "update"), ("insert", "insert")]:
+            report = bench.report(f"{workload} {url} {flags}")
+            assert kinds(report) == {"read", write}
+            assert report["targets"][0]["rows"] == 4 * report["targets"][0]["operations"]
+    assert "--clients" in bench.run(f"kv-get {bench.node.http} --pipeline 2", 1)
+
+
+def test_damage_between_runs_fails_verification(bench: Bench) -> None:
+    for workload, damage in [
+        ("ycsb-c", "UPDATE loadtest_rows SET payload = 'x' WHERE id = 7"),
+        ("insert", "DELETE FROM loadtest_rows WHERE id = 55"),
+        ("counter", "UPDATE loadtest_counters SET hits = 0"),
+        ("bank", "DELETE FROM loadtest_transfers WHERE id < 5"),
+    ]:
+        bench.report(f"{workload} {bench.node.pg} --rows 50 --keep")
+        bench.node.sql(damage)
+        assert "VERIFICATION FAILED" in bench.run(f"run {workload} {bench.node.pg} {SHORT}", 3)
+        bench.run(f"clean {workload} {bench.node.pg}")
+
+
+def test_a_second_tester_is_refused_on_every_target(bench: Bench) -> None:
+    for url in bench.targets:
+        with bench.running(f"insert {url}") as first:
+            for command in ["insert", "load ycsb-a", "run insert", "clean insert"]:
+                assert f"process {first.popen.pid} " in bench.run(f"{command} {url}", 1)
+            assert "verified" in first.interrupt()
+
+
+def test_a_run_follows_a_killed_one(bench: Bench) -> None:
+    runs = [f"ycsb-a {bench.node.pg}", f"counter {bench.node.http}", "insert embedded:embedded"]
+    for run in runs:
+        with bench.running(f"{run} --rows 50") as first:
+            first.kill()
+    bench.reports(*(f"{run} --reuse" for run in runs))
+
+
+def test_a_tester_that_loses_its_lease_gives_no_verdict(bench: Bench) -> None:
+    with bench.running(f"insert {bench.node.pg}") as run:
+        bench.node.sql("DROP TABLE loadtest_state_rows")
+        assert "no verdict" in run.interrupt(1)
+    bench.run(f"clean insert {bench.node.pg}")
+
+
+def test_another_embedded_node_is_left_alone(bench: Bench) -> None:
+    (bench.folder / "other" / "node").mkdir(parents=True)
+    for command in ["insert", "load insert", "clean insert"]:
+        assert "give another folder" in bench.run(f"{command} embedded:other", 1)
+    assert [path.name for path in (bench.folder / "other").iterdir()] == ["node"]
+
+
+def test_generators_start_at_once(bench: Bench) -> None:
+    for workload in ["insert", "ycsb-a --rows 50", "bank --rows 50", "tpcc --warehouses 2 --shrink 100"]:
+        bench.reports(*(f"{workload} {bench.node.pg} --generator {number}/2" for number in (1, 2)))
+    assert bench.node.sql("SELECT tablename FROM pg_tables WHERE tablename ~ '^(loadtest|tpcc)'") == []
+
+
+def test_generators_share_a_table_across_nodes_and_protocols(bench: Bench) -> None:
+    urls = [bench.cluster[0].pg, bench.cluster[1].http, bench.cluster[2].driver]
+    for workload, mode in [("kv-put", "leader"), ("kv-put", "multi"), ("counter", "multi")]:
+        parts = [f"{workload} {url} --generator {number}/3" for number, url in enumerate(urls, 1)]
+        for load in [bench.spawn(bench.loadtest, f"load {part} --rows 100 --replication {mode}") for part in parts]:
+            load.finish()
+        with bench.running(f"run {parts[0]} --read-ratio 0.3") as first:
+            bench.reports(*(f"run {part} --read-ratio 0.3" for part in parts[1:]))
+            again = f"run {workload} {urls[1]} --generator 1/3"
+            for line in [again, f"clean {workload} {urls[2]}", f"load {parts[1]}"]:
+                assert "as generator 1/3" in bench.run(line, 1)
+            first.interrupt()
+        report = bench.report(f"{workload} {' '.join(node.pg for node in bench.cluster)} --reuse")
+        assert [found["checked"] for found in report["targets"][0]["verifications"]] == [100] * 3
+
+
+def test_a_write_refused_with_57p03_is_not_unknown(bench: Bench) -> None:
+    node = bench.cluster[0]
+    bench.run(f"load insert {node.pg} --replication multi")
+    node.post(f"/nodes/n{node.port}/replication", {"paused": True})
+    try:
+        bench.run(f"run insert {node.pg} {SHORT} --write-quorum all --json refused.json", 1)
+    finally:
+        node.post(f"/nodes/n{node.port}/replication", {"paused": False})
+    target = json.loads((bench.folder / "refused.json").read_text())["targets"][0]
+    assert ([error["kind"] for error in target["errors"]], target["unknown"]) == (["57P03"], 0)
+    bench.run(f"clean insert {node.pg}")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("distdb", type=os.path.abspath)
+    parser.add_argument("loadtest", type=os.path.abspath)
+    parser.add_argument("--port", type=int, default=21400, help="the first of 32 ports on loopback")
+    parser.add_argument("--only", default="", help="run the tests whose names contain this")
+    options = parser.parse_args()
+    tests = {name: test for name, test in globals().items() if name.startswith("test_") and options.only in name}
+    failed = 0
+    with tempfile.TemporaryDirectory(prefix="loadtest-") as folder, ExitStack() as processes:
+        bench = Bench(options.distdb, options.loadtest, options.port, Path(folder), processes)
+        for name, test in tests.items():
+            began = time.monotonic()
+            try:
+                test(bench)
+                print(f"ok   {name} ({time.monotonic() - began:.1f} s)", flush=True)
+            except (AssertionError, LookupError, OSError, ValueError, subprocess.SubprocessError):
+                failed += 1
+                print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
+    print(f"{len(tests) - failed} passed, {failed} failed")
+    return 1 if failed or not tests else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
