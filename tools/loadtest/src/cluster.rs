@@ -64,6 +64,10 @@ impl Cluster {
         &self.nodes[node].target
     }
 
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.nodes.iter().map(|node| &node.target)
+    }
+
     /// Asks one node after the other until one does it; else what the last one said.
     pub async fn any<T>(&self, ask: impl AsyncFn(&Target) -> Result<T, Failure>) -> Result<T, Failure> {
         let mut outcome = Err(Failure::new("connect", "there is no node"));
@@ -92,30 +96,30 @@ impl Cluster {
         let Node { target, fails } = &self.nodes[node];
         loop {
             tokio::time::sleep(ASK_AGAIN).await;
-            if fails.load(Ordering::Relaxed) && serves(target, plan).await {
+            if fails.load(Ordering::Relaxed)
+                && tokio::time::timeout(ANSWER_MAX, probe(target, plan)).await.is_ok_and(|it| it.is_ok())
+            {
                 fails.store(false, Ordering::Relaxed);
             }
         }
     }
 }
 
-/// Whether a node answers a question about the data, and not only the door.
-async fn serves(target: &Target, plan: &Arc<Plan>) -> bool {
+/// Asks a node a question about the data, since it may accept connections without serving them.
+pub async fn probe(target: &Target, plan: &Arc<Plan>) -> Result<(), Failure> {
     let question = match plan.workload.tables() {
+        _ if plan.scripts.is_some() => None,
         _ if plan.tpcc.is_some() => {
             let (district, customer) = (District { warehouse: 1, number: 1 }, Customer::Id(1));
             Some(Operation::Tpcc(Transaction::OrderStatus { district, customer }))
         }
-        Tables::Rows => Some(Operation::Scan { from: 0, rows: 1 }),
+        Tables::Rows | Tables::Counters => Some(Operation::Scan { from: 0, rows: 1 }),
         Tables::Bank => Some(Operation::Accounts { from: 0, rows: 1 }),
         Tables::Facts => None,
     };
-    let asked = async {
-        let mut session = target.connect(plan).await?;
-        match question {
-            Some(question) => session.execute(&question).await.map(drop),
-            None => Ok(()),
-        }
-    };
-    tokio::time::timeout(ANSWER_MAX, asked).await.is_ok_and(|answer| answer.is_ok())
+    let mut session = target.connect(plan).await?;
+    match question {
+        Some(question) => session.execute(&question).await.map(drop),
+        None => Ok(()),
+    }
 }

@@ -5,7 +5,8 @@
 //! the time it was late counts in the response latency. Every write ends in the ledger with its outcome. A request is
 //! repeated only after an answer that says it was not done and may be tried again (SQLSTATE class 40).
 //!
-//! With several nodes each client has a home among them, and goes elsewhere while that one fails.
+//! With several nodes each client has a home among them, and goes elsewhere while that one fails. With `--pipeline`
+//! a client is several tasks on one connection, each with one request in flight.
 //!
 //! Start at [`run`].
 
@@ -16,6 +17,7 @@ use crate::{
     operation::{Answer, Effect, Failure, Kind, Operation, Transfer},
     statistics::{Interval, Statistics},
     target::{Session, timed_out},
+    usage::{Meter, Usage},
     workload::Plan,
 };
 use rand::{SeedableRng, rngs::SmallRng};
@@ -70,7 +72,29 @@ pub struct Outcomes {
     /// Answers that cannot be right, with some examples.
     pub wrong: (u64, Vec<String>),
     pub interrupted: bool,
+    pub usage: Usage,
 }
+
+/// A session with a node.
+struct Connection {
+    node: usize,
+    session: Session,
+    /// Tells the successive connections of a client apart.
+    opened: Instant,
+}
+
+impl Connection {
+    fn new(node: usize, session: Session) -> Connection {
+        Connection { node, session, opened: Instant::now() }
+    }
+
+    fn share(&self) -> Option<Connection> {
+        Some(Connection { session: self.session.share()?, ..*self })
+    }
+}
+
+/// The newest connection of a client, from which its tasks take theirs.
+type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 /// What the clients share.
 struct Shared {
@@ -138,26 +162,15 @@ pub async fn run(
     stop: &Arc<AtomicBool>,
     watch: &mut dyn FnMut(&Interval, &Statistics),
 ) -> Result<Outcomes, Failure> {
-    let mut sessions = Vec::with_capacity(options.clients);
-    for home in 0..options.clients {
-        let node = home % cluster.len();
-        // A node that is not there yet, or no more, is none that the others cannot stand in for.
-        match cluster.target(node).connect(plan).await {
-            Ok(session) => sessions.push(Some((node, session))),
-            Err(failure) if cluster.len() == 1 => return Err(failure),
-            Err(_) => {
-                cluster.avoid(node);
-                sessions.push(None);
-            }
-        }
-    }
+    let slots = connect(plan, cluster, options.clients).await?;
     let begin = Instant::now();
+    let meter = Meter::start(cluster, begin + options.warm_up);
     let shared = Arc::new(Shared {
         plan: plan.clone(),
         cluster: cluster.clone(),
         options: options.clone(),
         statistics: Statistics::new(cluster.len(), begin, options.warm_up, options.outage),
-        ledger: Ledger::new(plan.workload.loaded_before(plan.rows)).with_margin(plan.replication.ordering_margin()),
+        ledger: Ledger::new(plan.replication.ordering_margin()),
         stop: stop.clone(),
         begin,
         ticket: AtomicU64::new(0),
@@ -166,11 +179,8 @@ pub async fn run(
     if options.warm_up.is_zero() {
         shared.statistics.begin_measuring();
     }
-    let clients: Vec<_> = sessions
-        .into_iter()
-        .enumerate()
-        .map(|(number, session)| tokio::spawn(client(shared.clone(), number, session)))
-        .collect();
+    let tasks = slots.iter().cycle().take(options.clients * plan.pipeline).enumerate();
+    let clients: Vec<_> = tasks.map(|(task, slot)| tokio::spawn(client(shared.clone(), task, slot.clone()))).collect();
     let watchers: Vec<_> = (0..cluster.len())
         .map(|node| {
             let (cluster, plan) = (cluster.clone(), plan.clone());
@@ -198,7 +208,25 @@ pub async fn run(
         end: end.min(Instant::now()),
         wrong,
         interrupted,
+        usage: meter.finish().await,
     })
+}
+
+async fn connect(plan: &Arc<Plan>, cluster: &Cluster, clients: usize) -> Result<Vec<Arc<Slot>>, Failure> {
+    let mut slots = Vec::with_capacity(clients);
+    for node in (0..cluster.len()).cycle().take(clients) {
+        let connection = match cluster.target(node).connect(plan).await {
+            Ok(session) => Some(Connection::new(node, session)),
+            Err(failure) if cluster.len() == 1 => return Err(failure),
+            // The other nodes stand in for one that is down.
+            Err(_) => {
+                cluster.avoid(node);
+                None
+            }
+        };
+        slots.push(Arc::new(Slot::new(connection)));
+    }
+    Ok(slots)
 }
 
 /// Takes an interval from time to time until all clients have ended; returns them and the measured time.
@@ -238,19 +266,21 @@ async fn observe(
     }
 }
 
-async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Session)>) {
-    let mut rng = SmallRng::seed_from_u64(mix(shared.options.seed) ^ mix(number as u64));
-    let mut session = session;
-    let (mut sequence, mut failures) = (0, 0);
+/// One task of a client.
+async fn client(shared: Arc<Shared>, task: usize, slot: Arc<Slot>) {
+    let stream = (u64::from(shared.plan.part().0 - 1) << 32) | task as u64;
+    let mut rng = SmallRng::seed_from_u64(mix(shared.options.seed) ^ mix(stream));
+    let number = task % shared.options.clients;
+    let (mut session, mut failures) = (None::<Connection>, 0);
     let mut timer = pin!(tokio::time::sleep(shared.options.timeout));
     while let Some(intended) = shared.pace().await {
         let home = number % shared.cluster.len();
-        if session.as_ref().is_none_or(|(node, _)| *node != shared.cluster.seat(home)) {
-            session = reconnect(&shared, home).await;
+        if session.as_ref().is_none_or(|it| it.node != shared.cluster.seat(home)) {
+            session = take_connection(&shared, home, &slot).await;
         }
-        let Some((node, connected)) = &mut session else { return };
-        let Some(operation) = shared.plan.next(&mut rng, number, sequence) else { return };
-        sequence += 1;
+        let Some(Connection { node, session: connected, opened }) = &mut session else { return };
+        let Some(operation) = shared.plan.next(&mut rng, number) else { return };
+        shared.statistics.record_sent();
         let start = Instant::now();
         let result = attempt(&shared, connected, &operation, timer.as_mut(), start).await;
         let end = Instant::now();
@@ -270,6 +300,7 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
             }
             Err(failure) => {
                 failures += 1;
+                shared.statistics.record_failed_kind(operation.kind());
                 shared.statistics.record_failure(
                     *node,
                     &failure,
@@ -277,6 +308,7 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
                 );
                 if failure.reconnect || failures >= FAILURES_MAX {
                     shared.cluster.avoid(*node);
+                    slot.lock().await.take_if(|newest| newest.opened == *opened);
                     (session, failures) = (None, 0);
                 }
             }
@@ -320,13 +352,22 @@ async fn expiry(mut timer: Pin<&mut Sleep>, began: Instant, limit: Duration) -> 
     }
 }
 
+/// The client's connection. The first of its tasks that needs a new one opens it for all.
+async fn take_connection(shared: &Shared, home: usize, slot: &Slot) -> Option<Connection> {
+    let mut newest = slot.lock().await;
+    if newest.as_ref().is_none_or(|it| it.node != shared.cluster.seat(home)) {
+        *newest = reconnect(shared, home).await;
+    }
+    newest.as_ref().and_then(Connection::share).or_else(|| newest.take())
+}
+
 /// Tries to get a session, at home or elsewhere, until the run is over.
-async fn reconnect(shared: &Shared, home: usize) -> Option<(usize, Session)> {
+async fn reconnect(shared: &Shared, home: usize) -> Option<Connection> {
     let mut pause = RECONNECT_PAUSE_MIN;
     while !shared.stopped() {
         let node = shared.cluster.seat(home);
         match shared.cluster.target(node).connect(&shared.plan).await {
-            Ok(session) => return Some((node, session)),
+            Ok(session) => return Some(Connection::new(node, session)),
             Err(failure) => {
                 shared.statistics.count_error(node, &failure, false);
                 shared.cluster.avoid(node);
@@ -359,6 +400,11 @@ fn note(ledger: &Ledger, operation: &Operation, result: &Result<Answer, Failure>
         Operation::Update { id, version } | Operation::ReadUpdate { id, version } => {
             ledger.note_update(*id, *version, start_ns, end_ns, outcome);
         }
+        Operation::WriteBatch { ids, version: 0 } => ids.iter().for_each(|id| ledger.note_insert(*id, outcome)),
+        Operation::WriteBatch { ids, version } => {
+            ids.iter().for_each(|id| ledger.note_update(*id, *version, start_ns, end_ns, outcome));
+        }
+        Operation::Increment { id } => ledger.note_increment(*id, outcome),
         Operation::Load { from, to } => ledger.note_load(*from, *to, outcome),
         Operation::Transfer { id, source, destination, amount } => {
             let transfer = Transfer { id: *id, source: *source, destination: *destination, amount: *amount };

@@ -1,8 +1,28 @@
 //! Which row an operation touches.
+//!
+//! Generators divide the loaded rows into ranges. Each run on a data set has a number, which is in the high bits of the rows and
+//! transfers that it adds and of the versions that it writes. So no run can mistake another's write for its own.
 
 use crate::content::mix;
 use rand::Rng;
 use rand_distr::{Distribution as _, Zipf};
+use std::ops::Range;
+
+/// The bits of a row number or version below the number of the run.
+const RUN_SHIFT: u32 = 40;
+/// The most rows that can be loaded. They all lie in the range of run 0.
+pub const ROWS_MAX: u64 = 1_000_000_000_000;
+
+/// The row numbers and versions that belong to a run.
+pub fn of_run(run: u64) -> Range<u64> {
+    run << RUN_SHIFT..(run + 1) << RUN_SHIFT
+}
+
+/// The share of `0..rows` that belongs to generator `number` of `count`, counted from 1.
+pub fn share(rows: u64, (number, count): (u32, u32)) -> Range<u64> {
+    let bound = |number: u32| rows * u64::from(number) / u64::from(count);
+    bound(number - 1)..bound(number)
+}
 
 /// Exponent of the skewed distributions, as in YCSB.
 const ZIPF_EXPONENT: f64 = 0.99;

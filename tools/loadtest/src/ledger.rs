@@ -37,6 +37,13 @@ pub struct Candidate {
     pub end_ns: u64,
 }
 
+/// What a run has added to one counter.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Increments {
+    pub acknowledged: u64,
+    pub unknown: u64,
+}
+
 const SHARDS: usize = 64;
 
 /// Notes of one run.
@@ -45,27 +52,44 @@ pub struct Ledger {
     inserts: Vec<Mutex<Vec<(u64, Outcome)>>>,
     loads: Mutex<Vec<(u64, u64, Outcome)>>,
     transfers: Mutex<Vec<(Transfer, Outcome)>>,
-    /// Rows that the set-up created at version 0: `0..loaded`.
-    pub loaded: u64,
+    increments: Vec<Mutex<HashMap<u64, Increments>>>,
     /// A write replaces only those that ended this long before it began.
     margin_ns: u64,
 }
 
 impl Ledger {
-    pub fn new(loaded: u64) -> Ledger {
+    /// `margin` is for a target that orders writes by the clocks of several nodes, which may differ by so much.
+    pub fn new(margin: Duration) -> Ledger {
         Ledger {
             updates: (0..SHARDS).map(|_| Mutex::default()).collect(),
             inserts: (0..SHARDS).map(|_| Mutex::default()).collect(),
             loads: Mutex::default(),
             transfers: Mutex::default(),
-            loaded,
-            margin_ns: 0,
+            increments: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            margin_ns: margin.as_nanos() as u64,
         }
     }
 
-    /// For a target that orders writes by the clocks of several nodes, which may differ by `margin`.
-    pub fn with_margin(self, margin: Duration) -> Ledger {
-        Ledger { margin_ns: margin.as_nanos() as u64, ..self }
+    pub fn note_increment(&self, id: u64, outcome: Outcome) {
+        let mut all = lock(&self.increments[id as usize % SHARDS]);
+        let increments = all.entry(id).or_default();
+        increments.acknowledged += u64::from(outcome == Outcome::Acknowledged);
+        increments.unknown += u64::from(outcome == Outcome::Unknown);
+    }
+
+    pub fn increments(&self, id: u64) -> Increments {
+        lock(&self.increments[id as usize % SHARDS]).get(&id).copied().unwrap_or_default()
+    }
+
+    /// The number of acknowledged inserts, transfers and increments.
+    pub fn added(&self) -> u64 {
+        let count = |outcome: Outcome| u64::from(outcome == Outcome::Acknowledged);
+        let inserts = self.inserts.iter().map(|shard| lock(shard).iter().map(|it| count(it.1)).sum::<u64>());
+        let increments =
+            self.increments.iter().map(|shard| lock(shard).values().map(|it| it.acknowledged).sum::<u64>());
+        let loads: u64 = lock(&self.loads).iter().map(|(from, to, outcome)| (to - from) * count(*outcome)).sum();
+        let transfers: u64 = lock(&self.transfers).iter().map(|it| count(it.1)).sum();
+        inserts.chain(increments).sum::<u64>() + loads + transfers
     }
 
     pub fn note_insert(&self, id: u64, outcome: Outcome) {
@@ -87,7 +111,7 @@ impl Ledger {
             return;
         }
         let mut updates = lock(&self.updates[id as usize % SHARDS]);
-        // What the set-up or an insert wrote ended before any update of it began.
+        // Version 0 stands for whatever the row held before this run.
         let candidates = updates.entry(id).or_insert_with(|| vec![Candidate { version: 0, end_ns: 0 }]);
         let end_ns = if outcome == Outcome::Unknown { u64::MAX } else { end_ns };
         if outcome == Outcome::Acknowledged {
@@ -132,7 +156,7 @@ mod tests {
 
     #[test]
     fn later_writes_replace_earlier_ones() {
-        let ledger = Ledger::new(1);
+        let ledger = Ledger::new(Duration::ZERO);
         assert_eq!(ledger.candidates(0), None);
         ledger.note_update(0, 1, 10, 20, Outcome::Acknowledged);
         assert_eq!(versions(&ledger, 0), [1], "the loaded version ended long before");
@@ -146,7 +170,7 @@ mod tests {
 
     #[test]
     fn unknown_writes_stay_possible() {
-        let ledger = Ledger::new(1);
+        let ledger = Ledger::new(Duration::ZERO);
         ledger.note_update(0, 1, 10, 20, Outcome::Unknown);
         assert_eq!(versions(&ledger, 0), [0, 1]);
         ledger.note_update(0, 2, 30, 40, Outcome::Acknowledged);

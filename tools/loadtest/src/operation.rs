@@ -23,6 +23,19 @@ pub enum Operation {
         id: u64,
         version: u64,
     },
+    /// Adds one to a counter. A counter is read as a row whose version is its count.
+    Increment {
+        id: u64,
+    },
+    /// Reads several rows. In every batch the numbers are distinct and ascending, so that two batches lock in the same order.
+    ReadBatch {
+        ids: Vec<u64>,
+    },
+    /// Creates several rows if `version` is 0, and overwrites them otherwise.
+    WriteBatch {
+        ids: Vec<u64>,
+        version: u64,
+    },
     /// Reads up to `rows` rows from `from` on, in order.
     Scan {
         from: u64,
@@ -55,16 +68,17 @@ pub enum Operation {
         rows: u32,
     },
     Tpcc(Transaction),
+    Script(crate::script::Call),
 }
 
 /// Operations are measured by kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     Read,
     Insert,
     Update,
     ReadModifyWrite,
+    Increment,
     Scan,
     Load,
     Aggregate,
@@ -75,6 +89,8 @@ pub enum Kind {
     OrderStatus,
     Delivery,
     StockLevel,
+    /// The script at this position of the command line.
+    Script(u16),
 }
 
 impl Kind {
@@ -94,6 +110,8 @@ impl Kind {
             Kind::OrderStatus => "order-status",
             Kind::Delivery => "delivery",
             Kind::StockLevel => "stock-level",
+            Kind::Increment => "increment",
+            Kind::Script(_) => "script",
         }
     }
 }
@@ -101,9 +119,10 @@ impl Kind {
 impl Operation {
     pub fn kind(&self) -> Kind {
         match self {
-            Operation::Read { .. } => Kind::Read,
-            Operation::Insert { .. } => Kind::Insert,
-            Operation::Update { .. } => Kind::Update,
+            Operation::Read { .. } | Operation::ReadBatch { .. } => Kind::Read,
+            Operation::Insert { .. } | Operation::WriteBatch { version: 0, .. } => Kind::Insert,
+            Operation::Update { .. } | Operation::WriteBatch { .. } => Kind::Update,
+            Operation::Increment { .. } => Kind::Increment,
             Operation::ReadUpdate { .. } => Kind::ReadModifyWrite,
             Operation::Scan { .. } | Operation::Accounts { .. } | Operation::Transfers { .. } => Kind::Scan,
             Operation::Load { .. } => Kind::Load,
@@ -111,6 +130,7 @@ impl Operation {
             Operation::Transfer { .. } => Kind::Transfer,
             Operation::Sum => Kind::Sum,
             Operation::Tpcc(transaction) => transaction.kind(),
+            Operation::Script(call) => Kind::Script(call.script),
         }
     }
 }
@@ -205,6 +225,21 @@ impl Failure {
     pub fn unknown(mut self) -> Failure {
         self.effect = Effect::Unknown;
         self
+    }
+
+    /// The failure of one part of a write whose other parts may be stored.
+    pub fn partial(self) -> Failure {
+        Failure { retry: false, ..self.unknown() }
+    }
+
+    /// The outcome of a write whose parts succeed or fail independently.
+    pub fn of_parts<T>(parts: Vec<Result<T, Failure>>) -> Result<(), Failure> {
+        let is_refused = parts.iter().all(|part| part.as_ref().is_err_and(|it| it.effect == Effect::NotDone));
+        match parts.into_iter().find_map(Result::err) {
+            None => Ok(()),
+            Some(failure) if is_refused => Err(failure),
+            Some(failure) => Err(failure.partial()),
+        }
     }
 
     pub fn reconnect(mut self) -> Failure {

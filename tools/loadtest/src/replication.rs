@@ -6,7 +6,8 @@ use std::time::Duration;
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
 
 /// A value of the table option `replication`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Mode {
     /// Every acknowledged write stays
     Raft,
@@ -16,10 +17,19 @@ pub enum Mode {
     Multi,
 }
 
+/// A session setting that replaces a quorum of a multi-leader table. Altering the table would affect the other generators.
+pub type QuorumSetting = (&'static str, &'static str);
+/// For loading, so that the first read finds every row.
+pub const WRITE_ALL: QuorumSetting = ("distdb.write_quorum", "all");
+/// For reading what earlier runs have left on any replica.
+pub const READ_ALL: QuorumSetting = ("distdb.read_quorum", "all");
+/// For verification: each node reads its own replica, so that a quorum cannot hide one that lacks rows.
+pub const READ_ONE: QuorumSetting = ("distdb.read_quorum", "one");
+
 /// The flags that choose how the tables are replicated. Without any, the tables have no options, as PostgreSQL needs.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Replication {
-    /// Replication mode of the tables (distdb only); kv-get and kv-put then use the namespace "loadtest"
+    /// Replication mode of the tables (distdb only); records then lie in the namespace "loadtest"
     #[arg(long = "replication", value_enum)]
     pub mode: Option<Mode>,
     /// Replicas that must sync a write, with --replication multi: one, quorum, all or a number [default: quorum]
@@ -71,15 +81,15 @@ impl Replication {
         }
     }
 
-    /// The statement that gives a loaded table the quorums of the run.
-    pub fn before_run(&self, table: &str) -> Option<String> {
-        let [write, read] = [&self.write_quorum, &self.read_quorum].map(|it| it.as_deref().unwrap_or("quorum"));
-        self.is_multi().then(|| format!("ALTER TABLE {table} SET (write_quorum = '{write}', read_quorum = '{read}')"))
+    /// The write quorum and the read quorum of a run on a multi-leader table.
+    pub fn quorums(&self) -> [String; 2] {
+        [&self.write_quorum, &self.read_quorum].map(|it| it.as_deref().unwrap_or("quorum").into())
     }
 
-    /// The statement after which each node reads its own replica, so that a quorum cannot hide one that lacks rows.
-    pub fn before_verification(&self, table: &str) -> Option<String> {
-        self.is_multi().then(|| format!("ALTER TABLE {table} SET (read_quorum = 'one')"))
+    /// The statement that gives a loaded table the quorums of the run.
+    pub fn before_run(&self, table: &str) -> Option<String> {
+        let [write, read] = self.quorums();
+        self.is_multi().then(|| format!("ALTER TABLE {table} SET (write_quorum = '{write}', read_quorum = '{read}')"))
     }
 }
 

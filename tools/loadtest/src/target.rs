@@ -12,13 +12,20 @@ mod login;
 pub mod postgres;
 mod records;
 pub mod rest;
+mod statements;
 
 use crate::{
     operation::{Answer, Failure, Operation},
-    tpcc::checks,
-    workload::Plan,
+    replication::{QuorumSetting, WRITE_ALL},
+    script,
+    workload::{Plan, Tables},
 };
 use std::{sync::Arc, time::Duration};
+
+/// Tries of a statement outside the measurement, which may conflict with those of another generator.
+const SET_UP_TRIES: u32 = 20;
+/// SQLSTATE of a table that does not exist.
+pub const UNDEFINED_TABLE: &str = "42P01";
 
 /// Something to drive.
 pub enum Target {
@@ -38,6 +45,7 @@ pub enum Session {
     Etcd(etcd::Session),
     Rest(rest::Session),
     Driver(driver::Session),
+    Script(Box<script::Session>),
     #[cfg(test)]
     Fake(fake::Fake),
 }
@@ -100,32 +108,83 @@ impl Target {
         }
     }
 
-    /// Makes the tables anew and loads what must be there before the run. `loaded` is told about rows as they are in.
-    pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        if let Some(tpcc) = &plan.tpcc {
-            let Target::Postgres(postgres) = self else {
-                return Err(Failure::new("options", "tpcc needs a postgresql:// target"));
-            };
-            if !tpcc.reuses_tables {
-                postgres.set_up(plan, loaded).await?;
+    /// Fails if this kind of target cannot run the plan.
+    pub fn check(&self, plan: &Plan) -> Result<(), String> {
+        Err(match self {
+            Target::Postgres(_) => return Ok(()),
+            _ if plan.tpcc.is_some() => "tpcc needs a postgresql:// target".into(),
+            Target::Embedded(_) | Target::Etcd(_) if plan.replication.mode.is_some() => {
+                "--replication does not apply to an embedded: or etcd:// target".into()
             }
-            return checks::begin(tpcc, self).await;
+            Target::Embedded(_) if !plan.is_alone() => "--generator: only one process can open an embedded node".into(),
+            Target::Etcd(_) if matches!(plan.workload.tables(), Tables::Bank | Tables::Facts) => {
+                format!("{} needs SQL, which etcd does not have", plan.workload.name())
+            }
+            Target::Etcd(_) if plan.batch > etcd::BATCH_MAX => {
+                format!("--batch: etcd takes at most {}", etcd::BATCH_MAX)
+            }
+            Target::Rest(_) if plan.pipeline > 1 => {
+                "--pipeline: an HTTP client has one request in flight, so raise --clients instead".into()
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    /// Whether it keeps the rows of this plan as records of a namespace.
+    pub fn uses_records(&self, plan: &Plan) -> bool {
+        match self {
+            Target::Postgres(_) => plan.workload.is_key_value(),
+            Target::Rest(_) | Target::Driver(_) => plan.workload.tables() == Tables::Rows,
+            _ => false,
+        }
+    }
+
+    /// [`Target::create`], then [`Target::fill`].
+    pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
+        self.create(plan).await?;
+        self.fill(plan, loaded).await
+    }
+
+    /// Drops the data set, and creates it empty.
+    pub async fn create(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
+        self.clean_up(plan).await?;
+        match self {
+            Target::Embedded(_) if plan.workload.tables() == Tables::Rows => Ok(()),
+            Target::Etcd(_) => Ok(()),
+            _ => self.run_all(statements::creations(plan)).await,
+        }
+    }
+
+    /// Loads the rows that this generator is to load. `loaded` is told how many are in.
+    pub async fn fill(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
+        let step = match (self, &plan.tpcc) {
+            (Target::Postgres(postgres), Some(tpcc)) => return postgres.load_tpcc(plan, tpcc.scale, loaded).await,
+            (Target::Postgres(_), _) if postgres::copies(plan) => postgres::SET_UP_ROWS,
+            (Target::Embedded(_), _) => embedded::SET_UP_ROWS,
+            #[cfg(test)]
+            (Target::Fake(fake), _) => return fake.fill(plan),
+            _ => statements::insert_rows(plan),
+        };
+        let ids = if plan.workload.loads_in_parts() { plan.own.clone() } else { 0..plan.loaded };
+        let mut session = self.connect_with(plan, WRITE_ALL).await?;
+        for from in ids.clone().step_by(step as usize) {
+            let to = (from + step).min(ids.end);
+            retrying(async || session.execute(&Operation::Load { from, to }).await).await?;
+            loaded(to - ids.start);
         }
         match self {
-            Target::Postgres(postgres) => postgres.set_up(plan, loaded).await,
-            Target::Rest(rest) => rest.set_up(plan, loaded).await,
-            Target::Driver(driver) => driver.set_up(plan, loaded).await,
-            Target::Embedded(_) | Target::Etcd(_) if plan.replication.mode.is_some() => {
-                Err(Failure::new("options", "--replication does not apply to an embedded: or etcd:// target"))
-            }
-            Target::Embedded(_) if plan.workload.is_key_value() => {
-                Err(Failure::new("options", "kv-get and kv-put need a postgresql://, http:// or distdb:// target"))
-            }
-            Target::Embedded(embedded) => embedded.set_up(plan, loaded).await,
-            Target::Etcd(etcd) => etcd.set_up(plan).await,
-            #[cfg(test)]
-            Target::Fake(fake) => fake.set_up(plan, loaded),
+            Target::Embedded(_) | Target::Etcd(_) => Ok(()),
+            // No run is to be measured with the plans of an empty table.
+            _ => self.run_all(statements::analysis(plan)).await,
         }
+    }
+
+    /// Runs statements outside the measurement, each as a transaction that is repeated after a conflict.
+    pub async fn run_all(&self, statements: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+        for statement in statements {
+            retrying(async || self.sql(&statement).await).await?;
+        }
+        Ok(())
     }
 
     /// Runs a statement outside the measurement, and returns the text in its only column.
@@ -134,7 +193,8 @@ impl Target {
             Target::Postgres(postgres) => postgres.sql(statement).await,
             Target::Rest(rest) => rest.sql(statement).await,
             Target::Driver(driver) => driver.sql(statement).await,
-            Target::Embedded(_) | Target::Etcd(_) => Err(Failure::new("options", "this target takes no SQL")),
+            Target::Embedded(embedded) => embedded.sql(statement).await,
+            Target::Etcd(_) => Err(Failure::new("options", "this target takes no SQL")),
             #[cfg(test)]
             Target::Fake(fake) => Ok(fake.divergent_rows()),
         }
@@ -143,21 +203,40 @@ impl Target {
     /// Drops the tables.
     pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
         match self {
-            Target::Postgres(postgres) => postgres.clean_up(plan).await,
             Target::Embedded(embedded) => embedded.clean_up().await,
             Target::Etcd(etcd) => etcd.clean_up(plan).await,
-            Target::Rest(rest) => rest.clean_up(plan).await,
-            Target::Driver(driver) => driver.clean_up(plan).await,
+            Target::Postgres(_) | Target::Rest(_) | Target::Driver(_) => self.run_all(statements::removals(plan)).await,
             #[cfg(test)]
-            Target::Fake(_) => Ok(()),
+            Target::Fake(fake) => fake.clean_up(),
         }
+    }
+
+    /// Stops a node in this process, so that another process can open its folder.
+    pub async fn close(&self) -> Result<(), Failure> {
+        if let Target::Embedded(embedded) = self { embedded.stop().await } else { Ok(()) }
+    }
+
+    /// Connects a client that has its own quorum, if the table is a multi-leader one.
+    pub async fn connect_with(&self, plan: &Arc<Plan>, quorum: QuorumSetting) -> Result<Session, Failure> {
+        let mut session = self.connect(plan).await?;
+        match &mut session {
+            _ if !plan.replication.is_multi() => {}
+            Session::Postgres(session) => session.set(quorum).await?,
+            Session::Rest(session) => session.quorum = Some(quorum),
+            Session::Driver(session) => session.quorum = Some(quorum),
+            _ => {}
+        }
+        Ok(session)
     }
 
     /// Connects a client.
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
         match self {
-            Target::Postgres(postgres) => Ok(Session::Postgres(Box::new(postgres.connect(plan).await?))),
-            Target::Embedded(embedded) => Ok(Session::Embedded(embedded.connect(plan)?)),
+            Target::Postgres(postgres) => Ok(match &plan.scripts {
+                Some(scripts) => Session::Script(Box::new(script::Session::connect(postgres, scripts.clone()).await?)),
+                None => Session::Postgres(Box::new(postgres.connect(plan).await?)),
+            }),
+            Target::Embedded(embedded) => Ok(Session::Embedded(embedded.connect(plan).await?)),
             Target::Etcd(etcd) => Ok(Session::Etcd(etcd.connect(plan).await?)),
             Target::Rest(rest) => Ok(Session::Rest(rest.connect(plan).await?)),
             Target::Driver(driver) => Ok(Session::Driver(driver.connect(plan).await?)),
@@ -168,6 +247,18 @@ impl Target {
 }
 
 impl Session {
+    /// Another handle on the same connection, if that can have several requests in flight.
+    pub fn share(&self) -> Option<Session> {
+        match self {
+            Session::Postgres(session) => Some(Session::Postgres(session.clone())),
+            Session::Etcd(session) => Some(Session::Etcd(session.clone())),
+            Session::Driver(session) => Some(Session::Driver(session.clone())),
+            Session::Embedded(_) | Session::Rest(_) | Session::Script(_) => None,
+            #[cfg(test)]
+            Session::Fake(fake) => Some(Session::Fake(fake.clone())),
+        }
+    }
+
     /// Does one operation. A write that failed says whether it may have been done all the same.
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         match self {
@@ -176,6 +267,7 @@ impl Session {
             Session::Etcd(session) => session.execute(operation).await,
             Session::Rest(session) => session.execute(operation).await,
             Session::Driver(session) => session.execute(operation).await,
+            Session::Script(session) => session.execute(operation).await,
             #[cfg(test)]
             Session::Fake(fake) => fake.execute(operation),
         }
@@ -188,6 +280,18 @@ impl Session {
             Err(_) => Err(timed_out(limit)),
         }
     }
+}
+
+async fn retrying<T>(mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 1..SET_UP_TRIES {
+        match attempt().await {
+            Err(failure) if failure.retry => {
+                tokio::time::sleep(Duration::from_millis(rand::random_range(10..200))).await
+            }
+            result => return result,
+        }
+    }
+    attempt().await
 }
 
 /// The failure of an operation that was given up after `limit`.

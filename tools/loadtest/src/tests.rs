@@ -11,8 +11,9 @@ use crate::{
         fake::{Fake, Fault},
     },
     verify::{Verification, verify, verify_once},
-    workload::{Plan, PlanOptions, Workload},
+    workload::{Plan, PlanOptions, Workload, flags::Flags},
 };
+use clap::Parser;
 use std::{
     sync::{
         Arc,
@@ -21,7 +22,16 @@ use std::{
     time::Duration,
 };
 
-fn options(rate: Option<f64>, duration: Option<Duration>) -> Options {
+pub fn flags(line: &str) -> Flags {
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        flags: Flags,
+    }
+    Line::try_parse_from(["loadtest"].into_iter().chain(line.split_whitespace())).expect("valid flags").flags
+}
+
+pub fn options(rate: Option<f64>, duration: Option<Duration>) -> Options {
     let (warm_up, timeout) = (Duration::from_millis(20), Duration::from_secs(5));
     let outage = Duration::from_secs(1);
     Options { clients: 4, warm_up, duration, operations: None, rate, tries_max: 3, timeout, outage, seed: 1 }
@@ -230,7 +240,7 @@ fn what_one_node_shows_and_another_does_not_is_reported() {
     let plan = plan(Workload::Insert);
     let (first, second) = (Fake::new(&plan, Fault::LoseAnswer(1)), Fake::new(&plan, Fault::None));
     let cluster = Cluster::new(vec![Target::Fake(first.clone()), Target::Fake(second)]);
-    let ledger = crate::ledger::Ledger::new(0);
+    let ledger = crate::ledger::Ledger::new(Duration::ZERO);
     first.execute(&crate::operation::Operation::Insert { id: 0 }).expect_err("its answer is lost");
     ledger.note_insert(0, crate::ledger::Outcome::Unknown);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -247,7 +257,7 @@ fn reports_show_all_of_it() {
         TargetReport::new(&cluster, "fake".into(), 0.0, outcomes, vec![verification])
     };
     let targets = vec![target("<one>", Fault::LoseWrite(2)), target("two", Fault::None)];
-    let report = Report::new(&plan, &options(None, None), targets);
+    let report = Report::new(&plan, &options(Some(20_000.0), None), targets);
     assert!(!report.is_right());
     let text = report::text::render(&report);
     for part in
@@ -270,10 +280,10 @@ fn reports_show_all_of_it() {
 #[test]
 fn a_report_path_is_checked_without_changing_it() {
     let path = std::env::temp_dir().join(format!("loadtest-report-{}", std::process::id()));
-    assert!(crate::check_writable(&path.join("x.html")).is_err());
-    assert!(crate::check_writable(&path).is_ok() && !path.exists());
+    assert!(report::output::check_writable(&path.join("x.html")).is_err());
+    assert!(report::output::check_writable(&path).is_ok() && !path.exists());
     std::fs::write(&path, "earlier").expect("a file");
-    assert!(crate::check_writable(&path).is_ok());
+    assert!(report::output::check_writable(&path).is_ok());
     assert_eq!(std::fs::read_to_string(&path).expect("the file"), "earlier");
     std::fs::remove_file(&path).expect("the file");
 }

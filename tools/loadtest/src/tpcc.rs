@@ -11,9 +11,12 @@ mod tests;
 
 use crate::operation::{Answer, Effect, Failure, Kind};
 use rand::{Rng, rngs::SmallRng};
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicI64, Ordering},
+use std::{
+    ops::Range,
+    sync::{
+        OnceLock,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 
 pub const DISTRICTS: i32 = 10;
@@ -126,22 +129,22 @@ struct Added {
 /// One run on one target.
 pub struct Tpcc {
     pub scale: Scale,
-    /// The tables are those of an earlier run.
-    pub reuses_tables: bool,
+    /// The home warehouses of this generator's clients.
+    homes: Range<i32>,
     /// The [`checks::TOTALS`] before the run, and what was added to each.
     before: OnceLock<Vec<i64>>,
     added: [Added; checks::TOTALS.len()],
 }
 
 impl Tpcc {
-    pub fn new(scale: Scale, reuses_tables: bool) -> Tpcc {
-        Tpcc { scale, reuses_tables, before: OnceLock::new(), added: Default::default() }
+    pub fn new(scale: Scale, homes: Range<i32>) -> Tpcc {
+        Tpcc { scale, homes, before: OnceLock::new(), added: Default::default() }
     }
 
     /// A client's next transaction. Each client has a home warehouse, and a district whose stock level it asks for.
     pub fn next(&self, rng: &mut SmallRng, client: usize) -> Transaction {
-        let (client, warehouses) = (client as i32, self.scale.warehouses);
-        let warehouse = client % warehouses + 1;
+        let (client, warehouses) = (client as i32, self.homes.end - self.homes.start);
+        let warehouse = self.homes.start + client % warehouses;
         let district = District { warehouse, number: rng.random_range(1..=DISTRICTS) };
         match rng.random_range(0..100) {
             0..45 => self.new_order(rng, district),

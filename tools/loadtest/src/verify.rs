@@ -4,26 +4,32 @@
 //! that was overwritten, the version that stayed must be one that could be the last. Transfers must be there as noted, and
 //! every account must hold what its transfers leave. What one node has shown, the next one must show, too.
 //!
+//! A generator verifies its own keys. What earlier runs wrote is in no ledger: it must be intact, and no less than they had added.
+//!
 //! Two modes promise less. The replicas of a multi-leader table get a minute to converge, and each is read by itself. An asynchronous
 //! leader table may lack an acknowledged write if `system.divergent_ops` has it.
 
 use crate::{
     cluster::Cluster,
-    ledger::{Candidate, Ledger, Outcome},
+    keys,
+    ledger::{Candidate, Increments, Ledger, Outcome},
     operation::{Answer, Failure, Operation, Row, Transfer},
+    replication::{QuorumSetting, READ_ALL, READ_ONE},
     target::{Session, Target, divergent},
     tpcc::checks,
     workload::{BALANCE_START, Plan, Tables},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 /// Rows read at once.
 const PAGE_ROWS: u32 = 1000;
+const PAGE_BYTES: usize = 2 << 20;
 /// Findings that are described; all are counted.
 const EXAMPLES_MAX: usize = 20;
 /// How long a server may take to come back before verification gives up.
@@ -33,7 +39,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const CONVERGENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What verification found.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Verification {
     /// Where it was read.
     pub node: String,
@@ -54,6 +61,9 @@ pub struct Verification {
     /// The ids and versions in that table.
     #[serde(skip)]
     divergent: BTreeSet<(u64, u64)>,
+    /// Rows, transfers or increments of earlier runs that were found.
+    #[serde(skip)]
+    pub earlier: u64,
     pub examples: Vec<String>,
     /// Why it could not be finished.
     pub failure: Option<String>,
@@ -114,15 +124,6 @@ impl Verification {
 
 /// Reads everything back. In a mode that replicates in the background, it does so until all is right or the time is up.
 pub async fn verify(plan: &Arc<Plan>, cluster: &Cluster, ledger: &Ledger) -> Vec<Verification> {
-    if let Some(statement) = plan.replication.before_verification(plan.written_table())
-        && let Err(failure) = cluster.any(async |target| target.sql(&statement).await).await
-    {
-        return vec![Verification {
-            node: cluster.name(),
-            failure: Some(failure.to_string()),
-            ..Verification::default()
-        }];
-    }
     let is_eventual = plan.replication.is_multi() || plan.replication.may_diverge();
     let until = Instant::now() + if is_eventual { CONVERGENCE_MAX } else { Duration::ZERO };
     loop {
@@ -156,19 +157,31 @@ async fn verify_node(plan: &Arc<Plan>, target: &Target, ledger: &Ledger, shown: 
         // If the table cannot be read, nothing is excused.
         found.divergent = divergent::read(target, plan).await.unwrap_or_default();
     }
-    let mut reader = Reader { plan, target, session: None, shown };
+    let mut reader = Reader { plan, target, session: None, quorum: READ_ONE };
     let result = match (&plan.tpcc, plan.workload.tables()) {
         (Some(tpcc), _) => checks::verify(tpcc, target, &mut found).await,
-        (None, Tables::Rows) => verify_rows(&mut reader, ledger, &mut found).await,
-        (None, Tables::Bank) => verify_bank(&mut reader, ledger, &mut found).await,
+        (None, Tables::Rows | Tables::Counters) => verify_rows(&mut reader, ledger, shown, &mut found).await,
+        (None, Tables::Bank) => verify_bank(&mut reader, ledger, shown, &mut found).await,
         (None, Tables::Facts) => Ok(()), // nothing is written; every answer was compared when it came
     };
     if let Err(failure) = result {
         found.absent = failure.kind == "connect" && found.checked == 0;
         found.failure = Some(failure.to_string());
+    } else if plan.is_alone() && found.earlier < plan.history.added {
+        found.lost += plan.history.added - found.earlier;
+        found.describe(format!("earlier runs added {}, of which {} are left", plan.history.added, found.earlier));
     }
     found.seconds = begin.elapsed().as_secs_f64();
     found
+}
+
+/// Notes the values of this generator's counters before a run.
+pub async fn note_counts(plan: &Arc<Plan>, target: &Target) -> Result<(), Failure> {
+    let session = Some(target.connect_with(plan, READ_ALL).await?);
+    let (mut reader, mut counts) = (Reader { plan, target, session, quorum: READ_ALL }, BTreeMap::new());
+    reader.scan(plan.own.clone(), |row| counts.extend([(row.id, row.version)])).await?;
+    plan.history.counts.get_or_init(|| counts);
+    Ok(())
 }
 
 /// Reads pages and survives a server that goes away for a while.
@@ -176,11 +189,24 @@ struct Reader<'a> {
     plan: &'a Arc<Plan>,
     target: &'a Target,
     session: Option<Session>,
-    /// Writes of unknown outcome that a node before this one has shown.
-    shown: &'a mut BTreeSet<u64>,
+    quorum: QuorumSetting,
 }
 
 impl Reader<'_> {
+    /// Visits the rows of a range in order.
+    async fn scan(&mut self, mut ids: Range<u64>, mut visit: impl FnMut(&Row)) -> Result<(), Failure> {
+        // The driver limits a result to 16 MiB, and a record's text has two digits for each byte.
+        let page = (PAGE_BYTES / self.plan.content.value_bytes.max(1)).clamp(1, PAGE_ROWS as usize);
+        while !ids.is_empty() {
+            let Answer::Rows(rows) = self.read(Operation::Scan { from: ids.start, rows: page as u32 }).await? else {
+                return Err(Failure::new("answer", "a scan did not answer with rows"));
+            };
+            rows.iter().filter(|row| row.id < ids.end).for_each(&mut visit);
+            ids.start = rows.last().filter(|_| rows.len() == page).map_or(ids.end, |last| last.id + 1);
+        }
+        Ok(())
+    }
+
     async fn read(&mut self, operation: Operation) -> Result<Answer, Failure> {
         let begin = Instant::now();
         loop {
@@ -197,7 +223,7 @@ impl Reader<'_> {
 
     async fn try_read(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         if self.session.is_none() {
-            self.session = Some(self.target.connect(self.plan).await?);
+            self.session = Some(self.target.connect_with(self.plan, self.quorum).await?);
         }
         match &mut self.session {
             Some(session) => session.execute_within(operation, PATIENCE).await,
@@ -206,32 +232,58 @@ impl Reader<'_> {
     }
 }
 
-async fn verify_rows(reader: &mut Reader<'_>, ledger: &Ledger, found: &mut Verification) -> Result<(), Failure> {
-    let inserted = ledger.inserted();
-    let mut expected = (0..ledger.loaded).map(|id| (id, Outcome::Acknowledged)).chain(inserted).peekable();
-    let mut from = 0;
-    loop {
-        let Answer::Rows(rows) = reader.read(Operation::Scan { from, rows: PAGE_ROWS }).await? else {
-            return Err(Failure::new("answer", "a scan did not answer with rows"));
-        };
-        for row in &rows {
-            // What is expected before this row is not there.
-            while let Some((id, outcome)) = expected.next_if(|(id, _)| *id < row.id) {
-                found.compare(reader.shown, Some(outcome), false, "row", id);
-            }
+async fn verify_rows(
+    reader: &mut Reader<'_>,
+    ledger: &Ledger,
+    shown: &mut BTreeSet<u64>,
+    found: &mut Verification,
+) -> Result<(), Failure> {
+    let plan = reader.plan;
+    let (additions, is_counter) = (plan.additions(), plan.workload.tables() == Tables::Counters);
+    let mut expected = plan.own.clone().map(|id| (id, Outcome::Acknowledged)).chain(ledger.inserted()).peekable();
+    let mut visit = |row: &Row| {
+        // What is expected before this row is not there.
+        while let Some((id, outcome)) = expected.next_if(|(id, _)| *id < row.id) {
+            found.compare(shown, Some(outcome), false, "row", id);
+        }
+        if !is_counter && (plan.loaded..additions.start).contains(&row.id) {
+            found.checked += 1;
+            found.earlier += 1;
+        } else {
             let outcome = expected.next_if(|(id, _)| *id == row.id).map(|(_, outcome)| outcome);
-            found.compare(reader.shown, outcome, true, "row", row.id);
-            check_content(reader.plan, ledger, row, found);
+            found.compare(shown, outcome, true, "row", row.id);
         }
-        match rows.last() {
-            Some(last) if rows.len() == PAGE_ROWS as usize => from = last.id + 1,
-            _ => break,
-        }
+        if is_counter { check_count(plan, ledger, row, found) } else { check_content(plan, ledger, row, found) }
+    };
+    if plan.is_alone() {
+        reader.scan(0..u64::MAX, &mut visit).await?;
+    } else {
+        reader.scan(plan.own.clone(), &mut visit).await?;
+        reader.scan(additions.clone(), &mut visit).await?;
     }
     for (id, outcome) in expected {
-        found.compare(reader.shown, Some(outcome), false, "row", id);
+        found.compare(shown, Some(outcome), false, "row", id);
     }
     Ok(())
+}
+
+fn check_count(plan: &Plan, ledger: &Ledger, &Row { id, version: count, .. }: &Row, found: &mut Verification) {
+    let before = plan.history.counts.get().and_then(|counts| counts.get(&id)).copied().unwrap_or(0);
+    let Increments { acknowledged, unknown } = ledger.increments(id);
+    let (least, most) = (before + acknowledged, before + acknowledged + unknown);
+    found.earlier += before;
+    if (least..=most).contains(&count) {
+        found.unknown_done += count - least;
+        found.unknown_not_done += most - count;
+    } else if count < least && found.divergent.range((id, 0)..(id + 1, 0)).next().is_some() {
+        found.diverged += least - count;
+    } else {
+        found.lost += least.saturating_sub(count);
+        found.phantom += count.saturating_sub(most);
+        found.describe(format!(
+            "counter {id} went from {before} to {count}, with {acknowledged} acknowledged and {unknown} unknown increments"
+        ));
+    }
 }
 
 fn check_content(plan: &Plan, ledger: &Ledger, row: &Row, found: &mut Verification) {
@@ -239,9 +291,11 @@ fn check_content(plan: &Plan, ledger: &Ledger, row: &Row, found: &mut Verificati
         return found.wrong(what);
     }
     let possible = ledger.candidates(row.id);
+    // The ledger calls every version from before this run 0.
+    let version = if row.version < keys::of_run(plan.history.run).start { 0 } else { row.version };
     let allowed = match &possible {
-        None => row.version == 0,
-        Some(candidates) => candidates.iter().any(|candidate| candidate.version == row.version),
+        None => version == 0,
+        Some(candidates) => candidates.iter().any(|candidate| candidate.version == version),
     };
     let is_divergent = |candidate: &Candidate| found.divergent.contains(&(row.id, candidate.version));
     if !allowed && possible.iter().flatten().any(is_divergent) {
@@ -256,14 +310,25 @@ fn check_content(plan: &Plan, ledger: &Ledger, row: &Row, found: &mut Verificati
     }
 }
 
-async fn verify_bank(reader: &mut Reader<'_>, ledger: &Ledger, found: &mut Verification) -> Result<(), Failure> {
+async fn verify_bank(
+    reader: &mut Reader<'_>,
+    ledger: &Ledger,
+    shown: &mut BTreeSet<u64>,
+    found: &mut Verification,
+) -> Result<(), Failure> {
     let noted: BTreeMap<u64, (Transfer, Outcome)> =
         ledger.transfers().into_iter().map(|(transfer, outcome)| (transfer.id, (transfer, outcome))).collect();
     let there = read_transfers(reader).await?;
-    let mut balances: BTreeMap<u64, i64> = (0..reader.plan.rows).map(|id| (id, BALANCE_START)).collect();
+    let (plan, additions) = (reader.plan, reader.plan.additions());
+    let mut balances: BTreeMap<u64, i64> = plan.own.clone().map(|id| (id, BALANCE_START)).collect();
     for transfer in there.values() {
         let expected = noted.get(&transfer.id);
-        found.compare(reader.shown, expected.map(|(_, outcome)| *outcome), true, "transfer", transfer.id);
+        let is_own = [transfer.source, transfer.destination].iter().any(|account| plan.own.contains(account));
+        if transfer.id < additions.start {
+            found.earlier += 1;
+        } else if plan.is_alone() || is_own || additions.contains(&transfer.id) {
+            found.compare(shown, expected.map(|(_, outcome)| *outcome), true, "transfer", transfer.id);
+        }
         if expected.is_some_and(|(expected, _)| expected != transfer) {
             found.wrong(format!("transfer {} is not as it was sent: {transfer:?}", transfer.id));
         }
@@ -271,10 +336,10 @@ async fn verify_bank(reader: &mut Reader<'_>, ledger: &Ledger, found: &mut Verif
         *balances.entry(transfer.destination).or_default() += transfer.amount;
     }
     for (id, (_, outcome)) in noted.iter().filter(|(id, _)| !there.contains_key(id)) {
-        found.compare(reader.shown, Some(*outcome), false, "transfer", *id);
+        found.compare(shown, Some(*outcome), false, "transfer", *id);
     }
     let accounts = read_accounts(reader).await?;
-    for (id, expected) in &balances {
+    for (id, expected) in balances.range(plan.own.clone()) {
         found.checked += 1;
         match accounts.get(id) {
             None => found.lost(format!("account {id}")),
@@ -285,7 +350,8 @@ async fn verify_bank(reader: &mut Reader<'_>, ledger: &Ledger, found: &mut Verif
         }
     }
     let sum: i64 = accounts.values().sum();
-    if sum != reader.plan.total() {
+    // The pages share no snapshot, so their sum means nothing while another generator writes.
+    if plan.is_alone() && sum != reader.plan.total() {
         found.wrong(format!("all accounts hold {sum}, they must hold {}", reader.plan.total()));
     }
     Ok(())

@@ -2,21 +2,31 @@
 //!
 //! A workload neither talks to a target nor keeps what was written; [`crate::driver`] and [`crate::ledger`] do.
 
+pub mod flags;
+pub mod manifest;
+#[cfg(test)]
+mod tests;
+
 use crate::{
     content::{Content, GROUPS},
-    keys::{Chooser, Distribution},
-    operation::{Answer, Group, Operation},
-    replication::Replication,
+    keys::{self, Chooser, Distribution},
+    operation::{Answer, Group, Operation, Row},
+    replication::{Mode, Replication},
+    script::Scripts,
     tpcc::Tpcc,
 };
 use rand::{Rng, rngs::SmallRng};
 use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicU64, Ordering},
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 /// What to run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
     /// Read one row by primary key
@@ -41,12 +51,16 @@ pub enum Workload {
     ScanAggregate,
     /// Move money between accounts in transactions
     Bank,
-    /// Read one record of kv.records (distdb only)
+    /// Read one record of the key-value store (not PostgreSQL)
     KvGet,
-    /// Overwrite one record of kv.records (distdb only)
+    /// Overwrite one record of the key-value store (not PostgreSQL)
     KvPut,
     /// The five transactions of TPC-C, without think times
     Tpcc,
+    /// Add one to a counter, which is a CRDT with --replication multi
+    Counter,
+    /// Your own scripts, in the format of pgbench
+    Script,
 }
 
 /// Money in each account at the start.
@@ -58,6 +72,7 @@ const SUM_EVERY: u32 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tables {
     Rows,
+    Counters,
     Facts,
     Bank,
 }
@@ -79,6 +94,8 @@ impl Workload {
             Workload::KvGet => "kv-get",
             Workload::KvPut => "kv-put",
             Workload::Tpcc => "tpcc",
+            Workload::Counter => "counter",
+            Workload::Script => "script",
         }
     }
 
@@ -96,6 +113,7 @@ impl Workload {
         match self {
             Workload::ScanAggregate => Tables::Facts,
             Workload::Bank => Tables::Bank,
+            Workload::Counter => Tables::Counters,
             _ => Tables::Rows,
         }
     }
@@ -103,9 +121,9 @@ impl Workload {
     /// Rows unless the user says: what is loaded before, or by `bulk-load` itself.
     pub fn rows_default(self) -> u64 {
         match self {
-            Workload::Insert => 0,
+            Workload::Insert | Workload::Script => 0,
             Workload::BulkLoad | Workload::ScanAggregate => 1_000_000,
-            Workload::Bank => 1000,
+            Workload::Bank | Workload::Counter => 1000,
             Workload::Tpcc => 4,
             _ => 100_000,
         }
@@ -116,16 +134,35 @@ impl Workload {
         match self {
             Workload::PointSelect | Workload::Insert | Workload::KvGet | Workload::KvPut => 100,
             Workload::BulkLoad => 200,
+            Workload::Counter | Workload::Script => 0,
             _ => 1000,
         }
     }
 
     fn distribution_default(self) -> Distribution {
         match self {
-            Workload::PointSelect | Workload::Bank | Workload::KvGet | Workload::KvPut => Distribution::Uniform,
+            Workload::PointSelect | Workload::Bank | Workload::Counter | Workload::KvGet | Workload::KvPut => {
+                Distribution::Uniform
+            }
             Workload::YcsbD => Distribution::Latest,
             _ => Distribution::Zipfian,
         }
+    }
+
+    /// The default share of reads; None if the workload's mix is fixed.
+    fn read_ratio_default(self) -> Option<f64> {
+        match self {
+            Workload::PointSelect | Workload::YcsbC | Workload::KvGet => Some(1.0),
+            Workload::YcsbB | Workload::YcsbD | Workload::YcsbE => Some(0.95),
+            Workload::YcsbA | Workload::YcsbF => Some(0.5),
+            Workload::Insert | Workload::KvPut | Workload::Counter => Some(0.0),
+            Workload::BulkLoad | Workload::ScanAggregate | Workload::Bank | Workload::Tpcc | Workload::Script => None,
+        }
+    }
+
+    /// Whether each generator loads its own rows. Otherwise the workload reads all rows, so the first generator loads them all.
+    pub fn loads_in_parts(self) -> bool {
+        !matches!(self, Workload::ScanAggregate | Workload::Bank | Workload::Tpcc)
     }
 
     /// Rows that lie there before the run.
@@ -138,7 +175,20 @@ impl Workload {
 pub struct Plan {
     pub workload: Workload,
     pub content: Content,
+    /// The value of `--rows`, over all generators.
     pub rows: u64,
+    /// Rows that are loaded before any run: `0..loaded`. Only for `bulk-load` does it differ from `rows`.
+    pub loaded: u64,
+    /// This generator's number, from 1, and how many there are.
+    pub generator: Option<(u32, u32)>,
+    /// Rows of one request.
+    pub batch: u32,
+    /// Requests that each client has in flight.
+    pub pipeline: usize,
+    /// The rows are records of a key-value namespace.
+    pub in_records: bool,
+    pub history: History,
+    pub scripts: Option<Arc<Scripts>>,
     /// Rows of one COPY.
     pub load_rows: u64,
     /// Longest scan.
@@ -146,10 +196,26 @@ pub struct Plan {
     pub replication: Replication,
     /// Set for that workload, which has its own tables and checks.
     pub tpcc: Option<Tpcc>,
+    read_ratio: f64,
+    distribution: Distribution,
     chooser: Chooser,
-    /// The next row number to insert, or transfer to note.
-    next_id: AtomicU64,
-    expected_groups: Vec<Group>,
+    /// The loaded rows that this generator reads and writes.
+    pub own: Range<u64>,
+    /// How many rows or transfers the run has begun to add.
+    added: AtomicU64,
+    versions: AtomicU64,
+    expected_groups: OnceLock<Vec<Group>>,
+}
+
+/// What earlier runs have done to the data.
+#[derive(Default)]
+pub struct History {
+    /// The number of this run, from 0.
+    pub run: u64,
+    /// Earlier runs have added at least so many rows, transfers or increments.
+    pub added: u64,
+    /// This generator's counters before the run. Unset: all are 0.
+    pub counts: OnceLock<BTreeMap<u64, u64>>,
 }
 
 /// Sizes of a plan.
@@ -165,18 +231,29 @@ impl Plan {
     pub fn new(workload: Workload, options: PlanOptions) -> Plan {
         let PlanOptions { rows, load_rows, scan_rows, content, distribution } = options;
         let distribution = distribution.unwrap_or(workload.distribution_default());
-        let facts = workload.tables() == Tables::Facts;
+        let loaded = workload.loaded_before(rows);
         Plan {
             workload,
             content,
             rows,
+            loaded,
+            generator: None,
+            batch: 1,
+            pipeline: 1,
+            in_records: workload.is_key_value(),
+            history: History::default(),
+            scripts: None,
             load_rows: load_rows.max(1),
             scan_rows: scan_rows.max(1),
             replication: Replication::default(),
             tpcc: None,
-            chooser: Chooser::new(distribution, rows),
-            next_id: AtomicU64::new(if workload == Workload::Bank { 0 } else { workload.loaded_before(rows) }),
-            expected_groups: if facts { expected_groups(&content, rows) } else { Vec::new() },
+            read_ratio: workload.read_ratio_default().unwrap_or(0.0),
+            distribution,
+            chooser: Chooser::new(distribution, loaded),
+            own: 0..loaded,
+            added: AtomicU64::new(0),
+            versions: AtomicU64::new(0),
+            expected_groups: OnceLock::new(),
         }
     }
 
@@ -185,75 +262,185 @@ impl Plan {
         Plan { replication, ..self }
     }
 
+    /// The same plan for one generator's share of `loaded` rows.
+    fn divided(self, loaded: u64, generator: Option<(u32, u32)>) -> Plan {
+        let own = keys::share(loaded, generator.unwrap_or((1, 1)));
+        Plan { loaded, generator, chooser: Chooser::new(self.distribution, own.end - own.start), own, ..self }
+    }
+
+    /// [`Plan::generator`], where a tester without the flag is the first of one.
+    pub fn part(&self) -> (u32, u32) {
+        self.generator.unwrap_or((1, 1))
+    }
+
+    /// Whether no other generator can be writing.
+    pub fn is_alone(&self) -> bool {
+        self.part().1 == 1
+    }
+
+    /// The numbers of the rows or transfers that this run may add.
+    pub fn additions(&self) -> Range<u64> {
+        let all = keys::of_run(self.history.run);
+        if self.workload == Workload::Bank { all } else { all.start.max(self.loaded)..all.end }
+    }
+
+    /// The name of the data set. Workloads with the same one can run on each other's data, but not at the same time.
+    pub fn data_set(&self) -> &'static str {
+        match self.workload.tables() {
+            _ if self.tpcc.is_some() => "tpcc",
+            _ if self.in_records => "records",
+            Tables::Rows => "rows",
+            Tables::Counters => "counters",
+            Tables::Facts => "facts",
+            Tables::Bank => "bank",
+        }
+    }
+
+    /// Whether the counters are CRDTs in a namespace.
+    pub fn has_crdts(&self) -> bool {
+        self.workload == Workload::Counter && self.replication.is_multi()
+    }
+
     /// The table whose rows stand for the writes of the run.
     pub fn written_table(&self) -> &'static str {
         match self.workload.tables() {
-            _ if self.workload.is_key_value() && self.replication.mode.is_some() => "kv.loadtest",
-            _ if self.workload.is_key_value() => "kv.records",
+            _ if self.in_records && self.replication.mode.is_some() => "kv.loadtest",
+            _ if self.in_records => "kv.records",
+            _ if self.has_crdts() => "kv.loadtest_counters",
             Tables::Rows => "loadtest_rows",
+            Tables::Counters => "loadtest_counters",
             Tables::Facts => "loadtest_facts",
             Tables::Bank => "loadtest_transfers",
         }
     }
 
+    /// The options that apply to this workload, for the report.
+    pub fn settings(&self) -> Vec<(&'static str, String)> {
+        let (workload, replication) = (self.workload, &self.replication);
+        let (has_mix, [write, read]) = (workload.read_ratio_default().is_some(), replication.quorums());
+        let all = [
+            (has_mix || workload == Workload::Bank, "distribution", flags::spelling(&self.distribution)),
+            (has_mix, "read_ratio", self.read_ratio.to_string()),
+            (has_mix, "batch", self.batch.to_string()),
+            (has_mix || self.pipeline > 1, "pipeline", self.pipeline.to_string()),
+            (workload == Workload::YcsbE, "scan_rows", self.scan_rows.to_string()),
+            (self.tpcc.is_some(), "shrink", self.tpcc.as_ref().map_or(1, |it| it.scale.shrink).to_string()),
+            (
+                workload != Workload::Script,
+                "replication",
+                replication.mode.as_ref().map_or("default".into(), flags::spelling),
+            ),
+            (replication.is_multi(), "write_quorum", write),
+            (replication.is_multi(), "read_quorum", read),
+            (
+                replication.mode == Some(Mode::Leader),
+                "sync_followers",
+                replication.sync_followers.unwrap_or(0).to_string(),
+            ),
+        ];
+        all.into_iter().filter_map(|(applies, name, value)| applies.then_some((name, value))).collect()
+    }
+
     /// What the client does next; None when the work is done.
-    pub fn next(&self, rng: &mut SmallRng, client: usize, sequence: u64) -> Option<Operation> {
-        // Versions are unique over all clients and never 0, which is the loaded one.
-        let version = ((client as u64 + 1) << 40) | (sequence + 1);
-        let existing = |rng: &mut SmallRng| self.chooser.choose(rng, self.rows.max(1));
-        let percent = rng.random_range(0..100);
+    pub fn next(&self, rng: &mut SmallRng, client: usize) -> Option<Operation> {
+        let reads = rng.random_bool(self.read_ratio);
         Some(match self.workload {
-            Workload::PointSelect | Workload::YcsbC | Workload::KvGet => Operation::Read { id: existing(rng) },
-            Workload::Insert => self.insert(),
-            Workload::YcsbA if percent < 50 => Operation::Read { id: existing(rng) },
-            Workload::YcsbB if percent < 95 => Operation::Read { id: existing(rng) },
-            Workload::YcsbA | Workload::YcsbB | Workload::KvPut => Operation::Update { id: existing(rng), version },
-            Workload::YcsbD if percent < 95 => Operation::Read { id: self.chooser.choose(rng, self.inserted().max(1)) },
-            Workload::YcsbE if percent < 95 => {
-                Operation::Scan { from: existing(rng), rows: rng.random_range(1..=self.scan_rows) }
-            }
-            Workload::YcsbD | Workload::YcsbE => self.insert(),
-            Workload::YcsbF if percent < 50 => Operation::Read { id: existing(rng) },
-            Workload::YcsbF => Operation::ReadUpdate { id: existing(rng), version },
             Workload::BulkLoad => return self.load(),
             Workload::ScanAggregate => Operation::Aggregate,
             Workload::Bank if rng.random_range(0..SUM_EVERY) == 0 => Operation::Sum,
             Workload::Bank => self.transfer(rng),
             Workload::Tpcc => Operation::Tpcc(self.tpcc.as_ref()?.next(rng, client)),
+            Workload::Script => Operation::Script(self.scripts.as_ref()?.next(rng, client)),
+            Workload::YcsbE if reads => {
+                Operation::Scan { from: self.choose(rng), rows: rng.random_range(1..=self.scan_rows) }
+            }
+            _ if reads && self.batch > 1 => Operation::ReadBatch { ids: self.choose_batch(rng) },
+            _ if reads => Operation::Read { id: self.choose(rng) },
+            Workload::Insert | Workload::YcsbD | Workload::YcsbE => self.insert(),
+            Workload::Counter => Operation::Increment { id: self.choose(rng) },
+            Workload::YcsbF => Operation::ReadUpdate { id: self.choose(rng), version: self.version() },
+            _ if self.batch > 1 => Operation::WriteBatch { ids: self.choose_batch(rng), version: self.version() },
+            _ => Operation::Update { id: self.choose(rng), version: self.version() },
         })
     }
 
-    fn insert(&self) -> Operation {
-        Operation::Insert { id: self.next_id.fetch_add(1, Ordering::Relaxed) }
+    /// Versions are unique over all clients and runs, and never 0, which is the loaded one.
+    fn version(&self) -> u64 {
+        keys::of_run(self.history.run).start + self.versions.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    fn inserted(&self) -> u64 {
-        self.next_id.load(Ordering::Relaxed)
+    fn own_rows(&self) -> u64 {
+        self.own.end - self.own.start
+    }
+
+    /// The number of rows to choose from: the generator's loaded ones, and for `ycsb-d` also those that the run has added.
+    fn choices(&self) -> u64 {
+        let added = if self.workload == Workload::YcsbD { self.added.load(Ordering::Relaxed) } else { 0 };
+        (self.own_rows() + added).max(1)
+    }
+
+    fn id_of_choice(&self, choice: u64) -> u64 {
+        choice.checked_sub(self.own_rows()).map_or(self.own.start + choice, |added| self.additions().start + added)
+    }
+
+    fn choose(&self, rng: &mut SmallRng) -> u64 {
+        self.id_of_choice(self.chooser.choose(rng, self.choices()))
+    }
+
+    fn choose_batch(&self, rng: &mut SmallRng) -> Vec<u64> {
+        let (choices, mut chosen) = (self.choices(), BTreeSet::new());
+        for _ in 0..u64::from(self.batch).min(choices) {
+            // Drawing from the same distribution again might never end: a skewed one does not reach every row.
+            let mut choice = self.chooser.choose(rng, choices);
+            while !chosen.insert(choice) {
+                choice = rng.random_range(0..choices);
+            }
+        }
+        chosen.into_iter().map(|choice| self.id_of_choice(choice)).collect()
+    }
+
+    /// Reserves `count` new numbers, and returns the first.
+    fn add(&self, count: u64) -> u64 {
+        self.additions().start + self.added.fetch_add(count, Ordering::Relaxed)
+    }
+
+    fn insert(&self) -> Operation {
+        let id = self.add(self.batch.into());
+        match self.batch {
+            1 => Operation::Insert { id },
+            rows => Operation::WriteBatch { ids: (id..id + u64::from(rows)).collect(), version: 0 },
+        }
     }
 
     fn load(&self) -> Option<Operation> {
-        let from = self.next_id.fetch_add(self.load_rows, Ordering::Relaxed);
-        (from < self.rows).then(|| Operation::Load { from, to: (from + self.load_rows).min(self.rows) })
+        let share = keys::share(self.rows, self.part());
+        let (from, end) = (self.add(self.load_rows), self.additions().start + share.end - share.start);
+        (from < end).then(|| Operation::Load { from, to: (from + self.load_rows).min(end) })
     }
 
     fn transfer(&self, rng: &mut SmallRng) -> Operation {
-        let source = self.chooser.choose(rng, self.rows);
-        let other = rng.random_range(0..self.rows - 1);
+        let source = self.choose(rng);
+        let other = rng.random_range(self.own.start..self.own.end - 1);
         let destination = if other >= source { other + 1 } else { other };
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        Operation::Transfer { id, source, destination, amount: rng.random_range(1..=10) }
+        Operation::Transfer { id: self.add(1), source, destination, amount: rng.random_range(1..=10) }
+    }
+
+    /// The answer to [`Operation::Aggregate`]. The first call computes every fact.
+    pub fn expected_groups(&self) -> &[Group] {
+        self.expected_groups.get_or_init(|| expected_groups(&self.content, self.rows))
     }
 
     /// Checks an answer as far as it can be known while others write; says what is wrong with it.
     pub fn check(&self, operation: &Operation, answer: &Answer) -> Result<(), String> {
         match (operation, answer) {
-            (Operation::Read { id } | Operation::ReadUpdate { id, .. }, Answer::Row(None)) if *id < self.rows => {
+            (Operation::Read { id } | Operation::ReadUpdate { id, .. }, Answer::Row(None)) if *id < self.loaded => {
                 Err(format!("row {id} was loaded and is not there"))
             }
             (Operation::Read { id }, Answer::Row(Some(row))) if row.id != *id => {
                 Err(format!("asked for row {id}, got {}", row.id))
             }
             (_, Answer::Row(Some(row))) => self.check_row(row),
+            (Operation::ReadBatch { ids }, Answer::Rows(rows)) => self.check_batch(ids, rows),
             (Operation::Scan { from, .. }, Answer::Rows(rows)) => {
                 let ordered = rows.windows(2).all(|pair| pair[0].id < pair[1].id);
                 if !ordered || rows.first().is_some_and(|row| row.id < *from) {
@@ -261,8 +448,8 @@ impl Plan {
                 }
                 rows.iter().try_for_each(|row| self.check_row(row))
             }
-            (Operation::Aggregate, Answer::Groups(groups)) if *groups != self.expected_groups => {
-                Err(format!("{} groups differ from the {} expected", groups.len(), self.expected_groups.len()))
+            (Operation::Aggregate, Answer::Groups(groups)) if *groups != self.expected_groups() => {
+                Err(format!("{} groups differ from the {} expected", groups.len(), self.expected_groups().len()))
             }
             (Operation::Sum, Answer::Sum(sum)) if *sum != self.total() => {
                 Err(format!("all accounts hold {sum}, they must hold {}", self.total()))
@@ -274,8 +461,19 @@ impl Plan {
         }
     }
 
+    fn check_batch(&self, ids: &[u64], rows: &[Row]) -> Result<(), String> {
+        let mut missing: BTreeSet<u64> = ids.iter().copied().collect();
+        for row in rows {
+            if !missing.remove(&row.id) {
+                return Err(format!("a batch returned row {} twice, or without being asked for it", row.id));
+            }
+            self.check_row(row)?;
+        }
+        missing.range(..self.loaded).next().map_or(Ok(()), |id| Err(format!("row {id} was loaded and is not there")))
+    }
+
     /// Whether the payload is the one that belongs to the row's version.
-    pub fn check_row(&self, row: &crate::operation::Row) -> Result<(), String> {
+    pub fn check_row(&self, row: &Row) -> Result<(), String> {
         if row.payload == self.content.payload(row.id, row.version) {
             Ok(())
         } else {
@@ -301,93 +499,4 @@ fn expected_groups(content: &Content, rows: u64) -> Vec<Group> {
     }
     debug_assert!(groups.len() as u64 <= GROUPS);
     groups.into_values().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::operation::{Kind, Row};
-    use clap::ValueEnum;
-    use rand::SeedableRng;
-
-    fn plan(workload: Workload, rows: u64) -> Plan {
-        let content = Content { seed: 7, value_bytes: 20 };
-        Plan::new(workload, PlanOptions { rows, load_rows: 300, scan_rows: 10, content, distribution: None })
-    }
-
-    fn mix_of(workload: Workload) -> BTreeMap<Kind, u32> {
-        let (plan, mut rng) = (plan(workload, 1000), SmallRng::seed_from_u64(3));
-        let mut kinds = BTreeMap::new();
-        for sequence in 0..10_000 {
-            if let Some(operation) = plan.next(&mut rng, 0, sequence) {
-                *kinds.entry(operation.kind()).or_default() += 1;
-            }
-        }
-        kinds
-    }
-
-    #[test]
-    fn mixes() {
-        let share = |workload, kind| mix_of(workload).get(&kind).copied().unwrap_or(0) / 100;
-        assert!((47..=53).contains(&share(Workload::YcsbA, Kind::Update)));
-        assert!((93..=97).contains(&share(Workload::YcsbB, Kind::Read)));
-        assert_eq!(share(Workload::YcsbC, Kind::Read), 100);
-        assert!((3..=7).contains(&share(Workload::YcsbD, Kind::Insert)));
-        assert!((93..=97).contains(&share(Workload::YcsbE, Kind::Scan)));
-        assert!((47..=53).contains(&share(Workload::YcsbF, Kind::ReadModifyWrite)));
-        assert_eq!(share(Workload::Insert, Kind::Insert), 100);
-        assert!(share(Workload::Bank, Kind::Transfer) >= 98);
-    }
-
-    #[test]
-    fn a_bulk_load_covers_every_row_once_and_ends() {
-        let (plan, mut rng) = (plan(Workload::BulkLoad, 1000), SmallRng::seed_from_u64(3));
-        let loads: Vec<Operation> = std::iter::from_fn(|| plan.next(&mut rng, 0, 0)).collect();
-        let ranges: Vec<(u64, u64)> = loads
-            .iter()
-            .map(|load| match load {
-                Operation::Load { from, to } => (*from, *to),
-                other => panic!("{other:?}"),
-            })
-            .collect();
-        assert_eq!(ranges, [(0, 300), (300, 600), (600, 900), (900, 1000)]);
-    }
-
-    #[test]
-    fn wrong_answers_are_seen() {
-        let rows = plan(Workload::YcsbA, 10);
-        let row = |id, version| Row { id, version, payload: rows.content.payload(id, version) };
-        let read = Operation::Read { id: 3 };
-        assert!(rows.check(&read, &Answer::Row(Some(row(3, 9)))).is_ok());
-        assert!(rows.check(&read, &Answer::Row(Some(row(4, 9)))).is_err(), "another row");
-        assert!(rows.check(&read, &Answer::Row(None)).is_err(), "gone");
-        let torn = Row { version: 8, ..row(3, 9) };
-        assert!(rows.check(&read, &Answer::Row(Some(torn))).is_err(), "payload of another version");
-        let scan = Operation::Scan { from: 3, rows: 2 };
-        assert!(rows.check(&scan, &Answer::Rows(vec![row(3, 0), row(4, 0)])).is_ok());
-        assert!(rows.check(&scan, &Answer::Rows(vec![row(4, 0), row(3, 0)])).is_err(), "out of order");
-        let bank = plan(Workload::Bank, 10);
-        assert!(bank.check(&Operation::Sum, &Answer::Sum(10_000)).is_ok());
-        assert!(bank.check(&Operation::Sum, &Answer::Sum(9_999)).is_err(), "money is gone");
-        let facts = plan(Workload::ScanAggregate, 1000);
-        assert!(facts.check(&Operation::Aggregate, &Answer::Groups(facts.expected_groups.clone())).is_ok());
-        assert!(facts.check(&Operation::Aggregate, &Answer::Groups(facts.expected_groups[1..].to_vec())).is_err());
-    }
-
-    #[test]
-    fn transfers_are_between_two_accounts() {
-        let (plan, mut rng) = (plan(Workload::Bank, 2), SmallRng::seed_from_u64(3));
-        for sequence in 0..1000 {
-            if let Some(Operation::Transfer { source, destination, .. }) = plan.next(&mut rng, 0, sequence) {
-                assert!(source != destination && source < 2 && destination < 2);
-            }
-        }
-    }
-
-    #[test]
-    fn names_are_the_ones_of_the_command_line() {
-        for workload in Workload::value_variants() {
-            assert_eq!(workload.to_possible_value().expect("a name").get_name(), workload.name());
-        }
-    }
 }

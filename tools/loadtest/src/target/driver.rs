@@ -1,14 +1,16 @@
 //! distdb's driver: one for each URL, shared by the clients, each of which is a user of its own.
 //!
-//! It measures `Get` and `Put`. Setting up, verifying and cleaning up go through `Execute`. The driver chooses the nodes, so one
+//! Records and CRDTs have their own calls. Everything else goes through `Execute`. The driver chooses the nodes, so one
 //! URL reaches the whole cluster.
 
 use super::{
     login::{DEFAULT_USER, Login},
     records,
+    statements::{self, RunsSql, TextRows},
 };
 use crate::{
-    operation::{Answer, Effect, Failure, Operation},
+    operation::{Answer, Effect, Failure, Operation, Row},
+    replication::QuorumSetting,
     workload::Plan,
 };
 use distdb::client::{AsyncKvClient, DriverOptions};
@@ -25,9 +27,12 @@ pub struct Driver {
     users: AtomicU64,
 }
 
+#[derive(Clone)]
 pub struct Session {
     client: AsyncKvClient,
     plan: Arc<Plan>,
+    /// Applies to SQL only.
+    pub quorum: Option<QuorumSetting>,
 }
 
 impl Driver {
@@ -43,8 +48,14 @@ impl Driver {
                 _ => return Err(usage()),
             }
         }
-        let mut options =
-            DriverOptions::load(addresses, certs.ok_or_else(usage)?, name).map_err(|it| it.to_string())?;
+        let certs = certs.ok_or_else(usage)?;
+        let mut options = DriverOptions::load(addresses, certs, name).map_err(|error| {
+    match std::path::Path::new(certs).join(format!("client-{name}.crt")).exists() {
+        true => error.to_string(),
+        false => format!("{error}\nhint: create the certificate with `distdb cert client --certs-dir {certs} --name {name}`, \
+                     or choose another with &name=CLIENT"),
+    }
+})?;
         if let Some(password) = login.any_password()? {
             options = options.with_password(login.user.as_deref().unwrap_or(DEFAULT_USER), password.as_str());
         }
@@ -60,31 +71,16 @@ impl Driver {
         Ok(version.split(" on ").next().unwrap_or_default().to_string())
     }
 
-    pub async fn set_up(&self, plan: &Plan, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        if !plan.workload.is_key_value() {
-            return Err(Failure::new("options", "a distdb:// target takes the workloads kv-get and kv-put only"));
-        }
-        self.clean_up(plan).await?;
-        for (insert, rows) in records::loads(plan) {
-            self.sql(&insert).await?;
-            loaded(rows);
-        }
-        Ok(())
-    }
-
     pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
         let result = self.client().await?.execute(statement, &[]).await.map_err(failure)?;
         Ok(result.rows.into_iter().flatten().flatten().collect())
     }
 
-    pub async fn clean_up(&self, plan: &Plan) -> Result<(), Failure> {
-        self.sql(&records::clean_up(plan)).await.map(drop)
-    }
-
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
         let user = self.users.fetch_add(1, Ordering::Relaxed).to_string();
-        let client = self.client().await?.user(&user).namespace(plan.written_table().trim_start_matches("kv."));
-        Ok(Session { client, plan: plan.clone() })
+        let namespace = plan.written_table().strip_prefix("kv.").unwrap_or("records");
+        let client = self.client().await?.user(&user).namespace(namespace);
+        Ok(Session { client, plan: plan.clone(), quorum: None })
     }
 
     async fn client(&self) -> Result<&AsyncKvClient, Failure> {
@@ -100,24 +96,59 @@ impl Driver {
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         match *operation {
-            Operation::Read { id } => {
-                let value = self.client.get(records::key(id)).await.map_err(failure)?;
-                value.map(|value| records::row(id, &value)).transpose().map(Answer::Row)
+            Operation::Read { id } if self.plan.in_records || self.plan.has_crdts() => {
+                self.get(id).await.map(Answer::Row)
             }
-            Operation::Update { id, version } => {
-                let value = records::value(&self.plan.content, id, version);
-                self.client.put(records::key(id), value).await.map(|_| Answer::Written(1)).map_err(failure)
+            Operation::Insert { id } => self.put(id, 0).await,
+            Operation::Update { id, version } => self.put(id, version).await,
+            Operation::ReadUpdate { id, version } => {
+                let row = self.get(id).await?;
+                self.put(id, version).await.map(|_| Answer::Row(row))
             }
-            Operation::Scan { from, rows } => {
-                let result = self.client.execute(&records::scan(&self.plan, from, rows), &[]).await.map_err(failure)?;
-                let rows = result.rows.iter().map(|row| match &row[..] {
-                    [Some(key), Some(value)] => records::scanned(key, value),
-                    _ => Err(Failure::new("answer", "a row that is no key with a value")),
-                });
-                rows.collect::<Result<_, _>>().map(Answer::Rows)
+            Operation::Increment { id } if self.plan.has_crdts() => {
+                self.client.apply_crdt(records::key(id), 1).await.map(|_| Answer::Written(1)).map_err(failure)
             }
-            _ => Err(Failure::new("options", "the driver target has no such operation")),
+            Operation::ReadBatch { ref ids } => {
+                let keys: Vec<String> = ids.iter().copied().map(records::key).collect();
+                let mut rows = Vec::with_capacity(ids.len());
+                for (value, id) in self.client.get_many(keys).await.into_iter().zip(ids) {
+                    rows.extend(value.map_err(failure)?.map(|value| records::row(*id, &value)).transpose()?);
+                }
+                Ok(Answer::Rows(rows))
+            }
+            Operation::WriteBatch { ref ids, version } => {
+                let pairs: Vec<_> = ids
+                    .iter()
+                    .map(|id| (records::key(*id), records::value(&self.plan.content, *id, version)))
+                    .collect();
+                Failure::of_parts(
+                    self.client.put_many(pairs).await.into_iter().map(|it| it.map_err(failure)).collect(),
+                )?;
+                Ok(Answer::Written(ids.len() as u64))
+            }
+            _ => {
+                let plan = self.plan.clone();
+                statements::execute(self, &plan, operation).await
+            }
         }
+    }
+
+    async fn get(&self, id: u64) -> Result<Option<Row>, Failure> {
+        let decode = if self.plan.has_crdts() { records::counter } else { records::row };
+        self.client.get(records::key(id)).await.map_err(failure)?.map(|value| decode(id, &value)).transpose()
+    }
+
+    async fn put(&self, id: u64, version: u64) -> Result<Answer, Failure> {
+        let value = records::value(&self.plan.content, id, version);
+        self.client.put(records::key(id), value).await.map(|_| Answer::Written(1)).map_err(failure)
+    }
+}
+
+impl RunsSql for Session {
+    async fn run_sql(&mut self, text: &str) -> Result<TextRows, Failure> {
+        let setting = self.quorum.map(|(name, value)| format!("SET {name} = '{value}'; ")).unwrap_or_default();
+        let result = self.client.execute(&(setting + text), &[]).await.map_err(failure)?;
+        Ok(result.rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
     }
 }
 

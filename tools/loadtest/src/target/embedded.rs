@@ -1,31 +1,28 @@
 //! The engine linked into this process: no socket and no protocol.
 //!
-//! Rows go through the key-value calls of the core that owns them ([`store`]); facts and the bank, which need tables and
-//! transactions, go through the embedded client as SQL ([`statements`]). The node lives in a folder `node` of its own
-//! inside the folder given, which is removed when all went well.
+//! Rows go through the key-value calls of the core that owns them ([`store`]); facts, counters and the bank go through the embedded
+//! client as SQL ([`statements`]). The node lives in a folder `node` inside the folder given, and holds one data set. It starts when
+//! it is first needed, and cleaning up removes its folder.
 
 mod statements;
 mod store;
 
+use super::statements::RunsSql;
 use crate::{
     operation::{Answer, Failure, Operation},
     workload::{Plan, Tables},
 };
-use distdb::{
-    Error,
-    config::NodeConfig,
-    error::Effect,
-    node::{Client, Node},
-};
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-};
+use distdb::{Error, config::NodeConfig, error::Effect, node::Node};
+use std::{io::ErrorKind, path::PathBuf, sync::Arc};
 use store::Store;
+use tokio::sync::Mutex;
+
+/// Rows between two reports of progress while loading.
+pub const SET_UP_ROWS: u64 = 20_000;
 
 /// A folder with a node of its own.
 pub struct Embedded {
-    folder: PathBuf,
+    pub folder: PathBuf,
     running: Mutex<Option<Running>>,
 }
 
@@ -38,7 +35,7 @@ struct Running {
 /// A client of it.
 pub enum Session {
     Rows(store::Session),
-    Statements(Box<statements::Session>),
+    Statements(Box<statements::Session>, Arc<Plan>),
 }
 
 impl Embedded {
@@ -57,52 +54,53 @@ impl Embedded {
         "distdb, in this process".into()
     }
 
-    fn data_dir(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         self.folder.join("node")
     }
 
-    fn running(&self) -> Result<Running, Failure> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        running.clone().ok_or_else(|| Failure::new("connect", "the node is not running"))
-    }
-
-    /// Starts the node and loads it.
-    pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        let data_dir = self.data_dir();
-        if data_dir.exists() {
-            let message =
-                format!("{} holds the node of an earlier run; look at it, then remove it", data_dir.display());
-            return Err(Failure::new("connect", message));
+    async fn running(&self) -> Result<Running, Failure> {
+        let mut running = self.running.lock().await;
+        if let Some(running) = &*running {
+            return Ok(running.clone());
         }
+        let data_dir = self.data_dir();
         let node = blocking(move || Node::start(NodeConfig::embedded(data_dir))).await?;
         let store = Store::open(&node).map_err(failure)?;
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(Running { node: Arc::new(node), store });
-        match self.connect(plan)? {
-            Session::Rows(mut session) => session.load(0, plan.workload.loaded_before(plan.rows), loaded).await,
-            Session::Statements(mut session) => session.set_up(loaded).await,
-        }
+        Ok(running.insert(Running { node: Arc::new(node), store }).clone())
+    }
+
+    pub async fn stop(&self) -> Result<(), Failure> {
+        let running = self.running.lock().await.take();
+        blocking(move || {
+            drop(running); // the last handle stops the node
+            Ok(())
+        })
+        .await
     }
 
     /// Stops the node and removes its folder.
     pub async fn clean_up(&self) -> Result<(), Failure> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let data_dir = self.data_dir();
-        tokio::task::spawn_blocking(move || {
-            drop(running); // the last handle stops the node
-            std::fs::remove_dir_all(&data_dir)
-                .map_err(|cause| Failure::new("connect", format!("cannot remove {}: {cause}", data_dir.display())))
-        })
-        .await
-        .map_err(|panic| Failure::new("panic", panic.to_string()))?
+        self.stop().await?;
+        match std::fs::remove_dir_all(self.data_dir()) {
+            Err(cause) if cause.kind() != ErrorKind::NotFound => {
+                Err(Failure::new("connect", format!("cannot remove {}: {cause}", self.data_dir().display())))
+            }
+            _ => Ok(()),
+        }
     }
 
-    pub fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
-        let running = self.running()?;
+    pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
+        let client = self.running().await?.node.client().map_err(failure)?;
+        Ok(statements::Session::new(client).run_sql(statement).await?.concat())
+    }
+
+    pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
+        let running = self.running().await?;
         if plan.workload.tables() == Tables::Rows {
             return Ok(Session::Rows(running.store.session(plan)));
         }
-        let client: Client = running.node.client().map_err(failure)?;
-        Ok(Session::Statements(Box::new(statements::Session::new(client, plan))))
+        let client = running.node.client().map_err(failure)?;
+        Ok(Session::Statements(Box::new(statements::Session::new(client)), plan.clone()))
     }
 }
 
@@ -110,7 +108,7 @@ impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         match self {
             Session::Rows(session) => session.execute(operation).await,
-            Session::Statements(session) => session.execute(operation).await,
+            Session::Statements(session, plan) => super::statements::execute(&mut **session, plan, operation).await,
         }
     }
 }

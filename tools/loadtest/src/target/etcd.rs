@@ -1,10 +1,11 @@
 //! etcd, to compare with: its key-value calls (gRPC, version 3) over one HTTP/2 connection for each client.
 //!
-//! Only inserts and reads in order: a key is the row's number in eight bytes, a value its payload. Each insert is one Put,
-//! which etcd answers after a majority of its members has synced it.
+//! A key is the data set's prefix and the row's number in eight bytes, and a value is that of a record. A write is one Put, which
+//! etcd answers after a majority of its members has synced it. A batch is one Txn, and an increment a read and a compare-and-set.
 
+use super::{records, statements};
 use crate::{
-    operation::{Answer, Failure, Operation, Row},
+    operation::{Answer, Effect, Failure, Operation, Row},
     workload::{Plan, Workload},
 };
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,9 +15,11 @@ use tokio::net::TcpStream;
 
 /// Before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
-/// Keys of rows begin with this, and no others do.
-const KEYS: &[u8] = b"loadtest/";
-const KEYS_END: &[u8] = b"loadtest0";
+/// etcd's default for `--max-txn-ops`.
+pub const BATCH_MAX: u32 = 128;
+/// Values of [`Compare::target`].
+const COMPARE_VERSION: i32 = 0;
+const COMPARE_VALUE: i32 = 3;
 
 #[derive(Clone, PartialEq, Message)]
 struct Put {
@@ -52,14 +55,64 @@ struct Pair {
     value: Bytes,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct Txn {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<Step>,
+}
+
+/// A test for equality. A key that does not exist has version 0.
+#[derive(Clone, PartialEq, Message)]
+struct Compare {
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(int64, optional, tag = "4")]
+    version: Option<i64>,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    value: Option<Bytes>,
+}
+
+/// Exactly one field is set.
+#[derive(Clone, PartialEq, Message)]
+struct Step {
+    #[prost(message, optional, tag = "1")]
+    range: Option<Range>,
+    #[prost(message, optional, tag = "2")]
+    put: Option<Put>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TxnResult {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    steps: Vec<StepResult>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StepResult {
+    #[prost(message, optional, tag = "1")]
+    found: Option<Found>,
+}
+
 /// A member of a cluster.
 pub struct Etcd {
     address: String,
 }
 
-pub struct Session {
+#[derive(Clone)]
+pub struct Connection {
     requests: h2::client::SendRequest<Bytes>,
     address: String,
+}
+
+#[derive(Clone)]
+pub struct Session {
+    connection: Connection,
     plan: Arc<Plan>,
 }
 
@@ -77,47 +130,124 @@ impl Etcd {
         format!("etcd {}", self.address)
     }
 
-    pub async fn set_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
-        if plan.workload != Workload::Insert || plan.rows > 0 {
-            return Err(Failure::new("options", "etcd is there for the workload insert without --rows only"));
-        }
-        self.clean_up(plan).await
-    }
-
-    pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
-        let all = Range { key: KEYS.into(), range_end: KEYS_END.into(), limit: 0 };
-        self.connect(plan).await?.call("DeleteRange", &all).await.map(drop)
+    pub async fn clean_up(&self, plan: &Plan) -> Result<(), Failure> {
+        let (prefix, end) = bounds(plan);
+        self.open().await?.call("DeleteRange", &Range { key: prefix.into(), range_end: end.into(), limit: 0 }).await
     }
 
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
+        Ok(Session { connection: self.open().await?, plan: plan.clone() })
+    }
+
+    pub async fn open(&self) -> Result<Connection, Failure> {
         let refused = |cause: String| Failure::new("connect", cause).reconnect();
         let stream = TcpStream::connect(&self.address).await.map_err(|cause| refused(cause.to_string()))?;
         stream.set_nodelay(true).map_err(|cause| refused(cause.to_string()))?;
         let (requests, connection) = h2::client::handshake(stream).await.map_err(|cause| refused(cause.to_string()))?;
         tokio::spawn(connection); // its error also reaches the client's next request
-        Ok(Session { requests, address: self.address.clone(), plan: plan.clone() })
+        Ok(Connection { requests, address: self.address.clone() })
     }
 }
 
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
-        match operation {
-            Operation::Insert { id } => {
-                let put = Put { key: key(*id), value: self.plan.content.payload(*id, 0).into() };
-                self.call("Put", &put).await.map(|_| Answer::Written(1))
+        match *operation {
+            Operation::Read { id } => self.get(id).await.map(Answer::Row),
+            Operation::Insert { id } => self.put(id, 0).await,
+            Operation::Update { id, version } => self.put(id, version).await,
+            Operation::ReadUpdate { id, version } => {
+                let row = self.get(id).await?;
+                self.put(id, version).await.map(|_| Answer::Row(row))
             }
+            Operation::Increment { id } => self.increment(id).await,
             Operation::Scan { from, rows } => {
-                let range = Range { key: key(*from), range_end: KEYS_END.into(), limit: i64::from(*rows) };
-                let found = Found::decode(self.call("Range", &range).await?);
-                let found = found.map_err(|cause| Failure::new("answer", cause.to_string()))?;
-                found.pairs.into_iter().map(row).collect::<Result<_, _>>().map(Answer::Rows)
+                let range =
+                    Range { key: self.key(from), range_end: bounds(&self.plan).1.into(), limit: i64::from(rows) };
+                let found: Found = self.connection.call("Range", &range).await?;
+                self.rows(found.pairs)
+            }
+            Operation::ReadBatch { ref ids } => {
+                let success = ids.iter().map(|id| Step { range: Some(only(self.key(*id))), put: None }).collect();
+                let result: TxnResult = self.connection.call("Txn", &Txn { compare: Vec::new(), success }).await?;
+                self.rows(result.steps.into_iter().filter_map(|step| step.found).flat_map(|found| found.pairs))
+            }
+            Operation::WriteBatch { ref ids, version } => self.put_all(ids, version).await,
+            Operation::Load { from, to } => {
+                let step = statements::insert_rows(&self.plan).min(BATCH_MAX.into());
+                for first in (from..to).step_by(step as usize) {
+                    self.put_all(&Vec::from_iter(first..(first + step).min(to)), 0).await.map_err(Failure::partial)?;
+                }
+                Ok(Answer::Written(to - from))
             }
             _ => Err(Failure::new("options", "etcd is not asked for this")),
         }
     }
 
+    fn key(&self, id: u64) -> Bytes {
+        [bounds(&self.plan).0, &id.to_be_bytes()].concat().into()
+    }
+
+    fn pair(&self, id: u64, version: u64) -> Put {
+        Put { key: self.key(id), value: records::value(&self.plan.content, id, version).into() }
+    }
+
+    fn rows(&self, pairs: impl IntoIterator<Item = Pair>) -> Result<Answer, Failure> {
+        let row = |pair: Pair| {
+            let id = pair.key.strip_prefix(bounds(&self.plan).0).and_then(|id| id.try_into().ok());
+            let id = id.ok_or_else(|| Failure::new("answer", "a key that the load tester did not write"))?;
+            records::row(u64::from_be_bytes(id), &pair.value)
+        };
+        pairs.into_iter().map(row).collect::<Result<_, _>>().map(Answer::Rows)
+    }
+
+    async fn get(&mut self, id: u64) -> Result<Option<Row>, Failure> {
+        let found = self.connection.get(self.key(id)).await.map_err(|it| Failure { effect: Effect::NotDone, ..it })?;
+        found.map(|value| records::row(id, &value)).transpose()
+    }
+
+    async fn put(&mut self, id: u64, version: u64) -> Result<Answer, Failure> {
+        self.connection.call("Put", &self.pair(id, version)).await.map(|()| Answer::Written(1))
+    }
+
+    async fn put_all(&mut self, ids: &[u64], version: u64) -> Result<Answer, Failure> {
+        let success = ids.iter().map(|id| Step { range: None, put: Some(self.pair(*id, version)) }).collect();
+        self.connection
+            .call("Txn", &Txn { compare: Vec::new(), success })
+            .await
+            .map(|()| Answer::Written(ids.len() as u64))
+    }
+
+    async fn increment(&mut self, id: u64) -> Result<Answer, Failure> {
+        let count =
+            self.get(id).await?.ok_or_else(|| Failure::new("answer", format!("counter {id} is missing")))?.version;
+        let (old, new) = (self.pair(id, count), self.pair(id, count + 1));
+        match self.connection.compare_and_set(old.key, Some(old.value), new.value).await? {
+            true => Ok(Answer::Written(1)),
+            false => Err(Failure { retry: true, ..Failure::new("conflict", "another client changed the counter") }),
+        }
+    }
+}
+
+impl Connection {
+    pub async fn get(&mut self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        let mut found: Found = self.call("Range", &only(key)).await?;
+        Ok(found.pairs.pop().map(|pair| pair.value))
+    }
+
+    pub async fn delete(&mut self, key: Bytes) -> Result<(), Failure> {
+        self.call("DeleteRange", &only(key)).await
+    }
+
+    /// Writes the value if the key holds `old`, and returns whether it did.
+    pub async fn compare_and_set(&mut self, key: Bytes, old: Option<Bytes>, value: Bytes) -> Result<bool, Failure> {
+        let (target, version) = if old.is_some() { (COMPARE_VALUE, None) } else { (COMPARE_VERSION, Some(0)) };
+        let compare = vec![Compare { target, key: key.clone(), version, value: old }];
+        let success = vec![Step { range: None, put: Some(Put { key, value }) }];
+        self.call("Txn", &Txn { compare, success }).await.map(|result: TxnResult| result.succeeded)
+    }
+
     /// One call of the key-value service; gives the message that answers.
-    async fn call(&mut self, method: &str, message: &impl Message) -> Result<Bytes, Failure> {
+    async fn call<T: Message + Default>(&mut self, method: &str, message: &impl Message) -> Result<T, Failure> {
         let lost = |cause: h2::Error| Failure::new("lost", cause.to_string()).unknown().reconnect();
         let request = http::Request::post(format!("http://{}/etcdserverpb.KV/{method}", self.address))
             .header("content-type", "application/grpc")
@@ -138,7 +268,8 @@ impl Session {
         let trailers = body.trailers().await.map_err(lost)?.unwrap_or(head.headers);
         let text = |name: &'static str| trailers.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok());
         match text("grpc-status") {
-            Some("0") if bytes.len() >= PREFIX_BYTES => Ok(bytes.split_off(PREFIX_BYTES).freeze()),
+            Some("0") if bytes.len() >= PREFIX_BYTES => T::decode(bytes.split_off(PREFIX_BYTES).freeze())
+                .map_err(|cause| Failure::new("answer", cause.to_string()).unknown()),
             status => {
                 let (status, message) = (status.unwrap_or("none"), text("grpc-message").unwrap_or_default());
                 // Whatever it says, it may have been passed on to the leader.
@@ -157,13 +288,14 @@ fn framed(message: &impl Message) -> Bytes {
     bytes.freeze()
 }
 
-fn key(id: u64) -> Bytes {
-    [KEYS, &id.to_be_bytes()].concat().into()
+/// The prefix of the data set's keys, and the first key after them.
+fn bounds(plan: &Plan) -> (&'static [u8], &'static [u8]) {
+    match plan.workload {
+        Workload::Counter => (b"loadtest-counters/", b"loadtest-counters0"),
+        _ => (b"loadtest/", b"loadtest0"),
+    }
 }
 
-fn row(pair: Pair) -> Result<Row, Failure> {
-    let id = pair.key.strip_prefix(KEYS).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
-    let id = id.ok_or_else(|| Failure::new("answer", "a key that nobody wrote"))?;
-    let payload = String::from_utf8(pair.value.into()).map_err(|cause| Failure::new("answer", cause.to_string()))?;
-    Ok(Row { id, version: 0, payload })
+fn only(key: Bytes) -> Range {
+    Range { key, ..Range::default() }
 }

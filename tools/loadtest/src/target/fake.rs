@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -50,11 +50,22 @@ pub struct Fake {
     pub name: &'static str,
     /// While it is down, it neither connects nor answers.
     pub down: Arc<AtomicBool>,
+    /// The stored state of its data set.
+    pub register: Arc<Mutex<Option<String>>>,
+    pub connections: Arc<AtomicU64>,
 }
 
 impl Fake {
     pub fn new(plan: &Arc<Plan>, fault: Fault) -> Fake {
-        Fake { state: Arc::default(), plan: plan.clone(), fault, name: "fake", down: Arc::default() }
+        Fake {
+            state: Arc::default(),
+            plan: plan.clone(),
+            fault,
+            name: "fake",
+            down: Arc::default(),
+            register: Arc::default(),
+            connections: Arc::default(),
+        }
     }
 
     /// Another node with the same data.
@@ -70,18 +81,23 @@ impl Fake {
         if self.down.load(Ordering::Relaxed) {
             return Err(Failure::new("connect", "it is down").reconnect());
         }
+        self.connections.fetch_add(1, Ordering::Relaxed);
         Ok(self.clone())
     }
 
-    pub fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
+    pub fn clean_up(&self) -> Result<(), Failure> {
+        *self.state.lock().expect("no panic") = State::default();
+        Ok(())
+    }
+
+    pub fn fill(&self, plan: &Plan) -> Result<(), Failure> {
         let mut state = self.state.lock().expect("no panic");
-        for id in 0..plan.workload.loaded_before(plan.rows) {
+        for id in if plan.workload.loads_in_parts() { plan.own.clone() } else { 0..plan.loaded } {
             match plan.workload.tables() {
                 Tables::Bank => drop(state.accounts.insert(id, BALANCE_START)),
                 _ => drop(state.rows.insert(id, (0, plan.content.payload(id, 0)))),
             }
         }
-        loaded(plan.rows);
         Ok(())
     }
 
@@ -109,6 +125,9 @@ impl Fake {
             Operation::Read { id } => Answer::Row(state.rows.get_key_value(id).map(row)),
             Operation::Scan { from, rows } => {
                 Answer::Rows(state.rows.range(from..).take(*rows as usize).map(row).collect())
+            }
+            Operation::ReadBatch { ids } => {
+                Answer::Rows(ids.iter().filter_map(|id| state.rows.get_key_value(id)).map(row).collect())
             }
             Operation::Sum => Answer::Sum(state.accounts.values().sum()),
             Operation::Accounts { from, rows } => {
@@ -147,6 +166,10 @@ impl Fake {
             Operation::Update { id, version } | Operation::ReadUpdate { id, version } => {
                 state.rows.insert(*id, (*version, payload(*id, *version)));
             }
+            Operation::WriteBatch { ids, version } => {
+                state.rows.extend(ids.iter().map(|id| (*id, (*version, payload(*id, *version)))))
+            }
+            Operation::Increment { id } => state.rows.entry(*id).or_default().0 += 1,
             Operation::Load { from, to } => state.rows.extend((*from..*to).map(|id| (id, (0, payload(id, 0))))),
             Operation::Transfer { id, source, destination, amount } => {
                 *state.accounts.entry(*source).or_default() -= amount;

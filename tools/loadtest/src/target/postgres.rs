@@ -1,17 +1,18 @@
 //! A server that speaks the PostgreSQL protocol: prepared statements for everything, COPY for loading.
 
+mod batch;
 pub mod sql;
 mod tpcc;
-
-pub use sql::creations;
 
 use super::{
     login::{self, Login},
     records,
+    statements::{self, RunsSql, TextRows},
 };
 use crate::{
-    operation::{Answer, Failure, Group, Operation, Row, Transfer},
-    tpcc::tables::TABLES,
+    operation::{Answer, Failure, Group, Operation, Row},
+    replication::QuorumSetting,
+    tpcc::Scale,
     workload::{BALANCE_START, Plan, Tables},
 };
 use distdb::config::client_tls::SslMode;
@@ -27,7 +28,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// Text collected before it is sent to a COPY.
 const COPY_CHUNK_BYTES: usize = 64 << 10;
 /// Rows of one COPY while setting up.
-const SET_UP_ROWS: u64 = 100_000;
+pub const SET_UP_ROWS: u64 = 100_000;
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,11 +36,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Postgres {
     config: Config,
     tls: MakeRustlsConnect,
+    /// The idle connection of [`Postgres::sql_on_kept_connection`].
+    kept: tokio::sync::Mutex<Option<Client>>,
 }
 
 /// A connection with what it has prepared.
+#[derive(Clone)]
 pub struct Session {
-    client: Client,
+    client: Arc<Client>,
     plan: Arc<Plan>,
     statements: Vec<(&'static str, Statement)>,
 }
@@ -62,7 +66,7 @@ impl Postgres {
             SslMode::Prefer => Negotiation::Prefer,
             SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => Negotiation::Require,
         });
-        Ok(Postgres { config, tls: MakeRustlsConnect::new(login.tls(mode)?) })
+        Ok(Postgres { config, tls: MakeRustlsConnect::new(login.tls(mode)?), kept: Default::default() })
     }
 
     pub fn name(&self) -> String {
@@ -72,6 +76,10 @@ impl Postgres {
         });
         let port = self.config.get_ports().first().copied().unwrap_or(5432);
         format!("{host}:{port}/{}", self.config.get_dbname().unwrap_or("postgres"))
+    }
+
+    pub fn endpoint(&self) -> (&Config, &MakeRustlsConnect) {
+        (&self.config, &self.tls)
     }
 
     async fn open(&self) -> Result<Client, Failure> {
@@ -92,72 +100,73 @@ impl Postgres {
         Ok(version.split(" on ").next().unwrap_or_default().to_string())
     }
 
-    pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        self.clean_up(plan).await?;
-        let mut session = self.connect(plan).await?;
-        if let Some(run) = &plan.tpcc {
-            return tpcc::load(&session, run.scale, self.version().await?.contains("distdb"), loaded).await;
-        }
-        if plan.workload.is_key_value() {
-            for (insert, rows) in records::loads(plan) {
-                session.client.batch_execute(&insert).await.map_err(|cause| failure(&cause))?;
-                loaded(rows);
-            }
-            return Ok(());
-        }
-        for table in creations(plan.workload.tables()) {
-            session
-                .client
-                .batch_execute(&format!("{table}{}", plan.replication.with_clause()))
-                .await
-                .map_err(|cause| failure(&cause))?;
-        }
-        let rows = plan.workload.loaded_before(plan.rows);
-        let mut from = 0;
-        while from < rows {
-            let to = (from + SET_UP_ROWS).min(rows);
-            session.copy(sql::copy_statement(plan.workload.tables()), plan, from..to).await?;
-            loaded(to);
-            from = to;
-        }
-        // What was loaded gets statistics, so that no run is measured with the plans of an empty table.
-        session.client.batch_execute(sql::analyze(plan.workload.tables())).await.map_err(|cause| failure(&cause))
+    pub async fn load_tpcc(
+        &self,
+        plan: &Arc<Plan>,
+        scale: Scale,
+        loaded: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), Failure> {
+        tpcc::load(&self.connect(plan).await?, scale, self.version().await?.contains("distdb"), loaded).await
     }
 
     pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
-        let messages = self.open().await?.simple_query(statement).await.map_err(|cause| failure(&cause))?;
-        let texts = messages.iter().filter_map(|message| match message {
-            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
-            _ => None,
-        });
-        Ok(texts.collect())
+        Ok(text_rows(&self.open().await?, statement).await?.concat())
     }
 
-    pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
-        let client = self.open().await?;
-        if plan.workload.is_key_value() {
-            return client.batch_execute(&records::clean_up(plan)).await.map_err(|cause| failure(&cause));
-        }
-        let of_tpcc = TABLES.map(|table| table.name);
-        for table in if plan.tpcc.is_some() { &of_tpcc } else { sql::table_names(plan.workload.tables()) } {
-            client.batch_execute(&format!("DROP TABLE IF EXISTS {table}")).await.map_err(|cause| failure(&cause))?;
-        }
-        Ok(())
+    /// For statements that recur during a run, when a login would disturb the measurement or find no free connection.
+    pub async fn sql_on_kept_connection(&self, statement: &str) -> Result<Vec<String>, Failure> {
+        let kept = self.kept.lock().await.take();
+        let client = match kept {
+            Some(client) if !client.is_closed() => client,
+            _ => self.open().await?,
+        };
+        let rows = text_rows(&client, statement).await?;
+        *self.kept.lock().await = Some(client);
+        Ok(rows.concat())
     }
 
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
-        Ok(Session { client: self.open().await?, plan: plan.clone(), statements: Vec::new() })
+        Ok(Session { client: Arc::new(self.open().await?), plan: plan.clone(), statements: Vec::new() })
+    }
+}
+
+/// Whether rows are loaded by COPY. A namespace takes the same INSERTs as from the other targets.
+pub fn copies(plan: &Plan) -> bool {
+    !plan.in_records && !plan.has_crdts()
+}
+
+async fn text_rows(client: &Client, text: &str) -> Result<TextRows, Failure> {
+    let messages = client.simple_query(text).await.map_err(|cause| failure(&cause))?;
+    let rows = messages.iter().filter_map(|message| match message {
+        tokio_postgres::SimpleQueryMessage::Row(row) => {
+            Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().into()).collect())
+        }
+        _ => None,
+    });
+    Ok(rows.collect())
+}
+
+impl RunsSql for Arc<Client> {
+    async fn run_sql(&mut self, text: &str) -> Result<TextRows, Failure> {
+        text_rows(self, text).await
     }
 }
 
 impl Session {
+    pub async fn set(&self, (name, value): QuorumSetting) -> Result<(), Failure> {
+        text_rows(&self.client, &format!("SET {name} = '{value}'")).await.map(drop)
+    }
+
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
-        if self.plan.workload.is_key_value() {
-            return self.execute_on_records(operation).await;
-        }
         let (content, number) = (self.plan.content, |id: u64| id as i64);
+        let is_counter = self.plan.workload.tables() == Tables::Counters;
         match operation {
+            Operation::Read { id } if is_counter => self.read_counter(*id).await.map(Answer::Row),
+            Operation::Increment { id } => self.increment(*id).await,
+            Operation::ReadBatch { ids } => batch::read(self, ids).await,
+            Operation::WriteBatch { ids, version } => batch::write(self, ids, *version).await,
             Operation::Read { id } => self.read(*id).await.map(Answer::Row),
+            Operation::Insert { id } if self.plan.in_records => self.update(*id, 0).await,
             Operation::Insert { id } => {
                 let payload = content.payload(*id, 0);
                 let statement = self.prepared(sql::INSERT).await?;
@@ -169,81 +178,79 @@ impl Session {
                 self.update(*id, *version).await?;
                 Ok(Answer::Row(row))
             }
-            Operation::Scan { from, rows } => {
+            Operation::Scan { from, rows } if !is_counter && !self.plan.in_records => {
                 let statement = self.prepared(sql::SCAN).await?;
                 let rows = self.client.query(&statement, &[&number(*from), &i64::from(*rows)]).await;
                 let rows = rows.map_err(|cause| failure(&cause))?;
                 rows.iter().map(row).collect::<Result<_, _>>().map(Answer::Rows)
             }
-            Operation::Load { from, to } => {
+            Operation::Load { from, to } if copies(&self.plan) => {
                 let plan = self.plan.clone();
-                self.copy(sql::copy_statement(Tables::Rows), &plan, *from..*to).await.map(Answer::Written)
+                let copied = self.copy(sql::copy_statement(plan.workload.tables()), &plan, *from..*to).await;
+                // COPY into a multi-leader table is not atomic.
+                copied.map(Answer::Written).map_err(|it| if plan.replication.is_multi() { it.partial() } else { it })
             }
             Operation::Aggregate => self.aggregate().await,
             Operation::Transfer { .. } => self.transfer(operation).await,
-            Operation::Sum => self.sum().await,
             Operation::Tpcc(transaction) => tpcc::execute(self, transaction).await,
-            Operation::Accounts { from, rows } => {
-                let statement = self.prepared(sql::ACCOUNTS).await?;
-                let rows = self.client.query(&statement, &[&number(*from), &i64::from(*rows)]).await;
-                let accounts = rows.map_err(|cause| failure(&cause))?;
-                let account = |row: &tokio_postgres::Row| Ok((unsigned(row, 0)?, get(row, 1)?));
-                accounts.iter().map(account).collect::<Result<_, _>>().map(Answer::Accounts)
-            }
-            Operation::Transfers { from, rows } => {
-                let statement = self.prepared(sql::TRANSFERS).await?;
-                let rows = self.client.query(&statement, &[&number(*from), &i64::from(*rows)]).await;
-                let notes = rows.map_err(|cause| failure(&cause))?;
-                notes.iter().map(transfer).collect::<Result<_, _>>().map(Answer::Transfers)
-            }
-        }
-    }
-
-    async fn execute_on_records(&mut self, operation: &Operation) -> Result<Answer, Failure> {
-        match *operation {
-            Operation::Read { id } => {
-                let (statement, key) = (self.prepared(records::GET).await?, records::key(id));
-                let found = self.client.query_opt(&statement, &[&key.as_bytes()]).await;
-                let found = found.map_err(|cause| failure(&cause))?;
-                found.map(|found| records::row(id, get(&found, 0)?)).transpose().map(Answer::Row)
-            }
-            Operation::Update { id, version } => {
-                let (key, value) = (records::key(id), records::value(&self.plan.content, id, version));
-                let statement = self.prepared(records::PUT).await?;
-                self.written(self.client.execute(&statement, &[&key.as_bytes(), &value.as_bytes()]).await)
-            }
-            Operation::Scan { from, rows } => {
-                let messages = self.client.simple_query(&records::scan(&self.plan, from, rows)).await;
-                let rows = messages.map_err(|cause| failure(&cause))?.into_iter().filter_map(|message| match message {
-                    tokio_postgres::SimpleQueryMessage::Row(row) => {
-                        Some(records::scanned(row.get(0).unwrap_or_default(), row.get(1).unwrap_or_default()))
-                    }
-                    _ => None,
-                });
-                rows.collect::<Result<_, _>>().map(Answer::Rows)
-            }
-            _ => Err(Failure::new("options", "the key-value workloads have no such operation")),
+            _ => statements::execute(&mut self.client, &self.plan, operation).await,
         }
     }
 
     /// Prepares a statement the first time this session uses it.
     async fn prepared(&mut self, text: &'static str) -> Result<Statement, Failure> {
-        if let Some((_, statement)) = self.statements.iter().find(|(known, _)| *known == text) {
+        self.prepared_as(text, |plan| records::in_namespace(text, plan)).await
+    }
+
+    /// The same for a statement whose text depends on the plan.
+    async fn prepared_as(
+        &mut self,
+        name: &'static str,
+        text: impl FnOnce(&Plan) -> String,
+    ) -> Result<Statement, Failure> {
+        if let Some((_, statement)) = self.statements.iter().find(|(known, _)| *known == name) {
             return Ok(statement.clone());
         }
-        let statement =
-            self.client.prepare(&records::in_namespace(text, &self.plan)).await.map_err(|cause| failure(&cause))?;
-        self.statements.push((text, statement.clone()));
+        let statement = self.client.prepare(&text(&self.plan)).await.map_err(|cause| failure(&cause))?;
+        self.statements.push((name, statement.clone()));
         Ok(statement)
     }
 
+    async fn read_counter(&mut self, id: u64) -> Result<Option<Row>, Failure> {
+        let statement = self.prepared(if self.plan.has_crdts() { records::GET } else { sql::COUNTER }).await?;
+        let found = self
+            .client
+            .query_opt(&statement, &[&*batch::key(&self.plan, id)])
+            .await
+            .map_err(|cause| failure(&cause))?;
+        found
+            .map(|found| Ok(Row { id, version: unsigned(&found, found.len() - 1)?, payload: String::new() }))
+            .transpose()
+    }
+
+    async fn increment(&mut self, id: u64) -> Result<Answer, Failure> {
+        let statement = self.prepared(if self.plan.has_crdts() { records::INCREMENT } else { sql::INCREMENT }).await?;
+        let result = self.client.execute(&statement, &[&*batch::key(&self.plan, id)]).await;
+        self.written(result)
+    }
+
     async fn read(&mut self, id: u64) -> Result<Option<Row>, Failure> {
+        if self.plan.in_records {
+            let (statement, key) = (self.prepared(records::GET).await?, records::key(id));
+            let found = self.client.query_opt(&statement, &[&key.as_bytes()]).await.map_err(|cause| failure(&cause))?;
+            return found.map(|found| records::row(id, get(&found, 0)?)).transpose();
+        }
         let statement = self.prepared(sql::SELECT).await?;
         let found = self.client.query_opt(&statement, &[&(id as i64)]).await.map_err(|cause| failure(&cause))?;
         found.as_ref().map(row).transpose()
     }
 
     async fn update(&mut self, id: u64, version: u64) -> Result<Answer, Failure> {
+        if self.plan.in_records {
+            let (key, value) = (records::key(id), records::value(&self.plan.content, id, version));
+            let statement = self.prepared(records::PUT).await?;
+            return self.written(self.client.execute(&statement, &[&key.as_bytes(), &value.as_bytes()]).await);
+        }
         let payload = self.plan.content.payload(id, version);
         let statement = self.prepared(sql::UPDATE).await?;
         self.written(self.client.execute(&statement, &[&(id as i64), &(version as i64), &payload]).await)
@@ -270,23 +277,13 @@ impl Session {
         Ok(Answer::Groups(groups))
     }
 
-    async fn sum(&mut self) -> Result<Answer, Failure> {
-        let messages = self.client.simple_query(sql::SUM).await.map_err(|cause| failure(&cause))?;
-        let value = messages.iter().find_map(|message| match message {
-            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0),
-            _ => None,
-        });
-        let sum = value.and_then(|text| text.parse().ok());
-        sum.map(Answer::Sum).ok_or_else(|| Failure::new("answer", format!("the sum of all accounts is {value:?}")))
-    }
-
     async fn transfer(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         let result = self.try_transfer(operation).await;
         if let Err(failure) = &result
             && !failure.reconnect
         {
             // The server said no; the transaction block must end before the next one.
-            self.client.batch_execute("ROLLBACK").await.map_err(|cause| self::failure(&cause))?;
+            self.client.batch_execute("ROLLBACK").await.map_err(|_| failure.clone().reconnect())?;
         }
         result
     }
@@ -348,6 +345,7 @@ fn write_line(chunk: &mut String, plan: &Plan, id: u64) {
             let (a, b, c) = plan.content.fact(id);
             writeln!(chunk, "{id}\t{a}\t{b}\t{c}")
         }
+        Tables::Counters => writeln!(chunk, "{id}\t0"),
         Tables::Bank => writeln!(chunk, "{id}\t{BALANCE_START}"),
     };
 }
@@ -364,23 +362,25 @@ fn row(row: &tokio_postgres::Row) -> Result<Row, Failure> {
     Ok(Row { id: unsigned(row, 0)?, version: unsigned(row, 1)?, payload: get(row, 2)? })
 }
 
-fn transfer(row: &tokio_postgres::Row) -> Result<Transfer, Failure> {
-    let (source, destination) = (unsigned(row, 1)?, unsigned(row, 2)?);
-    Ok(Transfer { id: unsigned(row, 0)?, source, destination, amount: get(row, 3)? })
-}
-
 /// What a failed request means. Without an answer from the server a write may have been done.
 fn failure(cause: &tokio_postgres::Error) -> Failure {
-    let Some(code) = cause.code() else {
-        return Failure::new("lost", reason(cause)).unknown().reconnect();
-    };
-    let mut failure = Failure::new(code.code(), reason(cause));
+    match cause.code() {
+        Some(code) => rejection(code.code(), reason(cause)),
+        None => Failure::new("lost", reason(cause)).unknown().reconnect(),
+    }
+}
+
+/// What an error from the server means.
+pub fn rejection(sqlstate: &str, message: String) -> Failure {
+    let code = &SqlState::from_code(sqlstate);
+    let mut failure = Failure::new(code.code(), message);
     failure.retry = code.code().starts_with("40") && *code != SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN;
     // The server ends the session, or says itself that it does not know.
     let ends = code.code().starts_with("57P") || code.code().starts_with("08");
     let doubtful = ends || code.code().starts_with("XX") || *code == SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN;
     failure.reconnect = ends;
-    if doubtful { failure.unknown() } else { failure }
+    // 57P03 promises that nothing was written, and verification holds the server to it.
+    if doubtful && *code != SqlState::CANNOT_CONNECT_NOW { failure.unknown() } else { failure }
 }
 
 /// The error with what lies under it.
@@ -396,6 +396,14 @@ fn reason(cause: &tokio_postgres::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_refusal_is_known_to_have_no_effect() {
+        use crate::operation::Effect::{NotDone, Unknown};
+        let effect = |code| rejection(code, String::new()).effect;
+        assert_eq!(["57P03", "40001", "23505"].map(effect), [NotDone; 3]);
+        assert_eq!(["57P01", "40003", "08006", "XX000"].map(effect), [Unknown; 4]);
+    }
 
     #[test]
     fn urls() {

@@ -4,43 +4,42 @@
 
 use crate::{
     content::Content,
+    keys::ROWS_MAX,
     operation::{Failure, Row},
     workload::Plan,
 };
-use std::ops::Range;
 
 pub const GET: &str = "SELECT value FROM kv.records WHERE partition_key = $1 AND clustering_key = ''";
 pub const PUT: &str = "INSERT INTO kv.records (partition_key, clustering_key, value) VALUES ($1, '', $2) \
     ON CONFLICT (partition_key, clustering_key) DO UPDATE SET value = excluded.value";
+pub const INCREMENT: &str = "UPDATE kv.records SET value = value + 1 WHERE partition_key = $1 AND clustering_key = ''";
+/// Deletes the tester's records and no others.
+pub const DELETE_ALL: &str =
+    "DELETE FROM kv.records WHERE partition_key >= 'loadtest-' AND partition_key < 'loadtest.'";
 const KEY_PREFIX: &str = "loadtest-";
-/// The size of one INSERT while setting up.
-const LOAD_BYTES: usize = 100 << 10;
 
-/// [`GET`] or [`PUT`] on the plan's namespace.
+/// [`GET`], [`PUT`] or [`INCREMENT`] on the plan's namespace.
 pub fn in_namespace(statement: &str, plan: &Plan) -> String {
     statement.replace("kv.records", plan.written_table())
 }
 
-/// Makes the tester's own namespace, if the plan has one.
-fn creation(plan: &Plan) -> Option<String> {
-    let columns = "partition_key bytea, clustering_key bytea, value bytea, PRIMARY KEY (partition_key, clustering_key)";
-    let (table, options) = (plan.written_table(), plan.replication.with_clause());
-    plan.replication
-        .mode
-        .map(|_| format!("CREATE TABLE {table} ({columns}) PARTITION BY HASH (partition_key){options}"))
-}
-
-/// Deletes the tester's records and no others.
-pub fn clean_up(plan: &Plan) -> String {
-    match plan.replication.mode {
-        Some(_) => format!("DROP TABLE IF EXISTS {}", plan.written_table()),
-        None => "DELETE FROM kv.records WHERE partition_key >= 'loadtest-' AND partition_key < 'loadtest.'".into(),
-    }
+/// Creates a namespace with these types of keys and values.
+pub fn creation(table: &str, key: &str, value: &str) -> String {
+    let columns = format!("partition_key {key}, clustering_key {key}, value {value}");
+    format!(
+        "CREATE TABLE {table} ({columns}, PRIMARY KEY (partition_key, clustering_key)) PARTITION BY HASH (partition_key)"
+    )
 }
 
 /// Keys sort as their numbers do, and need no escaping in SQL or in a URL.
 pub fn key(id: u64) -> String {
-    format!("{KEY_PREFIX}{id:012}")
+    if id < ROWS_MAX { format!("{KEY_PREFIX}{id:012}") } else { format!("{KEY_PREFIX}x{id:019}") }
+}
+
+/// The reverse of [`key`].
+pub fn id(key: &[u8]) -> Result<u64, Failure> {
+    let digits = str::from_utf8(key).ok().and_then(|key| key.strip_prefix(KEY_PREFIX));
+    digits.and_then(|digits| digits.trim_start_matches('x').parse().ok()).ok_or_else(foreign)
 }
 
 /// Values need no escaping in SQL or in JSON.
@@ -54,20 +53,10 @@ pub fn row(id: u64, value: &[u8]) -> Result<Row, Failure> {
     Ok(Row { id, version: version.parse().map_err(|_| foreign())?, payload: payload.into() })
 }
 
-/// The statements that make the namespace and load the plan's rows, each with the number of rows that are there after it.
-pub fn loads(plan: &Plan) -> impl Iterator<Item = (String, u64)> {
-    let step = (LOAD_BYTES / (plan.content.value_bytes + 100)).max(1);
-    let inserts = (0..plan.rows).step_by(step).map(move |from| {
-        let to = (from + step as u64).min(plan.rows);
-        (insert(plan, from..to), to)
-    });
-    creation(plan).map(|statement| (statement, 0)).into_iter().chain(inserts)
-}
-
-fn insert(plan: &Plan, ids: Range<u64>) -> String {
-    let (table, content) = (plan.written_table(), &plan.content);
-    let rows: Vec<String> = ids.map(|id| format!("('{}', '', '{}')", key(id), value(content, id, 0))).collect();
-    format!("INSERT INTO {table} (partition_key, clustering_key, value) VALUES {}", rows.join(", "))
+/// A counter from its count in decimal.
+pub fn counter(id: u64, count: &[u8]) -> Result<Row, Failure> {
+    let version = str::from_utf8(count).ok().and_then(|count| count.parse().ok()).ok_or_else(foreign)?;
+    Ok(Row { id, version, payload: String::new() })
 }
 
 /// A query for up to `rows` records from `from` on. [`scanned`] reads its rows.
@@ -79,8 +68,7 @@ pub fn scan(plan: &Plan, from: u64, rows: u32) -> String {
 
 /// A row from the text of two `bytea` values.
 pub fn scanned(key: &str, value: &str) -> Result<Row, Failure> {
-    let id = String::from_utf8(from_hexadecimal(key)?).ok().and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse().ok());
-    row(id.ok_or_else(foreign)?, &from_hexadecimal(value)?)
+    row(id(&from_hexadecimal(key)?)?, &from_hexadecimal(value)?)
 }
 
 fn from_hexadecimal(text: &str) -> Result<Vec<u8>, Failure> {
@@ -104,6 +92,8 @@ mod tests {
         let expected = Row { id: 7, version: 9, payload: content.payload(7, 9) };
         assert_eq!(scanned(&bytea(&key(7)), &bytea(&value(&content, 7, 9))).unwrap(), expected);
         assert!(scanned(&bytea("other"), &bytea("1:a")).is_err() && scanned(&bytea(&key(7)), &bytea("a")).is_err());
-        assert!(key(9) < key(10));
+        let ids = [9, 10, ROWS_MAX - 1, ROWS_MAX, 9 << 40, 10 << 40];
+        assert!(ids.map(key).is_sorted());
+        assert_eq!(ids.map(|it| id(key(it).as_bytes()).unwrap()), ids);
     }
 }

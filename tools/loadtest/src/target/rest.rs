@@ -1,13 +1,15 @@
 //! distdb's HTTP API, over one keep-alive connection for each client.
 //!
-//! It measures `GET` and `PUT /data/records`. Setting up, verifying and cleaning up go through `POST /sql`.
+//! Single records and CRDTs have their own routes under `/data`. Everything else goes through `POST /sql`.
 
 use super::{
     login::{self, DEFAULT_USER, Login},
     records,
+    statements::{self, RunsSql, TextRows},
 };
 use crate::{
-    operation::{Answer, Effect, Failure, Operation},
+    operation::{Answer, Effect, Failure, Operation, Row},
+    replication::QuorumSetting,
     workload::Plan,
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -43,6 +45,8 @@ pub struct Rest {
 pub struct Session {
     connection: Connection,
     plan: Arc<Plan>,
+    /// Applies to SQL only.
+    pub quorum: Option<QuorumSetting>,
 }
 
 struct Connection {
@@ -52,13 +56,13 @@ struct Connection {
 }
 
 #[derive(Deserialize)]
-struct Record<'a> {
-    value: &'a str,
+struct Record<T> {
+    value: T,
 }
 
 #[derive(Deserialize)]
-struct SqlResult<Row> {
-    rows: Vec<Row>,
+struct SqlResult {
+    rows: Vec<Vec<Value>>,
 }
 
 impl Rest {
@@ -93,31 +97,12 @@ impl Rest {
     }
 
     pub async fn version(&self) -> Result<String, Failure> {
-        let body = self.open().await?.sql("SELECT version()").await?;
-        let version = parse::<SqlResult<[String; 1]>>(&body)?.rows.concat().concat();
+        let version = self.sql("SELECT version()").await?.concat();
         Ok(version.split(" on ").next().unwrap_or_default().to_string())
     }
 
-    pub async fn set_up(&self, plan: &Plan, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        if !plan.workload.is_key_value() {
-            return Err(Failure::new("options", "an http:// target takes the workloads kv-get and kv-put only"));
-        }
-        let mut connection = self.open().await?;
-        connection.sql(&records::clean_up(plan)).await?;
-        for (insert, rows) in records::loads(plan) {
-            connection.sql(&insert).await?;
-            loaded(rows);
-        }
-        Ok(())
-    }
-
     pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
-        let body = self.open().await?.sql(statement).await?;
-        Ok(parse::<SqlResult<[String; 1]>>(&body)?.rows.concat())
-    }
-
-    pub async fn clean_up(&self, plan: &Plan) -> Result<(), Failure> {
-        self.open().await?.sql(&records::clean_up(plan)).await.map(drop)
+        Ok(self.open().await?.sql(statement, None).await?.concat())
     }
 
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
@@ -125,7 +110,7 @@ impl Rest {
         // The listener is open long before the node serves.
         let ready = connection.call(Method::GET, "/ready".into(), String::new()).await;
         ready.map_err(|failure| refused(failure.message))?;
-        Ok(Session { connection, plan: plan.clone() })
+        Ok(Session { connection, plan: plan.clone(), quorum: None })
     }
 
     async fn open(&self) -> Result<Connection, Failure> {
@@ -167,32 +152,67 @@ fn authorization(login: &Login) -> Result<Option<HeaderValue>, String> {
 
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
-        let query = if self.plan.replication.mode.is_some() { "?namespace=loadtest" } else { "" };
-        let path = |id: u64| format!("/data/records/{}{query}", records::key(id));
         match *operation {
-            Operation::Read { id } => match self.connection.call(Method::GET, path(id), String::new()).await {
-                Ok(body) => Ok(Answer::Row(Some(records::row(id, parse::<Record>(&body)?.value.as_bytes())?))),
-                Err(failure) if failure.kind == NO_RECORD => Ok(Answer::Row(None)),
-                Err(failure) => Err(failure),
-            },
-            Operation::Update { id, version } => {
-                let body = format!(r#"{{"value":"{}"}}"#, records::value(&self.plan.content, id, version));
-                self.connection.call(Method::PUT, path(id), body).await.map(|_| Answer::Written(1))
+            Operation::Read { id } if self.plan.in_records || self.plan.has_crdts() => {
+                self.get(id).await.map(Answer::Row)
             }
-            Operation::Scan { from, rows } => {
-                let result: SqlResult<[String; 2]> =
-                    parse(&self.connection.sql(&records::scan(&self.plan, from, rows)).await?)?;
-                let rows = result.rows.iter().map(|[key, value]| records::scanned(key, value));
-                rows.collect::<Result<_, _>>().map(Answer::Rows)
+            Operation::Insert { id } => self.put(id, 0).await,
+            Operation::Update { id, version } => self.put(id, version).await,
+            Operation::ReadUpdate { id, version } => {
+                let row = self.get(id).await?;
+                self.put(id, version).await.map(|_| Answer::Row(row))
             }
-            _ => Err(Failure::new("options", "the HTTP target has no such operation")),
+            Operation::Increment { id } if self.plan.has_crdts() => {
+                let (path, body) = (self.path("crdt", id), r#"{"op":"increment","value":1}"#);
+                self.connection.call(Method::POST, path, body.into()).await.map(|_| Answer::Written(1))
+            }
+            _ => {
+                let plan = self.plan.clone();
+                statements::execute(self, &plan, operation).await
+            }
         }
+    }
+
+    fn path(&self, route: &str, id: u64) -> String {
+        match self.plan.written_table().trim_start_matches("kv.") {
+            "records" => format!("/data/{route}/{}", records::key(id)),
+            namespace => format!("/data/{route}/{}?namespace={namespace}", records::key(id)),
+        }
+    }
+
+    async fn get(&mut self, id: u64) -> Result<Option<Row>, Failure> {
+        match self.connection.call(Method::GET, self.path("records", id), String::new()).await {
+            Ok(body) if self.plan.has_crdts() => {
+                Ok(Some(Row { id, version: parse::<Record<u64>>(&body)?.value, payload: String::new() }))
+            }
+            Ok(body) => records::row(id, parse::<Record<&str>>(&body)?.value.as_bytes()).map(Some),
+            Err(failure) if failure.kind == NO_RECORD => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn put(&mut self, id: u64, version: u64) -> Result<Answer, Failure> {
+        let body = format!(r#"{{"value":"{}"}}"#, records::value(&self.plan.content, id, version));
+        self.connection.call(Method::PUT, self.path("records", id), body).await.map(|_| Answer::Written(1))
+    }
+}
+
+impl RunsSql for Session {
+    async fn run_sql(&mut self, text: &str) -> Result<TextRows, Failure> {
+        self.connection.sql(text, self.quorum).await
     }
 }
 
 impl Connection {
-    async fn sql(&mut self, text: &str) -> Result<Bytes, Failure> {
-        self.call(Method::POST, "/sql".into(), json!({ "sql": text }).to_string()).await
+    async fn sql(&mut self, text: &str, quorum: Option<QuorumSetting>) -> Result<TextRows, Failure> {
+        let mut request = json!({ "sql": text });
+        if let Some((name, value)) = quorum {
+            request["settings"] = json!({ name: value });
+        }
+        let result: SqlResult =
+            parse(&self.call(Method::POST, "/sql".into(), request.to_string()).await?).map_err(Failure::unknown)?;
+        let text = |value| if let Value::String(text) = value { text } else { value.to_string() };
+        Ok(result.rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect())
     }
 
     /// The body of a successful response.

@@ -4,11 +4,11 @@ use super::{DISTRICTS, Scale, Tpcc};
 use crate::{operation::Failure, target::Target, verify::Verification};
 use std::sync::atomic::Ordering;
 
-/// What transactions add, with the query that counts it.
-pub const TOTALS: [(&str, &str); 3] = [
-    ("orders", "SELECT count(*) FROM tpcc_order"),
-    ("payments", "SELECT count(*) FROM tpcc_history"),
-    ("deliveries", "SELECT sum(c_delivery_cnt) FROM tpcc_customer"),
+/// What transactions add, with the query that counts it and its column for the home warehouse.
+pub const TOTALS: [(&str, (&str, &str)); 3] = [
+    ("orders", ("SELECT count(*) FROM tpcc_order", "o_w_id")),
+    ("payments", ("SELECT count(*) FROM tpcc_history", "h_w_id")),
+    ("deliveries", ("SELECT sum(c_delivery_cnt) FROM tpcc_customer", "c_w_id")),
 ];
 
 const ORDERS: &str =
@@ -86,6 +86,11 @@ pub async fn number(target: &Target, query: &str) -> Result<i64, Failure> {
     text.parse().map_err(|_| Failure::new("answer", format!("\"{text}\" is no number: {query}")))
 }
 
+/// One of the [`TOTALS`] in this generator's warehouses, which no other generator adds to.
+async fn total(tpcc: &Tpcc, target: &Target, (query, home): (&str, &str)) -> Result<i64, Failure> {
+    number(target, &format!("{query} WHERE {home} >= {} AND {home} < {}", tpcc.homes.start, tpcc.homes.end)).await
+}
+
 /// Notes the totals before a run, and fails if the tables have other sizes than the run's.
 pub async fn begin(tpcc: &Tpcc, target: &Target) -> Result<(), Failure> {
     let customers = i64::from(tpcc.scale.warehouses) * i64::from(DISTRICTS * tpcc.scale.customers());
@@ -95,7 +100,7 @@ pub async fn begin(tpcc: &Tpcc, target: &Target) -> Result<(), Failure> {
     }
     let mut totals = Vec::new();
     for (_, query) in TOTALS {
-        totals.push(number(target, query).await?);
+        totals.push(total(tpcc, target, query).await?);
     }
     tpcc.before.get_or_init(|| totals);
     Ok(())
@@ -105,7 +110,7 @@ pub async fn begin(tpcc: &Tpcc, target: &Target) -> Result<(), Failure> {
 pub async fn verify(tpcc: &Tpcc, target: &Target, found: &mut Verification) -> Result<(), Failure> {
     let before = tpcc.before.get().ok_or_else(|| Failure::new("options", "the tables were not set up"))?;
     for (((what, query), before), added) in TOTALS.into_iter().zip(before).zip(&tpcc.added) {
-        let there = number(target, query).await? - before;
+        let there = total(tpcc, target, query).await? - before;
         let (acknowledged, unknown) =
             (added.acknowledged.load(Ordering::Relaxed), added.unknown.load(Ordering::Relaxed));
         found.checked += (before + there) as u64;

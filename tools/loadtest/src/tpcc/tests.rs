@@ -1,11 +1,16 @@
 //! A run on a node in this process passes the checks, and each check notices the damage that it is for.
 
 use super::{Line, Scale, Tpcc, Transaction, checks};
-use crate::{cluster::Cluster, operation::Kind, options::Options, verify::Verification};
-use clap::Parser;
+use crate::{
+    cluster::Cluster,
+    operation::Kind,
+    tests::{flags, options},
+    verify::Verification,
+    workload::Workload,
+};
 use distdb::{Node, config::NodeConfig};
 use rand::{SeedableRng, rngs::SmallRng};
-use std::{net::TcpListener, sync::Arc};
+use std::{net::TcpListener, sync::Arc, time::Duration};
 
 const SCALE: Scale = Scale { warehouses: 2, shrink: 100 };
 
@@ -27,7 +32,7 @@ const DAMAGE: [&str; 12] = [
 
 #[test]
 fn the_inputs_have_the_standard_mix() {
-    let (tpcc, mut rng) = (Tpcc::new(SCALE, false), SmallRng::seed_from_u64(1));
+    let (tpcc, mut rng) = (Tpcc::new(SCALE, 1..3), SmallRng::seed_from_u64(1));
     let all: Vec<Transaction> = (0..100_000).map(|client| tpcc.next(&mut rng, client % 16)).collect();
     let percent =
         |is_it: &dyn Fn(&Transaction) -> bool| (all.iter().filter(|it| is_it(it)).count() as f64 / 1000.0).round();
@@ -42,12 +47,13 @@ fn the_inputs_have_the_standard_mix() {
 }
 
 async fn run_and_damage(url: &str) {
-    let sizes = ["--warehouses", "2", "--shrink", "100", "--clients", "4", "--warm-up", "0", "--duration", "0.2"];
-    let options = Options::parse_from(["loadtest", "tpcc", url].into_iter().chain(sizes));
-    let (plan, cluster) = (Arc::new(options.plan().unwrap()), Arc::new(Cluster::parse(&options.target).unwrap()));
+    let plan = Arc::new(flags("--warehouses 2 --shrink 100").plan(Workload::Tpcc, 4).unwrap());
+    let cluster = Arc::new(Cluster::parse(&[url.into()]).unwrap());
     let (tpcc, target) = (plan.tpcc.as_ref().unwrap(), cluster.target(0));
     target.set_up(&plan, &|_| {}).await.unwrap();
-    let (mut driver, mut kinds) = (options.driver(), std::collections::BTreeSet::new());
+    checks::begin(tpcc, target).await.unwrap();
+    let (mut driver, mut kinds) = (options(None, Some(Duration::from_millis(200))), std::collections::BTreeSet::new());
+    (driver.warm_up, driver.timeout, driver.tries_max) = (Duration::ZERO, Duration::from_secs(30), 10);
     while kinds.len() < 5 {
         driver.seed += 1;
         let outcomes = crate::driver::run(&plan, &cluster, &driver, &Arc::default(), &mut |_, _| {}).await.unwrap();

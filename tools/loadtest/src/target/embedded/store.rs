@@ -176,7 +176,14 @@ impl Session {
                 Ok(Answer::Row(row))
             }
             Operation::Scan { from, rows } => self.scan(from, rows as usize).await.map(Answer::Rows),
-            Operation::Load { from, to } => self.load(from, to, &|_| {}).await.map(|()| Answer::Written(to - from)),
+            Operation::Load { from, to } => self.load(from, to).await.map(|()| Answer::Written(to - from)),
+            Operation::ReadBatch { ref ids } => {
+                let rows = futures_util::future::try_join_all(ids.iter().map(|id| self.get(*id))).await?;
+                Ok(Answer::Rows(rows.into_iter().flatten().collect()))
+            }
+            Operation::WriteBatch { ref ids, version } => {
+                self.put_all(ids, version).await.map(|()| Answer::Written(ids.len() as u64))
+            }
             _ => Err(Failure::new("0A000", "rows have no such operation")),
         }
     }
@@ -195,21 +202,20 @@ impl Session {
     }
 
     /// Writes rows in batches of those that lie on one core, all cores at once.
-    pub async fn load(&mut self, from: u64, to: u64, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
-        let mut next = from;
-        while next < to {
-            let end = (next + BATCH_ROWS * self.store.cores.len() as u64).min(to);
-            let mut batches: BTreeMap<ShardId, Vec<(u64, Vec<u8>)>> = BTreeMap::new();
-            for id in next..end {
-                let owner = self.store.owner(self.store.partition(id));
-                batches.entry(owner).or_default().push((id, encode(0, &self.plan.content.payload(id, 0))));
-            }
-            let calls = batches.into_iter().map(|(owner, batch)| self.store.call(owner, Call::Batch(batch)));
-            for result in futures_util::future::join_all(calls).await {
-                result?;
-            }
-            loaded(end);
-            next = end;
+    async fn put_all(&self, ids: &[u64], version: u64) -> Result<(), Failure> {
+        let mut batches: BTreeMap<ShardId, Vec<(u64, Vec<u8>)>> = BTreeMap::new();
+        for &id in ids {
+            let owner = self.store.owner(self.store.partition(id));
+            batches.entry(owner).or_default().push((id, encode(version, &self.plan.content.payload(id, version))));
+        }
+        let calls = batches.into_iter().map(|(owner, batch)| self.store.call(owner, Call::Batch(batch)));
+        Failure::of_parts(futures_util::future::join_all(calls).await)
+    }
+
+    async fn load(&self, from: u64, to: u64) -> Result<(), Failure> {
+        let step = BATCH_ROWS * self.store.cores.len() as u64;
+        for first in (from..to).step_by(step as usize) {
+            self.put_all(&Vec::from_iter(first..(first + step).min(to)), 0).await.map_err(Failure::partial)?;
         }
         Ok(())
     }

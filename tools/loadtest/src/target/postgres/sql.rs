@@ -6,6 +6,9 @@ pub const SELECT: &str = "SELECT id, version, payload FROM loadtest_rows WHERE i
 pub const INSERT: &str = "INSERT INTO loadtest_rows (id, version, payload) VALUES ($1, 0, $2)";
 pub const UPDATE: &str = "UPDATE loadtest_rows SET version = $2, payload = $3 WHERE id = $1";
 pub const SCAN: &str = "SELECT id, version, payload FROM loadtest_rows WHERE id >= $1 ORDER BY id LIMIT $2";
+pub const COUNTER: &str = "SELECT id, hits FROM loadtest_counters WHERE id = $1";
+pub const COUNTERS: &str = "SELECT id, hits FROM loadtest_counters WHERE id >= $1 ORDER BY id LIMIT $2";
+pub const INCREMENT: &str = "UPDATE loadtest_counters SET hits = hits + 1 WHERE id = $1";
 pub const AGGREGATE: &str = "SELECT c, count(*), sum(a), max(b) FROM loadtest_facts GROUP BY c";
 pub const WITHDRAW: &str = "UPDATE loadtest_accounts SET balance = balance - $2 WHERE id = $1";
 pub const DEPOSIT: &str = "UPDATE loadtest_accounts SET balance = balance + $2 WHERE id = $1";
@@ -19,6 +22,7 @@ pub const SUM: &str = "SELECT sum(balance) FROM loadtest_accounts";
 pub fn table_names(tables: Tables) -> &'static [&'static str] {
     match tables {
         Tables::Rows => &["loadtest_rows"],
+        Tables::Counters => &["loadtest_counters", "kv.loadtest_counters"],
         Tables::Facts => &["loadtest_facts"],
         Tables::Bank => &["loadtest_accounts", "loadtest_transfers"],
     }
@@ -29,6 +33,7 @@ pub fn creations(tables: Tables) -> &'static [&'static str] {
         Tables::Rows => {
             &["CREATE TABLE loadtest_rows (id bigint PRIMARY KEY, version bigint NOT NULL, payload text NOT NULL)"]
         }
+        Tables::Counters => &["CREATE TABLE loadtest_counters (id bigint PRIMARY KEY, hits bigint NOT NULL)"],
         Tables::Facts => &["CREATE TABLE loadtest_facts \
                             (id bigint PRIMARY KEY, a integer NOT NULL, b bigint NOT NULL, c integer NOT NULL)"],
         Tables::Bank => &[
@@ -42,15 +47,8 @@ pub fn creations(tables: Tables) -> &'static [&'static str] {
 pub fn copy_statement(tables: Tables) -> &'static str {
     match tables {
         Tables::Rows => "COPY loadtest_rows (id, version, payload) FROM STDIN",
+        Tables::Counters => "COPY loadtest_counters (id, hits) FROM STDIN",
         Tables::Facts => "COPY loadtest_facts (id, a, b, c) FROM STDIN",
         Tables::Bank => "COPY loadtest_accounts (id, balance) FROM STDIN",
-    }
-}
-
-pub fn analyze(tables: Tables) -> &'static str {
-    match tables {
-        Tables::Rows => "ANALYZE loadtest_rows",
-        Tables::Facts => "ANALYZE loadtest_facts",
-        Tables::Bank => "ANALYZE loadtest_accounts",
     }
 }
