@@ -293,6 +293,114 @@ def test_a_write_refused_with_57p03_is_not_unknown(bench: Bench) -> None:
     bench.run(f"clean insert {node.pg}")
 
 
+def script(bench: Bench, name: str, *lines: str) -> str:
+    (bench.folder / name).write_text("\n".join(lines))
+    return f"-f {name}"
+
+
+def saved(bench: Bench, line: str, name: str = "saved.json", status: int = 0) -> Any:
+    bench.run(f"{line} --json {name}", status)
+    return json.loads((bench.folder / name).read_text())
+
+
+def test_scripts_run_by_weight_in_every_protocol(bench: Bench) -> None:
+    create = script(bench, "create.sql", "CREATE TABLE s (client int, n int, arm int, PRIMARY KEY (client, n));")
+    write = script(
+        bench,
+        "write.sql",
+        r"SELECT :n::int + :scale AS next, 'a;b' AS other \gset my_",
+        r"\set n :my_next",
+        *[r"\if :n % 3 = 0", r"\set arm 0", r"\elif :n % 3 = 1", r"\set arm 1", r"\else", r"\set arm 2", r"\endif"],
+        "INSERT INTO s VALUES (:client_id, :n, :arm);",
+    )
+    files = f"{write}@5 " + script(bench, "idle.sql", r"\sleep 1 ms") + f" {script(bench, 'no.sql', 'TRUNCATE s')}@0"
+    for protocol, nodes in [("simple", [bench.node]), ("extended", [bench.node]), ("prepared", bench.cluster)]:
+        urls = " ".join(node.pg for node in nodes)
+        bench.run(f"load script {urls} {create}")
+        target = saved(bench, f"run script {urls} {files} -D n=0 -s 2 -M {protocol} {SHORT}")["targets"][0]
+        counts = {latency["kind"]: latency["count"] for latency in target["latencies"]}
+        assert counts["write.sql"] > counts["idle.sql"] == 60 - counts["write.sql"], target["errors"]
+        assert nodes[0].sql("SELECT count(*) FROM s WHERE arm = n % 3 AND n % 2 = 0") == [[counts["write.sql"]]]
+        bench.run(f"clean script {urls} {script(bench, 'drop.sql', 'DROP TABLE s;')}")
+
+
+def test_scripts_with_a_mistake_change_nothing(bench: Bench) -> None:
+    bench.node.sql("CREATE TABLE untouched (n int)")
+    for mistake, message in [
+        ("SELEC 1;", "42601"),
+        ("SELECT * FROM missing;", "42P01"),
+        ("SELECT :typo;", "-D typo="),
+        ("SELECT ':scale';", "-M simple"),
+        (r"DELETE FROM untouched \gset", "RETURNING"),
+        (r"\set n random(5, 1)", "empty"),
+        (r"\shell true", "not supported"),
+    ]:
+        file = script(bench, "bad.sql", "INSERT INTO untouched VALUES (1);", r"\if false", mistake, r"\endif")
+        text = bench.run(f"run script {bench.node.pg} {file} {SHORT}", 1)
+        assert "bad.sql:3: " in text and message in text, text
+    assert bench.node.sql("SELECT count(*) FROM untouched") == [[0]]
+
+
+def test_scripts_are_retried_only_if_they_committed_nothing(bench: Bench) -> None:
+    bench.node.sql("CREATE TABLE tried (n int)")
+    bench.node.sql("CREATE SEQUENCE tries")
+    body = "BEGIN IF nextval('tries') % 2 = 1 THEN RAISE EXCEPTION 'no' USING ERRCODE = '40001'; END IF; RETURN 1; END"
+    bench.node.sql(f"CREATE FUNCTION fail_odd() RETURNS int LANGUAGE plpgsql AS $${body}$$")
+    insert, fail = "INSERT INTO tried VALUES (:n);", "SELECT fail_odd();"
+    for lines, retries_and_failures in [
+        (["BEGIN;", insert, fail, "END;"], (2, 0)),
+        ([r"\startpipeline", insert, fail, "SELECT 1;", r"\endpipeline"], (2, 0)),
+        ([r"\startpipeline", insert, r"\syncpipeline", fail, r"\endpipeline"], (0, 1)),
+        ([insert, fail], (0, 1)),
+    ]:
+        file = script(bench, "retry.sql", r"\set n :n + 1", *lines)
+        target = saved(bench, f"run script {bench.node.pg} {file} -D n=0 -c 1 --operations 2")["targets"][0]
+        assert (target["retries"], target["failed_by_kind"].get("retry.sql", 0)) == retries_and_failures, lines
+        assert all(error["example"].startswith(f"retry.sql:{lines.index(fail) + 2}:") for error in target["errors"])
+        assert sorted(bench.node.sql("DELETE FROM tried RETURNING n")) == [[1], [2]]
+
+
+def test_reports_of_sweeps_searches_and_missed_rates(bench: Bench) -> None:
+    bench.run(f"load ycsb-a {bench.node.pg} --rows 50")
+    run = f"run ycsb-a {bench.node.pg}"
+    sweep = saved(bench, f"{run} -c 1,2 --repeat 3 --operations 10 --html s.html --hdr-log s.hlog", "s.json")
+    assert [(point["clients"], point["runs"]) for point in sweep["curves"][0]["points"]] == [(1, 3), (2, 3)]
+    assert "latency against throughput" in (bench.folder / "s.html").read_text()
+    assert "Tag=run6." in (bench.folder / "s.hlog").read_text()
+    assert {change["ratio"] for change in saved(bench, "compare s.json s.json")["changes"]} == {1.0}
+    assert "named twice" in bench.run("compare s.json s.json --json s.json", 1)
+    timed = f"{run} -c 2 -d 500ms --warm-up 0"
+    missed = saved(bench, f"{timed} --rate 10M")
+    schedule = missed["targets"][0]["schedule"]
+    assert missed["verdict"].startswith(f"RATE MISSED: {5_000_000 - schedule['sent']} of 5000000 requests"), schedule
+    assert "no rate kept p99" in bench.run(f"{timed} --rate 100 --max-p99 1us", 1)
+    # The only request is due at the start, so the machine's speed does not matter.
+    assert saved(bench, f"{timed} --rate 1 --max-p99 1m")["search"]["highest_rate"] == 1
+    bench.run(f"clean ycsb-a {bench.node.pg}")
+
+
+def test_reports_of_generators_are_merged(bench: Bench) -> None:
+    run = f"run script {bench.node.pg} {script(bench, 'one.sql', 'SELECT 1;')}"
+    with bench.running(f"{run} --generator 1/2 --json 1.json") as first:
+        with bench.running(f"{run} --generator 2/2 --json 2.json") as second:
+            second.interrupt()
+        first.interrupt()
+    parts = [json.loads((bench.folder / name).read_text())["targets"][0] for name in ("1.json", "2.json")]
+    merged = saved(bench, "merge 2.json 1.json")["targets"][0]
+    assert merged["latencies"][0]["count"] == sum(part["operations"] for part in parts)
+    assert "missing" in bench.run("merge 1.json", 1)
+    assert "one.sql is not a run" in bench.run("merge 1.json one.sql", 1)
+
+
+def test_reports_show_every_core_of_the_server(bench: Bench) -> None:
+    for url, nodes in [(bench.node.http, 1), (bench.node.driver, 1), (bench.cluster[0].pg, 3)]:
+        usage = bench.report(f"kv-get {url} --rows 50")["targets"][0]["usage"]
+        assert (len(usage["testers"]), len(usage["servers"])) == (1, nodes), usage
+        for server in usage["servers"]:
+            assert server["memory_bytes"] == 512 << 20 and server["io_backend"] and server["cpu_s"] is not None, server
+            assert [core["core"] for core in server["by_core"] if "query" in core["by_class"]] == [0], server
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("distdb", type=os.path.abspath)

@@ -1,46 +1,56 @@
 //! The load tester: drives distdb or any PostgreSQL server, measures, and verifies what it wrote.
 //!
-//! Layers, each using those below: [`options`] → this file → [`report`] → [`driver`] and [`verify`] → [`workload`],
-//! [`cluster`], [`target`], [`tpcc`], [`ledger`], [`statistics`], [`outages`] → [`operation`], [`content`], [`keys`], [`replication`]. It uses tokio, which the server may not:
-//! a tester should not share the machinery it tests.
+//! Layers, each using those below: this file → [`runner`] → [`options`], [`phase`], [`search`] → [`report`] → [`driver`] and
+//! [`verify`] → [`workload`], [`script`], [`cluster`], [`target`], [`tpcc`], [`ledger`], [`statistics`], [`usage`], [`outages`] →
+//! [`operation`], [`content`], [`keys`], [`replication`], [`units`]. It uses tokio, which the server may not: a tester should not
+//! share the machinery it tests.
 //!
-//! Start at [`run_target`].
+//! Start at [`Runner::perform`] and [`phase::perform`].
 
 mod cluster;
 mod content;
 mod driver;
 mod keys;
+mod lease;
 mod ledger;
 mod operation;
 mod options;
 mod outages;
+mod phase;
 mod progress;
 mod replication;
 mod report;
+mod runner;
+mod script;
+mod search;
 mod statistics;
 mod target;
 #[cfg(test)]
 mod tests;
 mod tpcc;
+mod units;
+mod usage;
 mod verify;
 mod workload;
 
 use clap::Parser;
-use cluster::Cluster;
-use operation::Failure;
-use options::Options;
-use progress::Progress;
-use report::{Report, TargetReport};
+use options::{Cli, Command, Options, Subject};
+use phase::Phase;
+use report::{
+    Report,
+    compare::Comparison,
+    merge::merge,
+    output::{Document, Output, Saved},
+    sweep::Sweep,
+};
+use runner::Runner;
 use std::{
-    fs::OpenOptions,
-    io::{ErrorKind, Write},
-    path::Path,
+    path::PathBuf,
     process::ExitCode,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Instant,
 };
 
 /// As the node: what the load tester takes of a machine, its targets lack.
@@ -51,15 +61,7 @@ const EXIT_FAILED: u8 = 1;
 const EXIT_WRONG: u8 = 3;
 
 fn main() -> ExitCode {
-    let options = Options::parse();
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-    let threads = options.threads.map_or(if cores >= 4 { 2 } else { 1 }, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&options)),
-        Err(cause) => Err(format!("cannot start: {cause}")),
-    };
-    match result {
+    match dispatch(Cli::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_WRONG),
         Err(message) => {
@@ -69,33 +71,55 @@ fn main() -> ExitCode {
     }
 }
 
-/// Everything; tells whether all was right.
-async fn run(options: &Options) -> Result<bool, String> {
-    options.plan()?; // complain before anything is touched
-    for path in options.json.iter().filter(|path| !is_stdout(path)).chain(&options.html) {
-        check_writable(path)?;
-    }
-    let mut clusters = vec![Cluster::parse(&options.target)?];
-    if !options.compare.is_empty() {
-        clusters.push(Cluster::parse(&options.compare)?);
-    }
-    options.check_clients(clusters.iter().map(Cluster::len).max())?;
-    let stop = Arc::new(AtomicBool::new(false));
-    tokio::spawn(stop_on_interrupt(stop.clone()));
-    let mut reports = Vec::new();
-    for cluster in clusters {
-        if reports.is_empty() || !stop.load(Ordering::Relaxed) {
-            let (name, cluster) = (cluster.name(), Arc::new(cluster));
-            let report = run_target(options, &cluster, &stop).await;
-            reports.push(report.map_err(|failure| format!("{name}: {failure}"))?);
+/// Tells whether all answers and stored rows were right.
+fn dispatch(cli: Cli) -> Result<bool, String> {
+    let (phase, subject, options) = match cli.command {
+        None => (Phase::All, cli.subject.ok_or("give a workload and a URL")?, cli.options),
+        Some(Command::Load(it)) => (Phase::Load, it.subject, it.options),
+        Some(Command::Run(it)) => (Phase::Run, it.subject, it.options),
+        Some(Command::Clean(it)) => (Phase::Clean, it.subject, it.options),
+        Some(Command::Merge { files, partial, output }) => {
+            return conclude(&output, &merge(&read(&files, &output)?, partial)?);
         }
+        Some(Command::Compare { files, output }) => return conclude(&output, &Comparison::new(read(&files, &output)?)),
+    };
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
+    let threads = options.threads.map_or(if cores >= 4 { 2 } else { 1 }, usize::from);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    runtime.map_err(|cause| format!("cannot start: {cause}"))?.block_on(run(phase, &subject, &options))
+}
+
+fn read(files: &[PathBuf], output: &Output) -> Result<Vec<Saved>, String> {
+    output.check(files)?;
+    files.iter().map(|path| Saved::read(path)).collect()
+}
+
+async fn run(phase: Phase, subject: &Subject, options: &Options) -> Result<bool, String> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut runner = Runner::new(phase, subject, options, stop.clone()).await?;
+    tokio::spawn(stop_on_interrupt(stop));
+    let outcome = runner.perform().await;
+    if runner.runs.is_empty() {
+        return outcome.map(|()| true);
+    } else if !options.is_sweep() {
+        return conclude(&options.output, &runner.runs[0]);
     }
-    let report = Report::new(&options.plan()?, &options.driver(), reports);
-    publish(options, &report)?;
-    if report.is_right() && report.is_barren() {
+    let cut_short = outcome.as_ref().err().map(String::as_str).or(runner.is_interrupted().then_some("interrupted"));
+    let sweep = Sweep::new(runner.runs, runner.finding, cut_short);
+    let is_right = conclude(&options.output, &sweep)?;
+    if is_right && cut_short.is_none() && sweep.search.is_some_and(|search| search.highest_rate.is_none()) {
+        return Err("no rate was sustained within --max-p99".into());
+    }
+    outcome.map(|()| is_right)
+}
+
+fn conclude(output: &Output, document: &impl Document) -> Result<bool, String> {
+    output.publish(document)?;
+    let is_right = document.runs().iter().all(Report::is_right);
+    if is_right && document.runs().iter().any(Report::is_barren) {
         return Err("no request was answered".into());
     }
-    Ok(report.is_right())
+    Ok(is_right)
 }
 
 /// The first Ctrl-C ends the run, the second one the process.
@@ -106,90 +130,4 @@ async fn stop_on_interrupt(stop: Arc<AtomicBool>) {
         }
         progress::note("\nending early; press Ctrl-C again to quit at once");
     }
-}
-
-/// Sets up, runs, verifies and cleans up.
-async fn run_target(
-    options: &Options,
-    cluster: &Arc<Cluster>,
-    stop: &Arc<AtomicBool>,
-) -> Result<TargetReport, Failure> {
-    let plan = Arc::new(options.plan().map_err(|message| Failure::new("options", message))?);
-    let driver = options.driver();
-    let mut progress = Progress::new(driver.duration.map(|duration| duration.as_secs_f64()));
-    let name = cluster.name();
-    let version = cluster.any(async |target| target.version().await).await?;
-    let unit = plan.workload.unit();
-    progress.say(&format!("{name}: setting up {} {unit}", plan.workload.loaded_before(plan.rows)));
-    let begin = Instant::now();
-    let rows = plan.rows;
-    let whisper = |loaded: u64| progress.whisper(format!("{name}: {loaded} of {rows} {unit} loaded"));
-    cluster.any(async |target| target.set_up(&plan, &whisper).await).await?;
-    if let Some(statement) = plan.replication.before_run(plan.written_table()) {
-        cluster.any(async |target| target.sql(&statement).await).await?;
-    }
-    if plan.replication.may_diverge() {
-        cluster.any(async |target| target::divergent::clear(target, &plan).await).await?;
-    }
-    let set_up_s = begin.elapsed().as_secs_f64();
-    progress.say(&format!("{name}: starting the clients"));
-    let outcomes =
-        driver::run(&plan, cluster, &driver, stop, &mut |interval, statistics| progress.show(interval, statistics))
-            .await?;
-    let verifications = if options.no_verify {
-        Vec::new()
-    } else {
-        progress.say(&format!("{name}: reading back what was written"));
-        verify::verify(&plan, cluster, &outcomes.ledger).await
-    };
-    // What is wrong stays there to be looked at.
-    let right = verifications.iter().all(verify::Verification::passed) && outcomes.wrong.0 == 0;
-    if right && !options.keep {
-        cluster.any(async |target| target.clean_up(&plan).await).await?;
-    }
-    progress.finish();
-    Ok(TargetReport::new(cluster, version, set_up_s, outcomes, verifications))
-}
-
-/// Writes and prints the reports. One that fails does not keep the others from being written.
-fn publish(options: &Options, report: &Report) -> Result<(), String> {
-    let json = serde_json::to_string_pretty(report).map_err(|cause| cause.to_string())? + "\n";
-    let json_file = options.json.as_deref().filter(|path| !is_stdout(path));
-    let outcomes = [
-        json_file.map_or(Ok(()), |path| write_file(path, &json)),
-        options.html.as_deref().map_or(Ok(()), |path| write_file(path, &report::html::render(report))),
-        match options.json.as_deref().is_some_and(is_stdout) {
-            true => print(&json),
-            false => print(&format!("{}\n", report::text::render(report).trim())),
-        },
-    ];
-    outcomes.into_iter().collect()
-}
-
-fn is_stdout(path: &Path) -> bool {
-    path == Path::new("-")
-}
-
-/// A reader that has gone, as after `| head`, is no error.
-fn print(text: &str) -> Result<(), String> {
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Err(cause) if cause.kind() != ErrorKind::BrokenPipe => Err(format!("cannot write to standard output: {cause}")),
-        _ => Ok(()),
-    }
-}
-
-/// Fails before the run if its report could not be saved. Leaves the file as it was.
-fn check_writable(path: &Path) -> Result<(), String> {
-    let checked = match std::fs::metadata(path) {
-        // Opening and closing a named pipe would end its reader.
-        Ok(metadata) if !metadata.is_file() && !metadata.is_dir() => Ok(()),
-        Ok(_) => OpenOptions::new().append(true).open(path).map(drop),
-        Err(_) if path.is_symlink() => Ok(()),
-        Err(_) => std::fs::File::create_new(path).and_then(|_| std::fs::remove_file(path)),
-    };
-    checked.map_err(|cause| format!("cannot write {}: {cause}", path.display()))
-}
-
-fn write_file(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(|cause| format!("cannot write {}: {cause}", path.display()))
 }

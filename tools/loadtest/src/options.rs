@@ -1,24 +1,25 @@
 //! The command line of the load tester.
 
 use crate::{
-    content::Content,
     driver,
-    keys::Distribution,
-    replication::Replication,
-    tpcc::{Scale, Tpcc},
-    workload::{Plan, PlanOptions, Workload},
+    phase::Phase,
+    report::{output::Output, sweep::Step},
+    script,
+    statistics::HISTOGRAMS_S_MAX,
+    units,
+    workload::{Workload, flags::Flags},
 };
-use clap::Parser;
+use clap::{Args, Parser, Subcommand};
 use std::{path::PathBuf, time::Duration};
 
 const EXAMPLES: &str = "\
 Examples:
   loadtest point-select postgresql://postgres@127.0.0.1:5433/distdb
-  loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --clients 64 --duration 60
+  loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --clients 64 --duration 5m
   loadtest ycsb-a postgresql://postgres@127.0.0.1:5433/distdb --rate 5000      open loop
   loadtest bank postgresql://postgres@127.0.0.1:5433/distdb --html bank.html
   loadtest tpcc postgresql://postgres@127.0.0.1:5433/distdb --warehouses 10
-  loadtest bulk-load postgresql://postgres@127.0.0.1:5433/distdb --rows 1000000 --clients 1
+  loadtest bulk-load postgresql://postgres@127.0.0.1:5433/distdb --rows 1M --clients 1
   loadtest bank postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb        three nodes of a cluster
   loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
   loadtest insert postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb --replication multi --write-quorum 1
@@ -27,6 +28,17 @@ Examples:
   loadtest kv-get 'https://distdb@db1.example:8000?sslrootcert=server.crt'
   loadtest point-select embedded:/tmp/node
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
+
+Without a command, the tester loads, runs and cleans. To load once and run many times:
+  loadtest load ycsb-b URL --rows 1M
+  loadtest run ycsb-b URL --clients 1,4,16,64 --repeat 3 --html sweep.html
+  loadtest run ycsb-b URL --max-p99 10ms                                       the highest rate within it
+  loadtest run ycsb-b URL --generator 1/2 --json 1.json                        and 2/2 at the same time
+  loadtest merge 1.json 2.json
+  loadtest clean ycsb-b URL
+  loadtest run script URL -f read.sql@9 -f write.sql@1 -D users=1000           scripts in pgbench's format
+
+A distdb:// URL needs a client certificate, which `distdb demo` and `distdb cert client --name client` make.
 
 Closed loop (default): each of --clients sends its next request when the last one is answered; this finds the highest
 throughput. Open loop (--rate): requests have times at which they are due, whatever the server does; latency is then
@@ -43,174 +55,193 @@ A write whose answer never came is counted as unknown, not as an error or succes
 from every node: each acknowledged row must be there as written, refused ones must not, unknown ones may. Ctrl-C ends the
 run early and shows and verifies what there is; a second one quits at once.
 
-Exit status: 0 all well; 1 it could not run; 2 wrong usage; 3 answers or stored data were wrong.";
+Exit status: 0 nothing was wrong, even if the rate was missed; 1 it could not run; 2 wrong usage; 3 answers or stored data were wrong.";
 
 /// Load tester for distdb and any PostgreSQL server. It verifies what it wrote.
 #[derive(Parser)]
 #[command(name = "loadtest", version, after_help = EXAMPLES, max_term_width = 110)]
-pub struct Options {
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, arg_required_else_help = true)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: Option<Command>,
+    #[command(flatten)]
+    pub subject: Option<Subject>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Create and fill the tables of a workload; for scripts, run each file once
+    #[command(mut_args = hide_measurement)]
+    Load(Box<Invocation>),
+    /// Measure and verify a workload on its loaded tables, or run scripts
+    #[command(after_help = EXAMPLES)]
+    Run(Box<Invocation>),
+    /// Drop the tables of a workload; for scripts, run each file once
+    #[command(mut_args = hide_measurement)]
+    Clean(Box<Invocation>),
+    /// Add up the results of the generators of one run
+    Merge {
+        /// What each generator saved with --json
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+        /// Merge even if generators are missing
+        #[arg(long)]
+        partial: bool,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Compare saved runs or sweeps with the first of them
+    Compare {
+        /// Results saved with --json
+        #[arg(required = true, num_args = 2.., value_name = "FILE")]
+        files: Vec<PathBuf>,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+const MEASUREMENT: &str = "Measurement";
+
+fn hide_measurement(argument: clap::Arg) -> clap::Arg {
+    if matches!(argument.get_help_heading(), Some(MEASUREMENT | "Reports")) { argument.hide(true) } else { argument }
+}
+
+#[derive(Args)]
+pub struct Invocation {
+    #[command(flatten)]
+    pub subject: Subject,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Args)]
+pub struct Subject {
     /// What to do
     #[arg(value_enum)]
     pub workload: Workload,
-    /// postgresql://user@host:port/database, once for each node of a cluster; embedded:FOLDER; etcd://host:port (insert only);
-    /// http://host:port, https://host:port or, for the driver, distdb://host:port?certs=DIR&name=CLIENT (these kv-get and kv-put only)
+    /// postgresql://user@host:port/database, http://host:port or https://host:port, once for each node of a cluster;
+    /// distdb://host:port?certs=DIR&name=CLIENT for the driver; embedded:FOLDER; etcd://host:port
     #[arg(required = true, value_name = "URL")]
     pub target: Vec<String>,
+}
+
+#[derive(Args)]
+pub struct Options {
     /// Run the same on this target afterwards and print the ratios; once for each node
     #[arg(long, value_name = "URL")]
     pub compare: Vec<String>,
-    /// Clients (connections)
-    #[arg(long, short, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=10_000))]
-    clients: u16,
+    /// Clients (connections); a list such as 1,4,16 is a sweep
+    #[arg(long, short, default_value = "16", value_delimiter = ',', value_parser = units::clients)]
+    clients: Vec<usize>,
     /// Threads of the load tester [default: one, or two from four cores on]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,
-    /// Seconds to measure
-    #[arg(long, short, default_value_t = 30.0, value_parser = seconds)]
+    /// Time to measure: seconds, or as 500ms, 5m or 1h
+    #[arg(long, help_heading = MEASUREMENT, short, default_value_t = 30.0, value_parser = units::seconds)]
     duration: f64,
-    /// Seconds before that are run and not measured
-    #[arg(long, default_value_t = 5.0, value_parser = seconds)]
+    /// Time to run before the measurement
+    #[arg(long, help_heading = MEASUREMENT, default_value_t = 5.0, value_parser = units::seconds)]
     warm_up: f64,
     /// Make exactly so many requests over all clients, without a warm-up, instead of running for a time
-    #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up"], value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, help_heading = MEASUREMENT, value_name = "N", conflicts_with_all = ["duration", "warm_up"], value_parser = units::positive_count)]
     operations: Option<u64>,
-    /// Open loop: requests per second over all clients
-    #[arg(long, value_parser = rate)]
-    rate: Option<f64>,
-    /// Rows loaded before the run (bank: accounts; bulk-load: rows to load; tpcc: warehouses) [default: depends on the workload]
-    #[arg(long, visible_alias = "warehouses")]
-    rows: Option<u64>,
-    /// For a quick run of tpcc: divide the standard's numbers of items, customers and orders by this
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..=100))]
-    shrink: Option<i32>,
-    /// Run tpcc on the tables that an earlier run has left with --keep
-    #[arg(long)]
-    reuse: bool,
-    /// Bytes of a row's payload [default: 100; 200 for bulk-load; 1000 for YCSB]
-    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=10_000_000))]
-    value_bytes: Option<u32>,
-    /// How rows are chosen [default: depends on the workload]
-    #[arg(long, value_enum)]
-    distribution: Option<Distribution>,
-    /// Longest scan of ycsb-e, in rows
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    scan_rows: u32,
-    /// Rows of one COPY of bulk-load [default: each client one COPY]
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    copy_rows: Option<u64>,
+    /// Open loop: requests per second over all clients; a list such as 1k,2k,5k is a sweep
+    #[arg(long, help_heading = MEASUREMENT, value_delimiter = ',', value_parser = units::rate)]
+    rate: Vec<f64>,
+    /// Search for the highest rate, up to --rate if given, whose p99 response latency is within this, as 10ms
+    #[arg(long, help_heading = MEASUREMENT, value_name = "LATENCY", conflicts_with_all = ["operations", "compare"], value_parser = units::latency)]
+    pub max_p99: Option<f64>,
+    /// Run each step so many times, and report the median and the range
+    #[arg(long, help_heading = MEASUREMENT, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub repeat: u16,
     /// Tries of a request that fails with a SQLSTATE of class 40
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, help_heading = MEASUREMENT, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_tries: u32,
-    /// Seconds after which an answer counts as unknown
-    #[arg(long, default_value_t = 30.0, value_parser = seconds)]
+    /// Time after which an answer counts as unknown
+    #[arg(long, help_heading = MEASUREMENT, default_value_t = 30.0, value_parser = units::seconds)]
     timeout: f64,
-    /// Seconds without any answer from which on this counts as an outage
-    #[arg(long, default_value_t = 0.25, value_parser = seconds)]
+    /// Time without any answer that counts as an outage
+    #[arg(long, help_heading = MEASUREMENT, default_value_t = 0.25, value_parser = units::seconds)]
     outage: f64,
+    #[command(flatten, next_help_heading = "Workload")]
+    pub flags: Flags,
     #[command(flatten)]
-    replication: Replication,
-    /// Makes content and choices repeatable
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Do not read back what was written
-    #[arg(long)]
-    pub no_verify: bool,
-    /// Keep the tables
-    #[arg(long)]
-    pub keep: bool,
-    /// Write the results here as JSON (- for standard output, instead of text)
-    #[arg(long, value_name = "FILE")]
-    pub json: Option<PathBuf>,
-    /// Write a report with plots here
-    #[arg(long, value_name = "FILE")]
-    pub html: Option<PathBuf>,
+    pub scripts: script::Flags,
+    #[command(flatten)]
+    pub output: Output,
 }
 
 impl Options {
-    /// The workload with its sizes; says what does not fit together.
-    pub fn plan(&self) -> Result<Plan, String> {
-        let rows = self.rows.unwrap_or(self.workload.rows_default());
-        self.replication.check()?;
-        match self.workload {
-            Workload::Bank | Workload::Tpcc if self.replication.is_multi() => {
-                return Err(format!(
-                    "{} needs transactions, which --replication multi does not have",
-                    self.workload.name()
-                ));
+    /// Says what does not fit together.
+    pub fn check(&self, phase: Phase, Subject { workload, target }: &Subject) -> Result<(), String> {
+        self.flags.check_phase(phase)?;
+        let (measures, nodes) = (matches!(phase, Phase::All | Phase::Run), target.len().max(self.compare.len()));
+        let mut is_generator = false;
+        for &clients in &self.clients {
+            is_generator = self.flags.plan(*workload, clients)?.generator.is_some();
+            // A node that is no client's home would seem to be down.
+            if measures && clients < nodes {
+                return Err(format!("--clients: {nodes} nodes need as many clients at least"));
             }
-            _ if self.workload != Workload::Tpcc && (self.reuse || self.shrink.is_some()) => {
-                return Err("--reuse and --shrink are for the workload tpcc".into());
-            }
-            Workload::BulkLoad if self.operations.is_some() => {
-                return Err("bulk-load runs until --rows are loaded, and takes no --operations".into());
-            }
-            Workload::Bank if rows < 2 => return Err("--rows: a bank needs two accounts at least".into()),
-            Workload::Insert => {}
-            _ if rows == 0 => return Err("--rows: this workload needs a row at least".into()),
-            _ => {}
         }
-        let value_bytes = self.value_bytes.map_or(self.workload.value_bytes_default(), |bytes| bytes as usize);
-        let mut plan = Plan::new(
-            self.workload,
-            PlanOptions {
-                rows,
-                load_rows: self.copy_rows.unwrap_or(rows.div_ceil(u64::from(self.clients))),
-                scan_rows: self.scan_rows,
-                content: Content { seed: self.seed, value_bytes },
-                distribution: self.distribution,
-            },
-        );
-        plan.tpcc = (self.workload == Workload::Tpcc).then(|| self.tpcc(rows)).transpose()?;
-        Ok(plan.replicated(self.replication.clone()))
+        let (is_bulk, is_search) = (*workload == Workload::BulkLoad, self.max_p99.is_some());
+        let asks_for_figures =
+            self.is_sweep() || !self.rate.is_empty() || self.operations.is_some() || self.output != Output::default();
+        let conflicts = [
+            (is_bulk && self.operations.is_some(), "bulk-load runs until --rows are loaded, and takes no --operations"),
+            (
+                *workload != Workload::Script && self.scripts != script::Flags::default(),
+                "-f, -D, -s and -M are for the workload script",
+            ),
+            (!measures && asks_for_figures, "load and clean measure nothing: give rates, sweeps and reports to run"),
+            (self.clients.len() > 1 && self.rate.len() > 1, "sweep over either --clients or --rate"),
+            (is_search && self.steps().len() > 1, "--max-p99 takes one number of --clients, and at most one --rate"),
+            (is_search && (is_bulk || self.duration == 0.0), "--max-p99 needs a workload that runs for a --duration"),
+            (
+                is_generator && (self.is_sweep() || !self.compare.is_empty()),
+                "generators do not wait for each other, so --generator takes no list, --repeat, --max-p99 or --compare",
+            ),
+            (
+                self.output.hdr_log.is_some() && self.duration >= HISTOGRAMS_S_MAX,
+                "--hdr-log needs a --duration below 25h",
+            ),
+        ];
+        match conflicts.iter().find(|(applies, _)| *applies) {
+            Some((_, message)) => Err(message.to_string()),
+            None => self.output.check(&self.scripts.paths()),
+        }
     }
 
-    fn tpcc(&self, warehouses: u64) -> Result<Tpcc, String> {
-        if self.value_bytes.is_some() || self.distribution.is_some() {
-            return Err("tpcc has its own rows and choices, and takes no --value-bytes or --distribution".into());
-        }
-        if self.replication.may_diverge() {
-            return Err("tpcc cannot check tables that may lose commits: give --sync-followers 1".into());
-        }
-        let warehouses = u16::try_from(warehouses).map_err(|_| format!("--warehouses: give at most {}", u16::MAX))?;
-        Ok(Tpcc::new(Scale { warehouses: warehouses.into(), shrink: self.shrink.unwrap_or(1) }, self.reuse))
+    /// At least one.
+    pub fn steps(&self) -> Vec<Step> {
+        let rates = || self.rate.iter().copied().map(Some).chain(self.rate.is_empty().then_some(None));
+        self.clients.iter().flat_map(|&clients| rates().map(move |rate| Step { clients, rate })).collect()
     }
 
-    /// Each node is somebody's home, or it would seem to be down.
-    pub fn check_clients(&self, nodes: Option<usize>) -> Result<(), String> {
-        let nodes = nodes.unwrap_or(1);
-        if nodes > usize::from(self.clients) {
-            return Err(format!("--clients: {nodes} nodes need as many clients at least"));
-        }
-        Ok(())
+    /// Whether the report covers several runs.
+    pub fn is_sweep(&self) -> bool {
+        self.steps().len() > 1 || self.repeat > 1 || self.max_p99.is_some()
     }
 
-    pub fn driver(&self) -> driver::Options {
-        let whole = self.workload == Workload::BulkLoad;
+    pub fn driver(&self, workload: Workload, step: Step) -> driver::Options {
+        let whole = workload == Workload::BulkLoad;
         let is_timed = !whole && self.operations.is_none();
         let duration = |seconds: f64| Duration::from_secs_f64(seconds);
         driver::Options {
-            clients: usize::from(self.clients),
+            clients: step.clients,
             warm_up: if is_timed { duration(self.warm_up) } else { Duration::ZERO },
             duration: is_timed.then(|| duration(self.duration)),
             operations: self.operations,
-            rate: self.rate,
+            rate: step.rate,
             tries_max: self.max_tries,
             timeout: if whole { Duration::from_secs(24 * 3600) } else { duration(self.timeout) },
             // A COPY is one request, however long it takes.
             outage: if whole { Duration::MAX } else { duration(self.outage) },
-            seed: self.seed,
+            seed: self.flags.seed(),
         }
     }
-}
-
-fn seconds(text: &str) -> Result<f64, String> {
-    let value: f64 = text.trim_end_matches('s').parse().map_err(|_| "give a number of seconds, as 30 or 0.5")?;
-    if (0.0..=1e7).contains(&value) { Ok(value) } else { Err("give between 0 and 10000000 seconds".into()) }
-}
-
-fn rate(text: &str) -> Result<f64, String> {
-    let value: f64 = text.parse().map_err(|_| "give requests per second, as 5000")?;
-    if (0.001..=1e8).contains(&value) { Ok(value) } else { Err("give between 0.001 and 100000000 a second".into()) }
 }
 
 #[cfg(test)]
@@ -218,22 +249,51 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
+    fn parse(line: &str) -> Result<Cli, clap::Error> {
+        Cli::try_parse_from(["loadtest"].into_iter().chain(line.split(' ')))
+    }
+
     #[test]
     fn the_command_line_is_sound() {
-        Options::command().debug_assert();
-        let parse = |line: &str| Options::try_parse_from(line.split(' ').map(String::from));
-        let options = parse("loadtest ycsb-a postgresql://h/d --rate 100 -c 3").expect("valid");
-        assert_eq!((options.driver().clients, options.driver().rate), (3, Some(100.0)));
-        for wrong in ["loadtest ycsb-g x", "loadtest bank x --rate 0", "loadtest bank x -c 0", "loadtest bank x -d -1"]
-        {
+        Cli::command().debug_assert();
+        let options = parse("-c 3 ycsb-a postgresql://h/d --rate 100,2k -d 5m").expect("valid").options;
+        let driver = options.driver(Workload::YcsbA, options.steps()[1]);
+        assert_eq!((driver.clients, driver.rate, driver.duration), (3, Some(2000.0), Some(Duration::from_secs(300))));
+        assert!(matches!(parse("run script x -f a@2").expect("valid").command, Some(Command::Run(_))));
+        for wrong in [
+            "ycsb-g x",
+            "bank",
+            "-c 2",
+            "run bank",
+            "compare a",
+            "bank x --rate 0",
+            "bank x -c 0",
+            "bank x -d -1",
+            "insert x --replication multi --write-quorum 0",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
-        let several = parse("loadtest bank x y z -c 2 --compare v --compare w").expect("valid");
-        assert_eq!((several.target.len(), several.compare.len()), (3, 2));
-        assert!(several.check_clients(Some(2)).is_ok() && several.check_clients(Some(3)).is_err());
-        for flags in ["--rows 1", "--replication multi", "--write-quorum 1", "--replication raft --sync-followers 1"] {
-            assert!(parse(&format!("loadtest bank x {flags}")).expect("parses").plan().is_err(), "{flags}");
+    }
+
+    #[test]
+    fn flags_that_do_not_fit_are_refused() {
+        let check = |phase, flags: &str| {
+            let cli = parse(&format!("bank x {flags}")).expect("parses");
+            cli.options.check(phase, &cli.subject.expect("a workload"))
+        };
+        assert_eq!(check(Phase::All, "y -c 2,4 --compare v --compare w"), Ok(()));
+        for flags in [
+            "y z -c 4,2",
+            "--rows 1",
+            "--replication multi",
+            "--write-quorum 1",
+            "--replication raft --sync-followers 1",
+            "-f a",
+            "-c 1,2 --rate 1,2",
+            "-c 1,2 --max-p99 1ms",
+        ] {
+            assert!(check(Phase::All, flags).is_err(), "{flags}");
         }
-        assert!(parse("loadtest insert x --replication multi --write-quorum 0").is_err());
+        assert!(check(Phase::Run, "--generator 1/2 --repeat 2").is_err() && check(Phase::Load, "--json -").is_err());
     }
 }

@@ -3,7 +3,7 @@
 //! Every answer moves a clock. An answer that comes later than [`Outages::least`] after the one before it ends a window in
 //! which nobody was served.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     sync::{
         Mutex, PoisonError,
@@ -16,14 +16,14 @@ use std::{
 const WINDOWS_MAX: usize = 10_000;
 
 /// A time in which no request was answered, in seconds since the measurement began (negative while warming up).
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Window {
     pub from_s: f64,
     pub to_s: f64,
 }
 
 /// The windows of one node, or of all.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Unavailability {
     pub count: u64,
     pub longest_s: f64,
@@ -32,7 +32,7 @@ pub struct Unavailability {
 }
 
 impl Unavailability {
-    fn add(&mut self, window: Window) {
+    pub fn add(&mut self, window: Window) {
         let length = window.to_s - window.from_s;
         self.count += 1;
         self.longest_s = self.longest_s.max(length);

@@ -1,6 +1,15 @@
 //! What a run says in the end: as text, as JSON (this module's types), as a page ([`html`]).
 
+pub mod compare;
+mod curve;
+pub mod hdr;
 pub mod html;
+mod limits;
+pub mod merge;
+pub mod output;
+pub mod sweep;
+#[cfg(test)]
+mod tests;
 pub mod text;
 
 use crate::{
@@ -8,18 +17,42 @@ use crate::{
     driver::{Options, Outcomes},
     operation::Kind,
     outages::Unavailability,
-    statistics::{ErrorCount, Interval, Latencies, milliseconds},
+    statistics::{ErrorCount, Interval, Latencies, encode, label, milliseconds},
+    units,
+    usage::Usage,
     verify::Verification,
     workload::{Plan, Workload},
 };
 use hdrhistogram::Histogram;
-use serde::Serialize;
-use std::sync::atomic::Ordering;
+use limits::Schedule;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 /// A whole run: one target, or two in turn.
-#[derive(Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Report {
+    /// The outcome in one line, which heads every report.
+    #[serde(default)]
+    pub verdict: String,
+    /// What limited the run, and other reasons to read its figures with care.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    #[serde(default)]
+    pub date: String,
+    #[serde(default)]
+    pub tester_version: String,
+    #[serde(deserialize_with = "workload")]
     pub workload: Workload,
+    /// Whatever else shapes the load, such as the distribution and the replication mode.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// The number of this generator, and how many there are.
+    pub generator: Option<(u32, u32)>,
+    /// The generators that a merged report lacks.
+    #[serde(default)]
+    pub missing_generators: Vec<u32>,
+    /// The time that was asked for.
+    pub duration_s: Option<f64>,
     pub clients: usize,
     /// Requests per second asked for; none: closed loop.
     pub rate: Option<f64>,
@@ -29,11 +62,12 @@ pub struct Report {
     pub seed: u64,
     pub targets: Vec<TargetReport>,
     /// First target over second; over 1 is better for throughput, under 1 for latency.
+    #[serde(skip_deserializing)]
     pub ratios: Vec<Ratio>,
 }
 
 /// One target's figures.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct TargetReport {
     pub target: String,
     pub version: String,
@@ -60,11 +94,17 @@ pub struct TargetReport {
     /// What was read back, by node; empty: nothing was.
     pub verifications: Vec<Verification>,
     pub interrupted: bool,
+    #[serde(default)]
+    pub failed_by_kind: BTreeMap<String, u64>,
+    #[serde(default)]
+    pub schedule: Schedule,
+    #[serde(default)]
+    pub usage: Usage,
     pub series: Vec<Interval>,
 }
 
 /// One URL's share.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct NodeReport {
     pub node: String,
     /// Operations, those while warming up included.
@@ -75,18 +115,24 @@ pub struct NodeReport {
     pub unavailable: Unavailability,
 }
 
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct KindLatencies {
-    pub kind: Kind,
+    /// The kind of operation, or the script.
+    pub kind: String,
     pub count: u64,
     /// From when a request was sent.
     pub service: Percentiles,
     /// From when it was meant to be sent.
     pub response: Percentiles,
+    /// The same in nanoseconds, encoded.
+    #[serde(default)]
+    pub service_histogram: String,
+    #[serde(default)]
+    pub response_histogram: String,
 }
 
 /// In milliseconds.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Percentiles {
     pub mean: f64,
     pub p50: f64,
@@ -96,7 +142,7 @@ pub struct Percentiles {
     pub max: f64,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub struct Ratio {
     pub what: String,
     pub first: f64,
@@ -105,8 +151,27 @@ pub struct Ratio {
 }
 
 impl Report {
-    pub fn new(plan: &Plan, options: &Options, targets: Vec<TargetReport>) -> Report {
-        Report {
+    pub fn new(plan: &Plan, options: &Options, mut targets: Vec<TargetReport>) -> Report {
+        let mut settings: BTreeMap<String, String> =
+            plan.settings().into_iter().map(|(name, value)| (name.into(), value)).collect();
+        if let Some(scripts) = &plan.scripts {
+            settings.clone_from(&scripts.settings);
+            targets.iter_mut().for_each(|target| target.name_scripts(&scripts.names()));
+        }
+        settings.extend(options.operations.map(|operations| ("operations".into(), operations.to_string())));
+        settings.insert("max_tries".into(), options.tries_max.to_string());
+        for target in &mut targets {
+            target.schedule = Schedule::judge(target, options);
+        }
+        let report = Report {
+            verdict: String::new(),
+            notes: Vec::new(),
+            date: String::new(),
+            tester_version: env!("CARGO_PKG_VERSION").into(),
+            settings,
+            generator: plan.generator,
+            missing_generators: Vec::new(),
+            duration_s: options.duration.map(|duration| duration.as_secs_f64()),
             workload: plan.workload,
             clients: options.clients,
             rate: options.rate,
@@ -116,7 +181,41 @@ impl Report {
             seed: options.seed,
             ratios: ratios(&targets),
             targets,
+        };
+        report.concluded()
+    }
+
+    /// Fills in what follows from the figures.
+    fn concluded(mut self) -> Report {
+        self.date = units::date(self.targets[0].usage.started_unix_s);
+        self.verdict = self.judge();
+        for target in &self.targets {
+            let name = if self.targets.len() > 1 { format!("{}: ", target.target) } else { String::new() };
+            self.notes.extend(limits::notes(target, &self).iter().map(|note| format!("{name}{note}")));
         }
+        self
+    }
+
+    /// What was measured, by name, apart from the clients and the rate.
+    fn description(&self) -> BTreeMap<String, String> {
+        let mut all = self.settings.clone();
+        let mut add = |name: &str, value: String| all.insert(name.into(), value);
+        add("workload", self.workload.name().into());
+        add("seed", self.seed.to_string());
+        add("warm_up_s", self.warm_up_s.to_string());
+        if let Some(duration) = self.duration_s {
+            add("duration_s", duration.to_string());
+        }
+        if self.workload != Workload::Script {
+            add(self.workload.unit(), self.rows.to_string());
+        }
+        if !matches!(
+            self.workload,
+            Workload::Script | Workload::Tpcc | Workload::Bank | Workload::ScanAggregate | Workload::Counter
+        ) {
+            add("value_bytes", self.value_bytes.to_string());
+        }
+        all
     }
 
     /// Whether any target answered nothing at all.
@@ -124,16 +223,33 @@ impl Report {
         self.targets.iter().any(|target| target.operations == 0 && target.failed > 0)
     }
 
-    /// The outcome in one line, which heads every report.
-    pub fn verdict(&self) -> &'static str {
+    fn judge(&self) -> String {
+        let (word, data) = self.judge_data();
+        let failed: u64 = self.targets.iter().map(|target| target.failed).sum();
+        let data =
+            if failed > 0 { format!("{data}; {} failed", text::counted(failed, "request")) } else { data.into() };
+        let missed = self.targets.iter().map(|target| &target.schedule).find(|schedule| schedule.rate_missed);
+        match missed {
+            _ if word == "FAILED" => format!("{word}: {data}"),
+            _ if !self.missing_generators.is_empty() => {
+                format!("INCOMPLETE: generators {:?} are missing; for the others, {data}", self.missing_generators)
+            }
+            Some(schedule) => format!("RATE MISSED: {}; {data}", schedule.shortfall()),
+            None => format!("{word}: {data}"),
+        }
+    }
+
+    fn judge_data(&self) -> (&'static str, &'static str) {
         if !self.is_right() {
-            "FAILED: answers or stored rows were wrong, or could not be read back"
+            ("FAILED", "answers or stored rows were wrong, or could not be read back")
         } else if self.is_barren() {
-            "FAILED: no request was answered"
+            ("FAILED", "no request was answered")
+        } else if self.workload == Workload::Script {
+            ("UNCHECKED", "the results of scripts are not verified")
         } else if self.targets.iter().any(|target| target.verifications.is_empty()) {
-            "UNCHECKED: no answer was wrong, but the stored rows were not read back"
+            ("UNCHECKED", "no answer was wrong, but the stored rows were not read back")
         } else {
-            "PASSED: all answers and stored rows were right"
+            ("PASSED", "all answers and stored rows were right")
         }
     }
 
@@ -167,7 +283,7 @@ impl TargetReport {
             rows,
             operations_per_s: per_second(operations),
             rows_per_s: per_second(rows),
-            latencies: latencies.iter().map(|(kind, latencies)| kind_latencies(*kind, latencies)).collect(),
+            latencies: latencies.iter().map(|(kind, latencies)| kind_latencies(label(*kind), latencies)).collect(),
             retries: outcomes.statistics.retries.load(Ordering::Relaxed),
             failed: outcomes.statistics.failed.load(Ordering::Relaxed),
             unknown: outcomes.statistics.unknown.load(Ordering::Relaxed),
@@ -178,9 +294,43 @@ impl TargetReport {
             nodes,
             verifications,
             interrupted: outcomes.interrupted,
+            failed_by_kind: outcomes.statistics.failed_by_kind(),
+            schedule: Schedule {
+                seconds: (outcomes.end - outcomes.statistics.begin).as_secs_f64(),
+                sent: outcomes.statistics.sent.load(Ordering::Relaxed),
+                ..Schedule::default()
+            },
+            usage: outcomes.usage,
             series: outcomes.series,
         }
     }
+
+    fn name_scripts(&mut self, names: &[&str]) {
+        fn rename<T>(map: &mut BTreeMap<String, T>, from: &str, to: &str) {
+            let moved = map.remove(from).map(|value| (to.to_string(), value));
+            map.extend(moved);
+        }
+        for (number, name) in (0..).zip(names) {
+            let label = label(Kind::Script(number));
+            self.latencies.iter_mut().filter(|it| it.kind == label).for_each(|it| it.kind = name.to_string());
+            self.series.iter_mut().for_each(|interval| rename(&mut interval.histograms, &label, name));
+            rename(&mut self.failed_by_kind, &label, name);
+        }
+    }
+}
+
+fn workload<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Workload, D::Error> {
+    clap::ValueEnum::from_str(&String::deserialize(deserializer)?, false).map_err(serde::de::Error::custom)
+}
+
+/// The names whose values differ, each with both values.
+fn differences(first: &BTreeMap<String, String>, second: &BTreeMap<String, String>) -> Vec<String> {
+    let names = first.keys().chain(second.keys().filter(|name| !first.contains_key(*name)));
+    let difference = |name: &String| {
+        let [first, second] = [first, second].map(|it| it.get(name).map_or("none", String::as_str));
+        (first != second).then(|| format!("{name} ({first} against {second})"))
+    };
+    names.filter_map(difference).collect()
 }
 
 fn nodes(cluster: &Cluster, outcomes: &Outcomes) -> Vec<NodeReport> {
@@ -194,9 +344,16 @@ fn nodes(cluster: &Cluster, outcomes: &Outcomes) -> Vec<NodeReport> {
     cluster.names().into_iter().zip(&outcomes.statistics.nodes).map(node).collect()
 }
 
-fn kind_latencies(kind: Kind, latencies: &Latencies) -> KindLatencies {
+fn kind_latencies(kind: String, latencies: &Latencies) -> KindLatencies {
     let count = latencies.service.len();
-    KindLatencies { kind, count, service: percentiles(&latencies.service), response: percentiles(&latencies.response) }
+    KindLatencies {
+        kind,
+        count,
+        service: percentiles(&latencies.service),
+        response: percentiles(&latencies.response),
+        service_histogram: encode(&latencies.service),
+        response_histogram: encode(&latencies.response),
+    }
 }
 
 fn percentiles(histogram: &Histogram<u64>) -> Percentiles {
@@ -221,7 +378,7 @@ fn ratios(targets: &[TargetReport]) -> Vec<Ratio> {
     }
     for ours in &first.latencies {
         let Some(theirs) = second.latencies.iter().find(|theirs| theirs.kind == ours.kind) else { continue };
-        let (kind, ours, theirs) = (ours.kind.name(), ours.response, theirs.response);
+        let (kind, ours, theirs) = (&ours.kind, ours.response, theirs.response);
         for (name, ours, theirs) in
             [("p50", ours.p50, theirs.p50), ("p99", ours.p99, theirs.p99), ("p99.9", ours.p999, theirs.p999)]
         {

@@ -8,8 +8,12 @@ use crate::{
     operation::{Failure, Kind},
     outages::Outages,
 };
-use hdrhistogram::Histogram;
-use serde::Serialize;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use hdrhistogram::{
+    Histogram,
+    serialization::{Deserializer, Serializer, V2DeflateSerializer},
+};
+use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -24,6 +28,8 @@ const SHARDS: usize = 16;
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
 /// Kinds of errors told apart; the rest is counted as `other`.
 const ERROR_KINDS_MAX: usize = 64;
+/// Later intervals keep no histograms, which bounds the memory of an endless run.
+pub const HISTOGRAMS_S_MAX: f64 = 25.0 * 3600.0;
 
 thread_local! {
     /// Each thread keeps to one shard, which so stays in its cache.
@@ -41,22 +47,47 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    fn new() -> Latencies {
+    pub fn new() -> Latencies {
         Latencies { service: histogram(3), response: histogram(3) }
     }
 }
 
-fn histogram(digits: u8) -> Histogram<u64> {
+/// HdrHistogram's compressed format in Base64, as in its logs.
+pub fn encode(histogram: &Histogram<u64>) -> String {
+    let mut bytes = Vec::new();
+    // Writing to memory fails only for counts above 2^63.
+    let _ = V2DeflateSerializer::new().serialize(histogram, &mut bytes);
+    BASE64_STANDARD.encode(bytes)
+}
+
+pub fn add_encoded(sum: &mut Histogram<u64>, encoded: &str) -> Result<(), String> {
+    let bytes = BASE64_STANDARD.decode(encoded).unwrap_or_default();
+    let decoded = Deserializer::new().deserialize::<u64, _>(&mut bytes.as_slice()).ok();
+    decoded.and_then(|it| sum.add(it).ok()).ok_or_else(|| "a histogram is missing or damaged".into())
+}
+
+/// The name of a kind in reports. A script has a number until the report is told its file.
+pub fn label(kind: Kind) -> String {
+    match kind {
+        Kind::Script(number) => format!("script/{number}"),
+        other => other.name().into(),
+    }
+}
+
+/// For nanoseconds, with so many significant digits.
+pub fn histogram(digits: u8) -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_NS_MAX, digits).unwrap_or_else(|_| unreachable!("fixed, valid bounds"))
 }
 
 struct Shard {
-    kinds: BTreeMap<Kind, Latencies>,
+    /// The latencies of the whole measurement, and the response latencies of the current interval.
+    kinds: BTreeMap<Kind, (Latencies, Histogram<u64>)>,
+    failed: BTreeMap<Kind, u64>,
     interval: Histogram<u64>,
 }
 
 /// Figures of a stretch of the run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Interval {
     /// Its end, since the measurement began (negative while warming up).
     pub at_s: f64,
@@ -66,10 +97,13 @@ pub struct Interval {
     pub p99_ms: f64,
     pub errors: u64,
     pub retries: u64,
+    /// The measured response latencies by kind, encoded.
+    #[serde(default)]
+    pub histograms: BTreeMap<String, String>,
 }
 
 /// An error that happened, with one example.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ErrorCount {
     pub kind: String,
     pub count: u64,
@@ -99,6 +133,9 @@ pub struct Statistics {
     pub outages: Outages,
     /// Off while warming up: latencies and counts are dropped, errors and unknown outcomes are not.
     measuring: AtomicBool,
+    pub begin: Instant,
+    /// Requests, those while warming up included.
+    pub sent: AtomicU64,
     operations: AtomicU64,
     rows: AtomicU64,
     pub retries: AtomicU64,
@@ -118,13 +155,15 @@ impl Statistics {
             failed: AtomicU64::new(0),
             unknown: AtomicU64::new(0),
         };
-        let shard = || Mutex::new(Shard { kinds: BTreeMap::new(), interval: histogram(2) });
+        let shard = || Mutex::new(Shard { kinds: BTreeMap::new(), failed: BTreeMap::new(), interval: histogram(2) });
         Statistics {
             shards: (0..SHARDS).map(|_| shard()).collect(),
             errors: Mutex::default(),
             nodes: (0..nodes).map(|_| node()).collect(),
             outages: outages(),
             measuring: AtomicBool::new(false),
+            begin,
+            sent: AtomicU64::new(0),
             operations: AtomicU64::new(0),
             rows: AtomicU64::new(0),
             retries: AtomicU64::new(0),
@@ -149,10 +188,31 @@ impl Statistics {
         if self.measuring.load(Ordering::Relaxed) {
             self.operations.fetch_add(1, Ordering::Relaxed);
             self.rows.fetch_add(rows, Ordering::Relaxed);
-            let latencies = shard.kinds.entry(kind).or_insert_with(Latencies::new);
+            let (latencies, recent) = shard.kinds.entry(kind).or_insert_with(|| (Latencies::new(), histogram(2)));
+            recent.saturating_record(nanoseconds(response));
             latencies.service.saturating_record(nanoseconds(service));
             latencies.response.saturating_record(nanoseconds(response));
         }
+    }
+
+    pub fn record_sent(&self) {
+        self.sent.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn record_failed_kind(&self, kind: Kind) {
+        let mut shard = self.shards[SHARD.with(|shard| *shard)].lock().unwrap_or_else(PoisonError::into_inner);
+        *shard.failed.entry(kind).or_default() += 1;
+    }
+
+    /// Failed operations by the label of their kind.
+    pub fn failed_by_kind(&self) -> BTreeMap<String, u64> {
+        let mut all = BTreeMap::new();
+        for shard in &self.shards {
+            for (kind, count) in &shard.lock().unwrap_or_else(PoisonError::into_inner).failed {
+                *all.entry(label(*kind)).or_default() += count;
+            }
+        }
+        all
     }
 
     /// Notes that a node has answered a request.
@@ -190,11 +250,15 @@ impl Statistics {
 
     /// Takes what happened since the last call, `elapsed` ago.
     pub fn take_interval(&self, at_s: f64, elapsed: Duration, last: &mut (u64, u64)) -> Interval {
-        let mut merged = histogram(2);
+        let (mut merged, mut by_kind) = (histogram(2), BTreeMap::new());
         for shard in &self.shards {
             let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
             if merged.add(&shard.interval).is_ok() {
                 shard.interval.reset();
+            }
+            for (kind, (_, recent)) in shard.kinds.iter_mut().filter(|_| at_s <= HISTOGRAMS_S_MAX) {
+                *by_kind.entry(*kind).or_insert_with(|| histogram(2)) += &*recent;
+                recent.reset();
             }
         }
         let seconds = elapsed.as_secs_f64().max(1e-9);
@@ -207,6 +271,7 @@ impl Statistics {
             p99_ms: milliseconds(merged.value_at_quantile(0.99)),
             errors: errors - last.0,
             retries: retries - last.1,
+            histograms: by_kind.iter().map(|(kind, recent)| (label(*kind), encode(recent))).collect(),
         };
         *last = (errors, retries);
         interval
@@ -221,7 +286,7 @@ impl Statistics {
     pub fn latencies(&self) -> BTreeMap<Kind, Latencies> {
         let mut all: BTreeMap<Kind, Latencies> = BTreeMap::new();
         for shard in &self.shards {
-            for (kind, latencies) in &shard.lock().unwrap_or_else(PoisonError::into_inner).kinds {
+            for (kind, (latencies, _)) in &shard.lock().unwrap_or_else(PoisonError::into_inner).kinds {
                 let sum = all.entry(*kind).or_insert_with(Latencies::new);
                 // Both were made with the same bounds, so adding cannot fail.
                 let _ = sum.service.add(&latencies.service);

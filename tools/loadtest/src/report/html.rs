@@ -1,18 +1,18 @@
 //! One page with everything in it: figures, plots over time as SVG, a few lines of script for reading values off them.
 
-use super::{Report, TargetReport, text};
+use super::{Report, TargetReport, curve, text};
 use crate::{outages::Unavailability, statistics::Interval};
 use std::fmt::Write;
 
-const WIDTH: f64 = 900.0;
-const HEIGHT: f64 = 240.0;
-const LEFT: f64 = 70.0;
-const BOTTOM: f64 = 28.0;
-const TOP: f64 = 10.0;
-const COLOURS: [&str; 2] = ["#2563eb", "#d97706"];
+pub const WIDTH: f64 = 900.0;
+pub const HEIGHT: f64 = 240.0;
+pub const LEFT: f64 = 70.0;
+pub const BOTTOM: f64 = 28.0;
+pub const TOP: f64 = 10.0;
+pub const COLOURS: [&str; 6] = ["#2563eb", "#d97706", "#16a34a", "#c026d3", "#0891b2", "#dc2626"];
 
 const STYLE: &str = "\
-:root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;max-width:960px;margin:2rem auto;padding:0 1rem}\
+:root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;max-width:1200px;margin:2rem auto;padding:0 1rem}\
 h1{font-size:1.4rem}h2{font-size:1.05rem;margin:1.6rem 0 .3rem}pre{overflow-x:auto;font-size:13px}\
 svg{width:100%;height:auto;overflow:visible}svg text{font-size:12px;fill:currentColor}\
 .grid{stroke:currentColor;opacity:.15}.cursor{stroke:currentColor;opacity:.5;visibility:hidden}\
@@ -33,18 +33,25 @@ cursor.setAttribute('x1',at);cursor.setAttribute('x2',at);cursor.style.visibilit
 read.textContent=text.join('   ')});\
 svg.addEventListener('mouseleave',function(){cursor.style.visibility='hidden';read.textContent=''})});";
 
-/// The page.
-pub fn render(report: &Report) -> String {
-    let (name, verdict) = (report.workload.name(), report.verdict());
-    let mut page = format!(
+/// A page with a verdict, notes, plots and the text report.
+pub fn page(name: &str, verdict: &str, notes: &[String], plots: &str, figures: &str) -> String {
+    let [name, verdict, figures] = [name, verdict, figures.trim()].map(escape);
+    let notes = notes.iter().map(|note| format!("<p>Note: {}</p>", escape(note))).collect::<Vec<_>>().concat();
+    format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}</title>\
          <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style><h1>Load test: {name}</h1>\
-         <p><strong>{verdict}</strong></p><p>"
-    );
-    for (target, colour) in report.targets.iter().zip(COLOURS) {
-        let _ = write!(page, "<span class=\"key\" style=\"background:{colour}\"></span>{}", escape(&target.target));
-    }
-    page.push_str("</p>");
+         <p><strong>{verdict}</strong></p>{notes}{plots}<h2>Figures</h2><pre>{figures}</pre><script>{SCRIPT}</script></html>"
+    )
+}
+
+pub fn legend<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let key = |(name, colour)| format!("<span class=\"key\" style=\"background:{colour}\"></span>{}", escape(name));
+    format!("<p>{}</p>", names.zip(COLOURS.iter().cycle()).map(key).collect::<Vec<_>>().concat())
+}
+
+/// The page of one run.
+pub fn render(report: &Report) -> String {
+    let mut page = legend(report.targets.iter().map(|target| target.target.as_str()));
     page.push_str(&plot("Throughput", "operations/s", report, |interval| interval.operations_per_s));
     for target in &report.targets {
         page.push_str(&outages(target));
@@ -54,12 +61,11 @@ pub fn render(report: &Report) -> String {
     if report.targets.iter().any(|target| target.failed + target.retries > 0) {
         page.push_str(&plot("Errors and retries", "per interval", report, |i| (i.errors + i.retries) as f64));
     }
-    let _ = write!(page, "<h2>Figures</h2><pre>{}</pre>", escape(text::render(report).trim()));
-    let _ = write!(page, "<script>{SCRIPT}</script></html>");
-    page
+    page.push_str(&curve::of_intervals(&report.targets));
+    self::page(report.workload.name(), &report.verdict, &report.notes, &page, &text::render(report))
 }
 
-/// A bar for each node, broken where it answered nobody; nothing if there was no outage.
+/// A bar for each node, broken where it answered no client; nothing if there was no outage.
 fn outages(target: &TargetReport) -> String {
     const ROW: f64 = 22.0;
     let mut rows: Vec<(&str, &Unavailability)> =
@@ -92,7 +98,7 @@ fn outages(target: &TargetReport) -> String {
             short(at)
         );
     }
-    format!("<h2>Answers <small>(red: to nobody)</small></h2>{svg}</svg>")
+    format!("<h2>Answers <small>(red: none)</small></h2>{svg}</svg>")
 }
 
 struct Line<'a> {
@@ -175,7 +181,7 @@ fn times(low: f64, high: f64) -> Vec<f64> {
 }
 
 /// The next of 1, 1.2, 1.6, 2 … × 10^n: its quarters are short numbers.
-fn nice(value: f64) -> f64 {
+pub fn nice(value: f64) -> f64 {
     if value <= 0.0 || !value.is_finite() {
         return 1.0;
     }
@@ -187,7 +193,7 @@ fn nice(value: f64) -> f64 {
         .unwrap_or(power * 10.0)
 }
 
-fn label(value: f64) -> String {
+pub fn label(value: f64) -> String {
     match value {
         v if v >= 1e6 => format!("{}M", short(v / 1e6)),
         v if v >= 1e4 => format!("{}k", short(v / 1e3)),
@@ -200,7 +206,7 @@ fn short(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

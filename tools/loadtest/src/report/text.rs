@@ -1,12 +1,18 @@
 //! The report for people at a terminal.
 
-use super::{KindLatencies, Percentiles, Report, TargetReport};
-use crate::{operation::Kind, outages::Unavailability, verify::Verification};
+use super::{Percentiles, Report, TargetReport};
+use crate::{
+    operation::Kind,
+    outages::Unavailability,
+    usage::{Core, Server},
+    verify::Verification,
+    workload::Workload,
+};
 use distdb::cli::table;
 
 /// The verdict, all targets, then the ratios.
 pub fn render(report: &Report) -> String {
-    let mut text = format!("{}\n", report.verdict());
+    let mut text = heading(&report.verdict, &report.notes) + &settings(report);
     for target in &report.targets {
         text.push_str(&render_target(report, target));
     }
@@ -21,21 +27,82 @@ pub fn render(report: &Report) -> String {
     text
 }
 
+pub fn heading(verdict: &str, notes: &[String]) -> String {
+    let notes = notes.iter().map(|note| vec![format!("note: {note}")]);
+    table::render(&[vec![verdict.to_string()]].into_iter().chain(notes).collect::<Vec<_>>(), false)
+}
+
+/// What was measured, in lines that fit a terminal.
+pub fn settings(report: &Report) -> String {
+    const WIDTH: usize = 110;
+    let generator = report.generator.map(|(number, count)| ("generator".into(), format!("{number}/{count}")));
+    let (mut lines, mut line) = (Vec::new(), format!("{}, loadtest {}", report.date, report.tester_version));
+    for (name, value) in report.description().into_iter().chain(generator).filter(|(name, _)| name != "workload") {
+        line.push_str(", ");
+        if line.len() + name.len() + value.len() > WIDTH {
+            lines.push(vec![std::mem::take(&mut line)]);
+        }
+        line.push_str(&format!("{name} {value}"));
+    }
+    lines.push(vec![line]);
+    format!("\n{}", table::render(&lines, false))
+}
+
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+pub fn hardware(server: &Server) -> String {
+    let memory = server.memory_bytes.map(|bytes| format!("{} MiB", bytes >> 20));
+    let parts = [server.cores.map(|cores| counted(cores, "core")), memory, server.io_backend.clone()];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// A line for each tester, each node and each of its cores.
+fn usage(target: &TargetReport) -> Vec<Vec<String>> {
+    let row = |name: &str, cpu_s: Option<f64>, busy: Option<f64>, remark: String| {
+        let each = cpu_s.filter(|_| target.operations > 0).map(|cpu_s| cpu_s * 1e6 / target.operations as f64);
+        let cell = |value: Option<f64>, digits: usize| value.map(|it| format!("{it:.digits$}")).unwrap_or_default();
+        vec![name.into(), cell(cpu_s, 2), cell(each, 1), cell(busy.map(|share| share * 100.0), 0), remark]
+    };
+    let mut rows = vec![["CPU time", "s", "µs/op", "busy %"].map(String::from).to_vec()];
+    for tester in &target.usage.testers {
+        let name = if tester.includes_server { "tester with node" } else { "tester" };
+        let size = format!("{}, {}", counted(tester.threads as u64, "thread"), counted(tester.cores as u64, "core"));
+        rows.push(row(name, Some(tester.cpu_s), Some(tester.running), size));
+    }
+    for server in &target.usage.servers {
+        let gap = if server.cpu_s.is_none() { "; restarted or unreachable" } else { "" };
+        rows.push(row(&server.node, server.cpu_s, None, hardware(server) + gap));
+        rows.extend(
+            server.by_core.iter().map(|it| row(&format!("  core {}", it.core), None, Some(it.busy), classes(it))),
+        );
+    }
+    if target.usage.servers.is_empty() {
+        rows.push(row("server", None, None, "not reported".into()));
+    }
+    rows
+}
+
+fn classes(core: &Core) -> String {
+    let mut classes: Vec<_> = core.by_class.iter().filter(|(_, share)| **share >= 0.01).collect();
+    classes.sort_by(|a, b| b.1.total_cmp(a.1));
+    classes.iter().map(|(class, share)| format!("{class} {:.0} %", **share * 100.0)).collect::<Vec<_>>().join(", ")
+}
+
 fn render_target(report: &Report, target: &TargetReport) -> String {
     let pace = report.rate.map_or("closed loop".into(), |rate| format!("open loop at {rate}/s"));
     let early = if target.interrupted { ", ended early" } else { "" };
     let mut text = format!("\n{} on {} ({})\n", report.workload.name(), target.target, target.version);
-    let clients = if report.clients == 1 { "1 client".into() } else { format!("{} clients", report.clients) };
-    text.push_str(&format!("{clients}, {pace}, {:.1} s measured{early}; ", target.measured_s));
-    text.push_str(&format!(
-        "{} {} set up in {:.1} s\n\n",
-        report.workload.loaded_before(report.rows),
-        report.workload.unit(),
-        target.set_up_s
-    ));
-    text.push_str(&table::render(&totals(target), false));
-    text.push('\n');
-    text.push_str(&table::render(&latencies(&target.latencies), true));
+    let clients = counted(report.clients as u64, "client");
+    text.push_str(&format!("{clients}, {pace}, {:.1} s measured{early}", target.measured_s));
+    if report.workload != Workload::Script {
+        let (rows, unit) = (report.workload.loaded_before(report.rows), report.workload.unit());
+        text.push_str(&format!("; {rows} {unit} set up in {:.1} s", target.set_up_s));
+    }
+    text.push_str(&format!("\n\n{}", table::render(&totals(target), false)));
+    text.push_str(&format!("\n{}", table::render(&latencies(target, report.rate.is_some()), true)));
+    text.push_str(&format!("\n{}", table::render(&usage(target), true)));
     if target.nodes.len() > 1 {
         text.push_str(&format!("\n{}", table::render(&nodes(target), true)));
     }
@@ -93,7 +160,7 @@ fn totals(target: &TargetReport) -> Vec<Vec<String>> {
     if target.rows != target.operations {
         rows.push(vec!["rows".into(), target.rows.to_string(), per_second(target.rows_per_s)]);
     }
-    if let Some(orders) = target.latencies.iter().find(|latencies| latencies.kind == Kind::NewOrder) {
+    if let Some(orders) = target.latencies.iter().find(|latencies| latencies.kind == Kind::NewOrder.name()) {
         let per_minute = figure(orders.count as f64 * 60.0 / target.measured_s);
         rows.push(vec!["new orders".into(), orders.count.to_string(), format!("{per_minute}/min")]);
     }
@@ -104,6 +171,9 @@ fn totals(target: &TargetReport) -> Vec<Vec<String>> {
         ("wrong answers", target.wrong_answers),
     ];
     rows.extend(counts.iter().map(|(name, count)| vec![name.to_string(), count.to_string()]));
+    if target.schedule.never_sent > 0 {
+        rows.push(vec!["never sent".into(), target.schedule.never_sent.to_string()]);
+    }
     let Unavailability { count, longest_s, sum_s, .. } = &target.unavailable;
     if *count > 0 {
         rows.push(vec!["outages".into(), count.to_string(), format!("{sum_s:.2} s, the longest {longest_s:.2} s")]);
@@ -111,21 +181,30 @@ fn totals(target: &TargetReport) -> Vec<Vec<String>> {
     rows
 }
 
-fn latencies(all: &[KindLatencies]) -> Vec<Vec<String>> {
-    let head = ["latency in ms", "", "count", "mean", "p50", "p90", "p99", "p99.9", "max"];
+/// In a closed loop the response and service latencies are the same, and get one line.
+fn latencies(target: &TargetReport, is_open_loop: bool) -> Vec<Vec<String>> {
+    let head = ["latency in ms", "", "count", "per s", "failed", "mean", "p50", "p90", "p99", "p99.9", "max"];
     let mut rows = vec![head.map(String::from).to_vec()];
-    for latencies in all {
-        let count = latencies.count.to_string();
-        rows.push(latency_row(latencies.kind.name(), "response", &count, &latencies.response));
-        rows.push(latency_row("", "service", &count, &latencies.service));
+    let mut failed = target.failed_by_kind.clone();
+    for it in &target.latencies {
+        let (count, rate) = (it.count.to_string(), figure(it.count as f64 / target.measured_s));
+        let failed = failed.remove(&it.kind).unwrap_or(0).to_string();
+        rows.push(latency_row([&it.kind, "response", &count, &rate, &failed], &it.response));
+        rows.extend(is_open_loop.then(|| latency_row(["", "service", "", "", ""], &it.service)));
+    }
+    rows.extend(
+        failed.into_iter().map(|(kind, count)| vec![kind, String::new(), "0".into(), "0".into(), count.to_string()]),
+    );
+    if !is_open_loop {
+        rows.iter_mut().for_each(|row| drop(row.remove(1)));
     }
     rows
 }
 
-fn latency_row(kind: &str, which: &str, count: &str, percentiles: &Percentiles) -> Vec<String> {
+fn latency_row(cells: [&str; 5], percentiles: &Percentiles) -> Vec<String> {
     let Percentiles { mean, p50, p90, p99, p999, max } = *percentiles;
     let figures = [mean, p50, p90, p99, p999, max].map(|value| format!("{value:.3}"));
-    [kind, which, count].into_iter().map(String::from).chain(figures).collect()
+    cells.into_iter().map(String::from).chain(figures).collect()
 }
 
 fn verification(found: &Verification, several: bool) -> String {
@@ -169,6 +248,6 @@ fn per_second(value: f64) -> String {
 }
 
 /// As many digits as mean something.
-fn figure(value: f64) -> String {
+pub fn figure(value: f64) -> String {
     if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.3}") }
 }
