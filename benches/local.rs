@@ -4,8 +4,18 @@
 //! it lies. Puts wait for the device one by one, so a batch shows what the engine itself costs. Under `cargo test` it
 //! runs a few calls of each kind, so that it never rots. The hash at the end of a line is of what was read: it must be
 //! the same in every run.
+//!
+//! Each kind has three lines: the calls on `kv.records`, a `LocalTable` of the same rows, and one of a table with a `bigint` key.
 
-use distdb::{Result, base::ids::ShardId, config::NodeConfig, node::Node, shard::Shard};
+use distdb::{
+    Result, Value,
+    base::join::try_join_all,
+    config::NodeConfig,
+    coordinator::Coordinator,
+    local::{LocalRow, LocalTable, ShardId},
+    node::Node,
+    shard::Shard,
+};
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -18,13 +28,16 @@ const VALUE_BYTES: usize = 100;
 const BATCH_ROWS: usize = 500;
 /// Calls between two looks at the clock.
 const CALLS: u64 = 10_000;
+const SAME_ROWS: &str = "  by a handle, same rows";
+const TYPED: &str = "  by a handle, bigint key";
 
 fn main() -> Result<()> {
     let measured = std::env::args().any(|argument| argument == "--bench");
     let time = if measured { Duration::from_secs(3) } else { Duration::ZERO };
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("local-{}", std::process::id()));
     let node = Node::start(NodeConfig { cores: 1, ..NodeConfig::embedded(&folder) })?;
-    let lines = node.run_on(ShardId(0), move |coordinator| async move { run(coordinator.shard(), time).await })??;
+    node.client()?.execute_script("CREATE TABLE typed (id bigint PRIMARY KEY, value bytea)")?;
+    let lines = node.run_on(ShardId(0), move |coordinator| async move { run(&coordinator, time).await })??;
     node.stop()?;
     std::fs::remove_dir_all(&folder).map_err(|cause| distdb::Error::io("cannot remove the folder", cause))?;
     for line in lines {
@@ -33,12 +46,34 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-async fn run(shard: &Shard, time: Duration) -> Result<Vec<String>> {
+async fn run(core: &Coordinator, time: Duration) -> Result<Vec<String>> {
+    let shard = core.shard();
     let keys = own_keys(shard);
+    let (records, typed) = (LocalTable::open_namespace(core, "records").await?, LocalTable::open(core, "typed").await?);
+    let empty = Value::bytea(b"");
+    let record_keys = Vec::from_iter(keys.iter().map(|key| [Value::bytea(key), empty.clone()]));
+    let ids = Vec::from_iter(keys.iter().map(|key| [Value::Int8(i64::from_be_bytes(*key))]));
     let mut lines = vec![fill(shard, &keys).await?];
-    lines.push(gets(shard, "get of a hot key", &keys[..1], time).await?);
-    lines.push(gets(shard, "get of any key", &keys, time).await?);
-    lines.push(puts(shard, &keys, time).await?);
+    let columns = [("value", Value::bytea([b'v'; VALUE_BYTES]))];
+    for batch in ids.chunks(BATCH_ROWS) {
+        try_join_all(batch.iter().map(|id| Box::pin(typed.put(id, &columns))).collect()).await?;
+    }
+
+    let look = |value: &[u8]| value.len() as u64 + u64::from(value[0]);
+    let look_at_row = |row: LocalRow<'_>| Ok(row.bytes("value")?.map_or(0, look));
+    for (name, count) in [("get of a hot key", 1), ("get of any key", keys.len())] {
+        lines.push(gets(shard, name, count, time, |at| shard.local_get_with(&keys[at], look)).await?);
+        lines.push(gets(shard, SAME_ROWS, count, time, |at| records.get_with(&record_keys[at], look_at_row)).await?);
+        lines.push(gets(shard, TYPED, count, time, |at| typed.get_with(&ids[at], look_at_row)).await?);
+    }
+
+    let value = [b'w'; VALUE_BYTES];
+    let columns = [("value", Value::bytea(value))];
+    for (name, at_once) in [("put, one after the other, synced", 1), ("put, 64 at once, synced", 64)] {
+        lines.push(puts(name, at_once, time, |at| shard.local_put(&keys[at], &value)).await?);
+        lines.push(puts(SAME_ROWS, at_once, time, |at| records.put(&record_keys[at], &columns)).await?);
+        lines.push(puts(TYPED, at_once, time, |at| typed.put(&ids[at], &columns)).await?);
+    }
     Ok(lines)
 }
 
@@ -56,13 +91,18 @@ async fn fill(shard: &Shard, keys: &[[u8; 8]]) -> Result<String> {
     Ok(line("put in batches of 500, synced", keys.len() as u64, begin.elapsed(), 0))
 }
 
-async fn gets(shard: &Shard, name: &str, keys: &[[u8; 8]], time: Duration) -> Result<String> {
+async fn gets<F: Future<Output = Result<Option<u64>>>>(
+    shard: &Shard,
+    name: &str,
+    keys: usize,
+    time: Duration,
+    get: impl Fn(usize) -> F,
+) -> Result<String> {
     let (mut calls, mut hash) = (0u64, 0u64);
     let begin = Instant::now();
     loop {
         for call in 0..CALLS {
-            let key = &keys[(call * 7919) as usize % keys.len()];
-            let read = shard.local_get_with(key, |value| value.len() as u64 + u64::from(value[0])).await?;
+            let read = get((call * 7919) as usize % keys).await?;
             // The first round's sum: later rounds repeat it.
             hash += if calls == 0 { read.unwrap_or_default() } else { 0 };
         }
@@ -74,15 +114,19 @@ async fn gets(shard: &Shard, name: &str, keys: &[[u8; 8]], time: Duration) -> Re
     }
 }
 
-async fn puts(shard: &Shard, keys: &[[u8; 8]], time: Duration) -> Result<String> {
-    let value = [b'w'; VALUE_BYTES];
+async fn puts<F: Future<Output = Result<()>>>(
+    name: &str,
+    at_once: u64,
+    time: Duration,
+    put: impl Fn(usize) -> F,
+) -> Result<String> {
     let mut calls = 0u64;
     let begin = Instant::now();
     loop {
-        shard.local_put(&keys[calls as usize % keys.len()], &value).await?;
-        calls += 1;
+        try_join_all((calls..calls + at_once).map(|call| Box::pin(put((call % KEYS) as usize))).collect()).await?;
+        calls += at_once;
         if begin.elapsed() >= time {
-            return Ok(line("put, one after the other, synced", calls, begin.elapsed(), 0));
+            return Ok(line(name, calls, begin.elapsed(), 0));
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! - [`Client::open`] starts a node in a directory, without opening any port, and runs SQL on it.
 //! - [`Node::start`] starts one from a [`Config`], for several clients and threads or as a key-value store.
+//! - [`local::LocalTable`] reads and writes a table on the core that owns its rows.
 //! - [`client::Driver`] reads and writes the key-value namespaces of a cluster from another process.
 //! - [`node::NodeCluster`] runs a whole cluster in this process, for tests and experiments.
 //! - Queries return [`Row`]s of [`Value`]s. Every failure is an [`Error`] with a SQLSTATE.
@@ -57,7 +58,10 @@ pub mod transport;
 pub mod txn;
 
 // What a program that embeds a node needs; see [`node`].
+pub use base::row_scan::{RowPage, RowScan};
 pub use base::value::{FromValue, Value};
 pub use config::NodeConfig as Config;
 pub use error::{Error, Result};
-pub use node::{Call, Client, LockStrategy, Node, Row, Transaction, TransactionOptions};
+#[doc(inline)]
+pub use node::local;
+pub use node::{Call, Client, LockStrategy, Node, Row, Table, Transaction, TransactionOptions};

@@ -42,7 +42,7 @@ pub use key_value::{
     Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Routes, Sibling, TransactionHandle,
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
-pub(crate) use key_value::{batch as record_batch, key_calls};
+pub(crate) use key_value::{batch as record_batch, key_calls, rows};
 pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
@@ -55,6 +55,7 @@ pub use session::{
     protocol::{Fetch, IdleLimit, Started, Watcher},
     tag::Tag,
 };
+pub(crate) use state::connection::UNIX_TO_2000_MICROS;
 pub use state::{
     activity::TlsInfo,
     audit::AuditKind,

@@ -201,7 +201,8 @@ async fn finish(session: &mut Session, started: Started, rows: &mut Rows) -> Res
     }
 }
 
-async fn fetch_all(session: &mut Session, fields: &[Field], rows: &mut Rows) -> Result<String> {
+/// Adds the rows of a started query, and gives its command tag.
+pub(super) async fn fetch_all(session: &mut Session, fields: &[Field], rows: &mut Rows) -> Result<String> {
     loop {
         match session.fetch(0).await? {
             Fetch::Batch(batch) => {
@@ -220,7 +221,7 @@ async fn fetch_all(session: &mut Session, fields: &[Field], rows: &mut Rows) -> 
 }
 
 /// The value with text in place of the bytes that stand for enum labels, addresses and bit strings, and without dropped fields.
-fn for_program(value: Value, data_type: DataType, style: &Style) -> Value {
+pub(super) fn for_program(value: Value, data_type: DataType, style: &Style) -> Value {
     let is_encoded = data_type.kind.is_bytes() && data_type.kind != TypeKind::Bytea;
     match value {
         Value::Bytea(_) if is_encoded => {

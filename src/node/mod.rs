@@ -55,6 +55,7 @@
 //! ```
 
 pub(crate) mod at_work;
+mod availability;
 pub mod backup;
 pub(crate) mod call;
 pub(crate) mod certificate_watch;
@@ -70,6 +71,7 @@ pub mod inspect;
 mod key_value;
 mod label;
 pub(crate) mod layout;
+pub mod local;
 mod local_cluster;
 pub(crate) mod manage;
 mod metrics;
@@ -77,11 +79,14 @@ pub(crate) mod migrate;
 pub(crate) mod offline;
 mod ports;
 mod progress;
+mod recorder;
 mod repair;
+mod replication_health;
 mod routes;
 mod row;
 mod security;
 pub(crate) mod serve;
+mod table_rows;
 mod tables;
 mod transaction;
 
@@ -95,6 +100,7 @@ pub(crate) use client::Rows;
 pub use local_cluster::{ClusterMember, ClusterOptions, NodeCluster, PartitionStrategy, ReplicationManager};
 pub use progress::{Progress, Watch};
 pub use row::Row;
+pub use table_rows::Table;
 pub use transaction::{LockStrategy, Transaction, TransactionOptions};
 
 use crate::{
@@ -213,6 +219,7 @@ impl Node {
         };
         let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
         let access = crate::coordinator::NodeAccess::new(&config.data_dir);
+        let divergent = recorder::DivergentRows::default();
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         let (cpus, is_crowded) = choose_cpus(&config, cores, cluster.as_deref())?;
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
@@ -232,6 +239,7 @@ impl Node {
                 at_work,
                 transactions: transactions.clone(),
                 access: access.clone(),
+                divergent: Some(divergent.clone()),
                 local: clients.next(),
             };
             node.spawn(cpus[usize::from(number) % cores], is_crowded, start, mailbox)?;
@@ -302,6 +310,19 @@ impl Node {
         self.routes.core_of(key).unwrap_or_default()
     }
 
+    /// The core to give to [`Node::run_on`] for a primary key or partition key of a table, which is named as for
+    /// [`local::LocalTable::open`]. `None` if no core of this node owns the key now.
+    ///
+    /// It waits for up to two cores, so it is not to be called from one. [`local::LocalTable::owns`] is the fast way to test many keys.
+    pub fn owner_of_row(&self, table: &str, key: &[crate::base::value::Value]) -> Result<Option<ShardId>> {
+        let (table, key) = (table.to_owned(), key.to_vec());
+        let locate =
+            move |core: Coordinator| async move { local::LocalTable::open(&core, &table).await?.tablet_of(&key) };
+        let tablet = self.run_on(ShardId(0), locate)??;
+        let Some(owner) = self.routes.core_of_tablet(tablet) else { return Ok(None) };
+        self.run_on(owner, move |core| async move { core.shard().tablets().peek(tablet).map(|_| owner) })
+    }
+
     /// The settings it runs with.
     pub fn config(&self) -> &NodeConfig {
         &self.config
@@ -319,7 +340,7 @@ impl Node {
         Client::connect(self.commands[core].clone(), database)
     }
 
-    /// Runs a closure on a shard's core and waits for its result. Inside, `Coordinator::shard` gives shard-local reads and
+    /// Runs a closure on a shard's core and waits for its result. Inside, [`local::LocalTable`] gives shard-local reads and
     /// writes without a hop. Not to be called from a core: it would wait for itself.
     pub fn run_on<T, F>(&self, shard: ShardId, body: impl FnOnce(Coordinator) -> F + Send + 'static) -> Result<T>
     where

@@ -29,7 +29,12 @@ impl Routes {
 
     /// `None` if the node has no replica of the key's tablet, or the key cannot be stored.
     pub fn core_of(&self, key: &[u8]) -> Option<ShardId> {
-        let tablet = self.tablet_of(key)?;
+        self.core_of_tablet(self.tablet_of(key)?)
+    }
+
+    /// The core that has this node's replica of a tablet.
+    #[inline]
+    pub fn core_of_tablet(&self, tablet: TabletId) -> Option<ShardId> {
         self.cores.read().unwrap_or_else(PoisonError::into_inner).get(&tablet).copied()
     }
 

@@ -28,9 +28,15 @@ fn people(rows: Vec<Row>) -> Vec<String> {
 #[test]
 fn the_manual_shows_what_is_tested() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let manual = read("docs/library.md") + &read("docs/driver.md");
-    let modules =
-        ["node/mod", "node/transaction", "node/local_cluster/mod", "node/local_cluster/manager", "client/mod"];
+    let manual = read("docs/library.md") + &read("docs/driver.md") + &read("docs/shard-local.md");
+    let modules = [
+        "node/mod",
+        "node/transaction",
+        "node/local/mod",
+        "node/local_cluster/mod",
+        "node/local_cluster/manager",
+        "client/mod",
+    ];
     let module = modules.map(|name| read(&format!("src/{name}.rs"))).concat();
     let comments = module.lines().filter_map(|line| line.strip_prefix("//!").or(line.strip_prefix("///")));
     let tested: Vec<&str> = comments.map(str::trim).collect();

@@ -49,6 +49,20 @@ impl<'a> RowReader<'a> {
         value(&mut cursor, data_type).map(Some).ok_or_else(broken)
     }
 
+    /// The bytes of a text or `bytea` column that the row has, where they lie. `None` stands for NULL.
+    #[inline]
+    pub(crate) fn bytes_at(&self, position: usize, is_text: bool) -> Result<Option<&'a [u8]>> {
+        let mut cursor = self.cursor;
+        for _ in 0..position {
+            cursor.skip().ok_or_else(broken)?;
+        }
+        if cursor.nil() {
+            return Ok(None);
+        }
+        let bytes = if is_text { cursor.string_bytes() } else { cursor.binary() };
+        bytes.map(Some).ok_or_else(broken)
+    }
+
     /// The first columns where they lie, which must be of type `bytea`. `None` stands for NULL and for a column that the row lacks.
     #[inline]
     pub fn leading_bytes<const N: usize>(&self) -> Result<[Option<&'a [u8]>; N]> {

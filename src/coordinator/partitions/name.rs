@@ -27,7 +27,8 @@ impl TableName {
         TableName::Table { database: None, name: name.into() }
     }
 
-    pub(in crate::coordinator) fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
+    /// Fails with 42P01 if there is no such table.
+    pub(crate) fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
         let find = |database: &str, schema: &str, name: &str| {
             catalog.resolve_table(catalog.database(database)?.id, &[], Some(schema), name).cloned()
         };

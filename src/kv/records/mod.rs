@@ -22,6 +22,7 @@ pub(crate) use layout::bucket_tablets;
 pub use layout::{KeyBuffer, RecordLayout};
 pub(crate) use read::{copy_value, get_at_once};
 pub use read::{get, get_here, get_many};
+pub(crate) use scan::open_scan;
 pub use scan::{first_here, scan_here};
 pub use write::{
     Change, Scope, check_value, replace_range_here, try_write, writable_layout, write_here, write_unsynced_here,

@@ -5,7 +5,7 @@
 use super::{RecordLayout, Retry, layout, layout::decode_record, led_elsewhere, led_here, read::view_of};
 use crate::{
     base::{
-        ids::{PartitionId, TabletId},
+        ids::{KeyspaceId, PartitionId, TabletId},
         key::successor,
         position::Intervals,
         time::Timestamp,
@@ -15,7 +15,7 @@ use crate::{
     rpc::calls::{self, KeyValue},
     storage::lsm::Direction,
     tablet::Tablet,
-    txn::{Failure, Scan, Span},
+    txn::{Failure, ReadView, Scan, Span},
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -92,25 +92,36 @@ pub async fn first_here(kv: &Kv, from: &[u8], limit: usize, at: Timestamp) -> Re
 }
 
 /// Begins a scan, once it is certain that the tablet is led here and owned the positions at the snapshot.
-pub(super) async fn open(
+pub(crate) async fn open_scan(
     tablet: &Tablet,
-    layout: &RecordLayout,
+    (view, keyspace): (ReadView, KeyspaceId),
     range: Range<Vec<u8>>,
-    at: Timestamp,
     positions: impl FnOnce() -> Result<Intervals>,
 ) -> Result<Scan> {
-    let (transactions, view) = (&tablet.transactions, view_of(layout, at));
+    let transactions = &tablet.transactions;
     let error = |failure: Failure| tablet.error(failure);
     tablet.read_barrier().await?;
     let scan =
         transactions.scan(view, (Bound::Included(range.start), Bound::Excluded(range.end)), Direction::Forward).await;
     // Every move writes the ownership row before it touches any other.
     if transactions.ownership_now().is_some() {
-        transactions.check_scan(&view, layout.keyspace().id, &positions()?).await.map_err(error)?;
+        transactions.check_scan(&view, keyspace, &positions()?).await.map_err(error)?;
     }
     transactions.check_schema(&view, &[]).await.map_err(error)?;
     tablet.recheck_lease().await?;
     Ok(scan)
+}
+
+/// The same for the table of the key-value calls.
+#[inline]
+pub(super) fn open(
+    tablet: &Tablet,
+    layout: &RecordLayout,
+    range: Range<Vec<u8>>,
+    at: Timestamp,
+    positions: impl FnOnce() -> Result<Intervals>,
+) -> impl Future<Output = Result<Scan>> {
+    open_scan(tablet, (view_of(layout, at), layout.keyspace().id), range, positions)
 }
 
 /// Visits every row. A row has its key too, so the stored keys of rows that lie side by side need not be put together.

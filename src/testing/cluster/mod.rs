@@ -46,6 +46,8 @@ mod linearizable;
 #[cfg(test)]
 mod load_tests;
 #[cfg(test)]
+mod local_tests;
+#[cfg(test)]
 mod lock_tests;
 #[cfg(test)]
 mod lost_state_tests;
@@ -293,7 +295,7 @@ impl Scenario {
     async fn read_all(&self, workload: &Workload, client: &mut Client) {
         workload.read_all(client).await;
         if self.plan.booking_clients > 0 {
-            workload.check_bookings(client).await;
+            workload.check_bookings(client, self.plan.books_rows).await;
         }
         if self.plan.multi_clients > 0 {
             workload.check_multi(client).await;
@@ -320,10 +322,10 @@ impl Scenario {
 
     /// Creates the tables, and then the clients that use them.
     async fn start_clients(&self, workload: &Rc<Workload>) -> Option<Vec<Task<()>>> {
-        let Plan { tables, clients, booking_clients, multi_clients, families, .. } = self.plan;
+        let Plan { tables, clients, booking_clients, books_rows, multi_clients, families, .. } = self.plan;
         let mut setup = Workload::setup(tables);
         if booking_clients > 0 {
-            setup.extend(Workload::setup_bookings(tables));
+            setup.extend(Workload::setup_bookings(tables, books_rows));
         }
         if multi_clients > 0 {
             setup.extend(Workload::setup_multi(tables));
@@ -344,7 +346,8 @@ impl Scenario {
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
-        let book = |number| self.env.spawn(TaskClass::Query, workload.clone().book(self.client(150 + number)));
+        let book =
+            |number| self.env.spawn(TaskClass::Query, workload.clone().book(self.client(150 + number), books_rows));
         let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
         let mut tasks: Vec<_> =
             (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect();
