@@ -11,6 +11,7 @@ mod exchange;
 mod outer_columns;
 mod render;
 mod shown;
+mod times;
 mod words;
 
 use super::{
@@ -35,6 +36,8 @@ pub struct Options<'a> {
     pub node_names: BTreeMap<NodeId, String>,
     /// And how long it took.
     pub timing: bool,
+    /// The time of the whole run.
+    pub elapsed_nanos: u64,
     /// The name of the row program that runs in place of the operators.
     pub program: Option<&'static str>,
     /// Figures of the whole run, as label and value.

@@ -46,6 +46,7 @@ pub async fn run_explain(
         let (rows, took, watch) = run_to_the_end(execution, explain, values, change).await?;
         let topology = execution.connection.core.shard.control().topology();
         options.node_names = topology.members.iter().map(|(node, member)| (*node, member.name.clone())).collect();
+        options.elapsed_nanos = took.as_nanos() as u64;
         if shape.summary {
             options.summary.push(("Rows", rows as f64));
             options.summary.push(("Execution Time", took.as_secs_f64() * 1000.0));

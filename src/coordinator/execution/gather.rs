@@ -258,7 +258,10 @@ impl Query {
         self.held.change(0);
         self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) {
-            self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?;
+            match self.is_watched() {
+                true => Box::pin(self.start_timed(core)).await?,
+                false => self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?,
+            }
         }
         loop {
             match core.shard.env().run_preemptible(|| self.executor.next()).await? {
@@ -277,8 +280,8 @@ impl Query {
                     core.shard.env().yield_if_needed().await;
                 }
                 Step::Need(source) => {
-                    self.start(source..source + 1, core).await?;
                     let began = self.executor.is_watched().then(|| core.shard.env().now());
+                    self.start(source..source + 1, core).await?;
                     if let Feed::Row(row) = &self.feeds[source] {
                         let batches = Box::pin(row.run(core, &self.access, &self.context)).await?;
                         self.feeds[source] = Feed::Ready(batches);
@@ -405,6 +408,16 @@ impl Query {
             scanned: &self.scanned,
         };
         (starter, &mut self.feeds, &mut self.fragments)
+    }
+
+    /// Starts the first sources, and charges each with its round trip, within which a short fragment also does all its work.
+    async fn start_timed(&mut self, core: &Rc<Core>) -> Result<()> {
+        for source in 0..self.feeds.len().min(EXCHANGES_STARTED_AT_ONCE_MAX) {
+            let began = core.shard.env().now();
+            self.start(source..source + 1, core).await?;
+            self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
+        }
+        Ok(())
     }
 
     /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each

@@ -9,14 +9,40 @@ use crate::{
     catalog::Object,
     coordinator::state::cluster_activity::ClusterActivity,
     error::{Error, Result},
-    rpc::{Stop, activity::ActivityRequest},
+    rpc::{
+        Stop,
+        activity::{ActivityRequest, StatementReport},
+    },
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The figure of a statement that `order` names.
+fn sort_key(order: &str) -> Result<fn(&StatementReport) -> f64> {
+    let key: fn(&StatementReport) -> f64 = match order {
+        "total_ms" => |it| it.total_ms,
+        "mean_ms" => |it| it.mean_ms(),
+        "max_ms" => |it| it.max_ms,
+        "calls" => |it| it.calls as f64,
+        "rows" => |it| it.rows as f64,
+        _ => {
+            let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, "the parameter \"order\" has an unknown value");
+            return Err(error.with_hint("Use total_ms, mean_ms, max_ms, calls or rows."));
+        }
+    };
+    Ok(key)
+}
+
 impl Monitor {
-    /// The first `limit` sessions, those that have run longest first, and as many statements, the slowest on average first.
+    /// [`Monitor::search_activity`] over all statements, by total time.
     pub async fn activity(&self, limit: usize) -> Result<Value> {
+        self.search_activity(limit, "total_ms", "").await
+    }
+
+    /// The first `limit` sessions, those that have run longest first. And as many of the statements that contain `search` in
+    /// any letter case, in descending order of the figure that `order` names.
+    pub async fn search_activity(&self, limit: usize, order: &str, search: &str) -> Result<Value> {
+        let (key, search) = (sort_key(order)?, search.to_lowercase());
         let (core, request) =
             (&self.0, ActivityRequest { sessions: true, statements: true, ..ActivityRequest::default() });
         let all = ClusterActivity::collect(core, request).await?;
@@ -30,7 +56,9 @@ impl Monitor {
         let age_ms = |since: i64| (since != 0).then(|| (now - since).max(0) as f64 / 1e3);
         let (mut sessions, mut statements) = (Vec::from_iter(all.sessions()), all.statements());
         sessions.sort_by_key(|(_, it)| (!it.is_active, it.transaction == 0, it.state_changed, it.process_id));
-        statements.sort_by(|a, b| b.mean_ms().total_cmp(&a.mean_ms()));
+        let total_ms = statements.iter().fold(0.0, |sum: f64, it| sum + it.total_ms);
+        statements.retain(|it| search.is_empty() || it.text.to_lowercase().contains(&search));
+        statements.sort_by(|a, b| key(b).total_cmp(&key(a)));
         let shown_sessions = sessions.iter().take(limit).map(|(seat, it)| {
             json!({
                 "pid": it.process_id, "node": topology.name_of(seat.node), "user": it.user, "database": database(it.database),
@@ -50,6 +78,8 @@ impl Monitor {
             "sessions": Vec::from_iter(shown_sessions),
             "session_count": sessions.len(),
             "statements": Vec::from_iter(shown_statements),
+            "statement_count": statements.len(),
+            "total_ms": total_ms,
             "missing_nodes": all.missing,
         }))
     }

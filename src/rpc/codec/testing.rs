@@ -536,8 +536,13 @@ pub(super) fn error() -> Error {
 }
 
 pub(super) fn summary() -> Summary {
-    let measured =
-        Measured { rows: 5, busy_nanos: 6, runs: 7, usage: Usage { memory_bytes: 8, disk_bytes: u64::MAX, parts: 9 } };
+    let measured = Measured {
+        rows: 5,
+        busy_nanos: 6,
+        first_row_nanos: 0,
+        runs: 7,
+        usage: Usage { memory_bytes: 8, disk_bytes: u64::MAX, parts: 9 },
+    };
     let below = Measurements { operators: vec![measured; 3], ..Measurements::default() };
     let sent = Sent { node: NodeId(1), shard: ShardId(2), fragments: 3, rows: 4, bytes: 5, busy_nanos: 6 };
     Summary {

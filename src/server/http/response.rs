@@ -48,12 +48,15 @@ impl Response {
         Response::of_error_object(status, &error_object(status, error))
     }
 
-    /// An error with its `position` in a SQL text.
-    pub fn sql_error(error: Error) -> Response {
+    /// An error with its `position` in a SQL text, and the notices that came before it.
+    pub fn sql_error(error: Error, notices: Option<Value>) -> Response {
         let error = for_client(error);
         let status = status_of(error.state());
         let mut object = error_object(status, &error);
         object["position"] = error.position().into();
+        if let Some(notices) = notices {
+            object["notices"] = notices;
+        }
         Response::of_error_object(status, &object)
     }
 

@@ -23,6 +23,8 @@ pub struct Measured {
     pub rows: u64,
     /// Time spent in it and below; of several cores the longest.
     pub busy_nanos: u64,
+    /// The part of that time before its first row. Zero if it had none, or if an older node measured it.
+    pub first_row_nanos: u64,
     /// Cores that ran it.
     pub runs: u32,
     /// What it needed: of several cores the most memory, and all bytes on disk.
@@ -30,6 +32,11 @@ pub struct Measured {
 }
 
 impl Measured {
+    /// The time until its first row, or else until its end.
+    pub fn startup_nanos(&self) -> u64 {
+        if self.first_row_nanos == 0 { self.busy_nanos } else { self.first_row_nanos }
+    }
+
     /// Rows that one core put out, on average.
     pub fn rows_of_a_run(&self) -> f64 {
         self.rows as f64 / f64::from(self.runs.max(1))
@@ -127,6 +134,7 @@ fn add_operators(all: &mut Vec<Measured>, more: Vec<Measured>) {
     for (own, other) in all.iter_mut().zip(more) {
         own.rows += other.rows;
         own.busy_nanos = own.busy_nanos.max(other.busy_nanos);
+        own.first_row_nanos = own.first_row_nanos.max(other.first_row_nanos);
         own.runs += other.runs;
         own.usage.add(other.usage);
     }
@@ -149,7 +157,12 @@ impl Watched {
             measured.busy_nanos += took.as_nanos() as u64;
             measured.usage = self.operator.usage();
             match &step {
-                Ok(Step::Batch(batch)) => measured.rows += batch.rows as u64,
+                Ok(Step::Batch(batch)) if batch.rows > 0 => {
+                    if measured.rows == 0 {
+                        measured.first_row_nanos = measured.busy_nanos;
+                    }
+                    measured.rows += batch.rows as u64;
+                }
                 Ok(Step::Spill) => environment.waiting.push(self.number),
                 _ => {}
             }

@@ -36,7 +36,8 @@ fn own_lines(shown: &Shown, timing: bool, depth: usize) -> Vec<String> {
         head.push_str(&format!("  (cost=0.00..{cost:.2} rows={rows:.0} width={width})"));
     }
     if let Some(actual) = shown.actual {
-        let time = if timing { format!("time=0.000..{:.3} ", millis(actual.busy_nanos)) } else { String::new() };
+        let (startup, total) = (millis(actual.startup_nanos()), millis(actual.busy_nanos));
+        let time = if timing { format!("time={startup:.3}..{total:.3} ") } else { String::new() };
         head.push_str(&format!(" (actual {time}rows={:.0} loops={})", actual.rows_of_a_run(), actual.runs));
     }
     let indent = " ".repeat(if depth == 0 { 2 } else { depth * 6 + 2 });
@@ -91,7 +92,7 @@ fn members(shown: &Shown, options: &Options<'_>) -> Vec<(String, Item)> {
     }
     if let Some(actual) = shown.actual {
         if options.timing {
-            members.push(("Actual Startup Time".to_owned(), number(0.0, 3)));
+            members.push(("Actual Startup Time".to_owned(), number(millis(actual.startup_nanos()), 3)));
             members.push(("Actual Total Time".to_owned(), number(millis(actual.busy_nanos), 3)));
         }
         members.push(("Actual Rows".to_owned(), number(actual.rows_of_a_run(), 0)));

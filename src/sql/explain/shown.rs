@@ -4,6 +4,7 @@ use super::{
     Options, coordinated,
     describe::{expression, items, list},
     exchange::{exchange, gather},
+    times::include_inputs,
     words::{bounds_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
 use crate::{
@@ -106,12 +107,22 @@ impl<'m> Cursor<'m> {
 
 /// A statement's plan.
 pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
+    let mut shown = operators(statement, options);
+    include_inputs(&mut shown, options.elapsed_nanos);
+    shown
+}
+
+fn operators(statement: &Statement, options: &Options<'_>) -> Shown {
     let estimate = options.costs.then_some(&statement.estimate);
     let mut cursor = Cursor::new(options.measured);
-    // A change puts out rows for RETURNING only; its time is that of its input, which it works on as it comes.
+    // A change puts out rows for RETURNING only, after all its writes.
     let over = |title: String, details, input: Shown| {
-        let returned =
-            |input: Measured| Measured { rows: if statement.fields.is_empty() { 0 } else { input.rows }, ..input };
+        let returned = |input: Measured| Measured {
+            rows: if statement.fields.is_empty() { 0 } else { input.rows },
+            busy_nanos: options.elapsed_nanos,
+            first_row_nanos: 0,
+            ..input
+        };
         let (expected, actual) = (input.expected, input.actual.map(returned));
         Shown { title, details, expected, actual, inputs: vec![input], ..Shown::default() }
     };
@@ -171,7 +182,9 @@ pub fn subplan(number: usize, subplan: &Subplan, options: &Options<'_>) -> Vec<S
         let mut cursor = options.subplan_cursor(Batched::measured_as(number));
         for_batches(batched, options.costs, &mut cursor)
     });
-    [single].into_iter().chain(batched).collect()
+    let mut plans: Vec<Shown> = [single].into_iter().chain(batched).collect();
+    plans.iter_mut().for_each(|shown| include_inputs(shown, options.elapsed_nanos));
+    plans
 }
 
 fn for_batches(batched: &Batched, costs: bool, cursor: &mut Cursor<'_>) -> Shown {

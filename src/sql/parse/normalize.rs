@@ -84,12 +84,43 @@ pub fn without_passwords(text: &str) -> String {
     rewritten(text, Constants::Strings, |shown| shown.push_str("'********'"))
 }
 
+/// Finds the numbers that no parameter can replace: the positions in GROUP BY and ORDER BY, and the modifiers of types.
+#[derive(Default)]
+struct FixedNumbers<'t> {
+    previous: &'t str,
+    /// A list of such numbers is open, here and outside each open parenthesis.
+    in_list: bool,
+    outer: Vec<bool>,
+}
+
+impl<'t> FixedNumbers<'t> {
+    const TYPES: &'static [&'static str] =
+        &["numeric", "decimal", "varchar", "char", "character", "varying", "bit", "time", "timestamp", "timestamptz"];
+    /// The clauses with other lists that may follow.
+    const CLAUSES: &'static [&'static str] = &["select", "returning", "limit"];
+
+    /// Takes the next lexeme, and tells whether it is one of them.
+    fn is_next(&mut self, lexeme: Lexeme<'t>) -> bool {
+        let is_any = |text: &str, words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+        let previous = std::mem::replace(&mut self.previous, lexeme.text);
+        match lexeme.text {
+            "(" | "[" => self.outer.push(std::mem::replace(&mut self.in_list, is_any(previous, Self::TYPES))),
+            ")" | "]" => self.in_list = self.outer.pop().unwrap_or(false),
+            word if is_any(word, &["by"]) => self.in_list = is_any(previous, &["group", "order"]),
+            word if is_any(word, Self::CLAUSES) => self.in_list = false,
+            _ => {}
+        }
+        self.in_list && lexeme.kind == Kind::Number && is_any(previous, &["by", "(", ","])
+    }
+}
+
 fn rewritten(text: &str, constants: Constants, mut replace: impl FnMut(&mut String)) -> String {
-    let (mut shown, mut end) = (String::new(), 0);
+    let (mut shown, mut end, mut fixed) = (String::new(), 0, FixedNumbers::default());
     for token in tokens(text, constants) {
         let gap = text.get(end..token.start).unwrap_or_default();
         shown.push_str(if gap.trim().is_empty() { gap } else { " " });
-        if token.is_constant {
+        let is_fixed = fixed.is_next(token.lexeme) && token.start == token.lexeme.start;
+        if token.is_constant && !is_fixed {
             replace(&mut shown);
         } else {
             shown.push_str(token.lexeme.text);
@@ -111,6 +142,14 @@ mod tests {
         assert_eq!(id(text), id("select a - 7,  $1 from T where b = 5 and c = $$y$$"));
         assert_ne!(id("SELECT a FROM t"), id("SELECT \"A\" FROM t"));
         assert_eq!(normalized("CREATE TABLE t (a char(3) DEFAULT 'x')", Constants::Strings).matches('$').count(), 1);
+    }
+
+    #[test]
+    fn positions_and_type_modifiers_stay() {
+        let text = "SELECT a::numeric(9, 2), 7 GROUP BY 1, f(7, 7), 2 UNION SELECT 7, 7 ORDER BY 2 DESC, 1 LIMIT 7";
+        let shown =
+            "SELECT a::numeric(9, 2), $1 GROUP BY 1, f($2, $3), 2 UNION SELECT $4, $5 ORDER BY 2 DESC, 1 LIMIT $6";
+        assert_eq!(normalized(text, Constants::All), shown);
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub(in crate::rpc) mod calls;
 mod converted;
 mod field;
 mod macros;
+mod summary;
 mod types;
 
 #[cfg(test)]

@@ -113,6 +113,19 @@ fn every_call_and_reply_comes_back_in_both_encodings() {
 }
 
 #[test]
+fn startup_times_arrive_only_in_protobuf() {
+    let mut sent = testing::summary();
+    sent.measured.operators[0].first_row_nanos = 3;
+    sent.measured.sources[1].operators[2].first_row_nanos = 4;
+    let arrived = |encoding| {
+        let bytes = encoded::<Result<Box<Summary>>>(encoding, &Ok(Box::new(sent.clone())));
+        codec::decode::<Result<Box<Summary>>>(&bytes, None).unwrap().unwrap().measured
+    };
+    assert_eq!(arrived(Encoding::Protobuf), sent.measured);
+    assert_eq!(arrived(Encoding::Legacy), testing::summary().measured);
+}
+
+#[test]
 fn a_read_and_its_reply_keep_their_bytes() {
     let request = Request::of(calls::Get { view: ReadView::at(Timestamp(9)), key: b"k".to_vec() });
     let reply: Result<Response> = Ok(Response::Tablet(TabletReply::Get(Lookup::Committed(Some(b"v".to_vec())))));

@@ -26,7 +26,7 @@ use crate::{
     cluster::{Change, Topology},
     error::{Effect, NotOwner, Result},
     rpc::{
-        FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop, Summary,
+        FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop,
         batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
         calls::{CommitResult, Epoch, LockReport, Lookup, Notification},
         codec::{
@@ -125,7 +125,6 @@ message!(FragmentRequest {
     1 plan, 2 view, 3 positions, 4 modify, 5 watched, 6 in_background, 7 time_left, 8 context,
 });
 message!(Modify { 1 table, 2 kind, 3 transaction, 4 statement, 5 tables, 6 patience, 7 may_move, 8 returning });
-message!(Summary { 1 rows, 2 wrote, 3 remote, 4 writers, 5 locked, 6 moved, 7 measured, 8 setting_changes });
 message!(SettingChange { 1 name, 2 value, 3 local });
 oneof!(ModifyKind { 1 Update { 1 assignments }, 2 Delete });
 oneof!(Reread { 1 Key(key), 2 Scans { 1 plan, 2 context } });

@@ -1,6 +1,7 @@
 //! `POST /sql`: runs a script, or one statement with parameters, in a session that lasts for one request.
 
-mod params;
+mod notices;
+pub(super) mod params;
 mod rows;
 
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
     },
 };
 use futures_lite::future::or;
+use notices::Notices;
 use rows::Rows;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
@@ -36,7 +38,8 @@ struct Body<'a> {
 }
 
 pub(super) fn group() -> Group {
-    let handler = |request| async move { Ok(answer(&request).await.unwrap_or_else(Response::sql_error)) };
+    let handler =
+        |request| async move { Ok(answer(&request).await.unwrap_or_else(|error| Response::sql_error(error, None))) };
     Group { routes: vec![Route::post("/sql", handler).with_level(Level::User)], openapi: include_str!("../sql.json") }
 }
 
@@ -56,8 +59,8 @@ async fn answer(request: &Request) -> Result<Response> {
         watcher.give_up();
         pending().await
     };
-    let run = Run { request, session, may_have_committed: false };
-    or(cancel, run.execute(&body.sql, body.params.as_deref().unwrap_or_default())).await
+    let run = Run { request, session, notices: Notices::default(), may_have_committed: false };
+    Ok(or(cancel, run.execute(&body.sql, body.params.as_deref().unwrap_or_default())).await)
 }
 
 fn startup(body: &Body) -> Result<Startup> {
@@ -103,14 +106,18 @@ fn hint_at_params(error: Error) -> Error {
 struct Run<'a> {
     request: &'a Request,
     session: Session,
+    notices: Notices,
     /// An error from here on cannot say that nothing was changed.
     may_have_committed: bool,
 }
 
 impl Run<'_> {
-    async fn execute(mut self, sql: &str, params: &[&RawValue]) -> Result<Response> {
-        let error = match self.run_to_end(sql, params).await {
-            Ok(response) => return Ok(response),
+    async fn execute(mut self, sql: &str, params: &[&RawValue]) -> Response {
+        let outcome = self.run_to_end(sql, params).await;
+        self.notices.take_from(&mut self.session);
+        let notices = std::mem::take(&mut self.notices).into_json();
+        let error = match outcome {
+            Ok((rows, tag)) => return rows.finish(&tag, &self.session.token(), notices),
             Err(error) => error,
         };
         let has_effect = self.may_have_committed || self.session.has_written_replicas();
@@ -123,10 +130,10 @@ impl Run<'_> {
         {
             tracing::debug!(%error, "a transaction is left to roll back in the background");
         }
-        Err(error)
+        Response::sql_error(error, notices)
     }
 
-    async fn run_to_end(&mut self, sql: &str, params: &[&RawValue]) -> Result<Response> {
+    async fn run_to_end(&mut self, sql: &str, params: &[&RawValue]) -> Result<(Rows, String)> {
         let _memory = self.session.admit(sql).await?;
         let (rows, tag) = if params.is_empty() { self.script(sql).await? } else { self.statement(sql, params).await? };
         self.session.end_batch().await?;
@@ -135,7 +142,7 @@ impl Run<'_> {
                 .with_detail("The transaction was rolled back.")
                 .with_hint("End it with COMMIT in the same request."));
         }
-        Ok(rows.finish(&tag, &self.session.token()))
+        Ok((rows, tag))
     }
 
     /// The rows and the command tag of the last statement.
@@ -146,6 +153,7 @@ impl Run<'_> {
             left = left.saturating_sub(1);
             let started = self.session.start_simple(&statement, script.statements()).await.map_err(hint_at_params)?;
             outcome = Some(self.collect(started, left == 0).await?);
+            self.notices.take_from(&mut self.session);
         }
         Ok(outcome.unwrap_or_else(|| (Rows::new(self.request, &[], &self.session.style()), String::new())))
     }
@@ -160,7 +168,6 @@ impl Run<'_> {
 
     /// Runs a started statement to its end. Its rows are dropped unless `is_last`.
     async fn collect(&mut self, started: Started, is_last: bool) -> Result<(Rows, String)> {
-        self.session.take_notices();
         let fields = match started {
             Started::Rows(fields) => fields,
             Started::Empty => return Ok((Rows::new(self.request, &[], &self.session.style()), String::new())),

@@ -65,11 +65,12 @@ impl Rows {
         self.memory.grow_to(self.json.len())
     }
 
-    /// Completes the body with a command tag such as `INSERT 0 2` or `CREATE TABLE`, and the session token.
-    pub fn finish(mut self, tag: &str, token: &str) -> Response {
+    /// Completes the body with a command tag such as `INSERT 0 2` or `CREATE TABLE`, the session token and the notices.
+    pub fn finish(mut self, tag: &str, token: &str, notices: Option<serde_json::Value>) -> Response {
         let command = json!(tag.trim_end_matches(|c: char| c.is_ascii_digit() || c == ' '));
         let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(self.count);
-        let end = format!("],\"command\":{command},\"row_count\":{count},\"session\":\"{token}\"}}\n");
+        let notices = notices.map(|list| format!(",\"notices\":{list}")).unwrap_or_default();
+        let end = format!("],\"command\":{command},\"row_count\":{count},\"session\":\"{token}\"{notices}}}\n");
         self.json.extend_from_slice(end.as_bytes());
         Response::new(JSON_TYPE, self.json).with_memory(self.memory)
     }
