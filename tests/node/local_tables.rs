@@ -360,6 +360,19 @@ fn rules_are_applied_or_the_write_is_refused() {
 }
 
 #[test]
+fn a_core_that_leads_a_whole_table_maintains_its_global_index() {
+    let nodes = Nodes::single();
+    nodes.sql("CREATE TABLE u (k int PRIMARY KEY, n int UNIQUE, s serial) PARTITION BY RANGE (k)");
+    on_owner(&nodes, "u", 1.into(), async |core| {
+        let u = LocalTable::open_in(&core, "distdb", "public.u").await?;
+        u.put(&key([1]), &n(1)).await?;
+        assert_eq!(state(u.put(&key([2]), &n(1)).await), "23505");
+        assert_eq!(shown(u.scan(LocalScan::new(&[], usize::MAX)).await?), "1,1,1");
+        Ok(())
+    });
+}
+
+#[test]
 fn transactions_are_serializable_and_share_locks_with_sql() {
     transactions(&Nodes::single());
 }

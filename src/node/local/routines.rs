@@ -10,7 +10,8 @@ use crate::{
 use std::collections::BTreeSet;
 
 /// Words of the statements and functions that use a table or another core whatever follows them.
-const REACHING_WORDS: &str = "alter analyze call create delete drop execute grant insert lock merge notify pg_notify refresh revoke setval table truncate update";
+const REACHING_WORDS: &str = "alter analyze call create delete drop execute grant insert lock merge \
+    notify pg_notify refresh revoke setval table truncate update";
 /// The slots of NEW and OLD in a trigger function are below this one.
 const ROW_SLOTS: usize = 2;
 

@@ -1,4 +1,4 @@
-//! Shard-local writes through a power loss.
+//! Shard-local calls: that they stay on their core, and that their writes survive a power loss.
 
 use super::{
     Adjust, Plan,
@@ -7,8 +7,42 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{base::value::Value, node::local::LocalTable, txn::Broken};
+use crate::{
+    base::value::Value,
+    node::local::{LocalScan, LocalTable},
+    txn::Broken,
+};
 use std::time::Duration;
+
+#[test]
+fn accepted_calls_send_nothing_to_another_core() {
+    with_meter_of(plan(1), Shape::Single { cores: 2 }, |meter| async move {
+        let child = "CREATE TABLE c (k INT REFERENCES p ON DELETE CASCADE, c INT, n INT, PRIMARY KEY (k, c)) \
+            PARTITION BY HASH (k)";
+        meter.setup(&["CREATE TABLE p (k INT PRIMARY KEY)", child, "CREATE INDEX ON c (n)"]).await;
+        let core = meter.door(0, 1).coordinator.clone();
+        let (p, c) = (LocalTable::open(&core, "p").await.unwrap(), LocalTable::open(&core, "c").await.unwrap());
+        let own = (0..100).map(|number| [Value::Int4(number)]).find(|key| p.owns(key).unwrap()).unwrap();
+        let (row, columns) = ([own[0].clone(), Value::Int4(1)], [("n", Value::Int4(1))]);
+        let calls = Box::pin(async {
+            for _ in 0..10 {
+                p.put(&own, &[]).await.unwrap();
+                let mut transaction = p.begin(&own).await.unwrap();
+                transaction.get_for_update(&p, &own).await.unwrap();
+                transaction.scan(&c, LocalScan::new(&own, 9)).await.unwrap();
+                transaction.put(&c, &row, &columns).await.unwrap();
+                transaction.commit().await.unwrap();
+                assert!(c.compare_and_set(&row, &columns, &columns).await.unwrap());
+                p.delete(&own).await.unwrap();
+            }
+        });
+        // Background jobs may add a few hops, but not one to each round.
+        let hops = meter.measure(10, calls).await.hops();
+        assert!(hops < 0.5, "{hops}");
+        let control = meter.statements(&mut meter.session(0, 1), 10, |_| "SELECT * FROM c".into()).await;
+        assert!(control.hops() >= 1.0);
+    });
+}
 
 #[test]
 fn an_acknowledged_local_write_survives_a_power_loss() {
