@@ -7,6 +7,8 @@ use crate::{
     plans::rows,
     shell::{Output, distdb, url},
 };
+use flate2::{Compression, read::GzEncoder};
+use std::io::Read;
 
 const PEOPLE: &str = "CREATE TABLE people (id int PRIMARY KEY, name text, born date, balance numeric(10,2))";
 const ALL: &str = "SELECT concat_ws('|', id, name, born, balance) FROM people ORDER BY id";
@@ -27,6 +29,12 @@ fn changed(changes: &[(&str, &str)]) -> Vec<u8> {
     changes.iter().fold(CLEAN.to_string(), replace).into_bytes()
 }
 
+fn gzip(text: &str) -> Vec<u8> {
+    let mut packed = Vec::new();
+    GzEncoder::new(text.as_bytes(), Compression::fast()).read_to_end(&mut packed).unwrap();
+    packed
+}
+
 fn ordinary_forms() -> Vec<Vec<u8>> {
     let header = "id,name,born,balance\n";
     let json = "{\"id\": 1, \"Name\": \"Jos\\u00e9\", \"born\": \"1990-03-04\", \"balance\": 1234.5}\n\n\
@@ -34,6 +42,11 @@ fn ordinary_forms() -> Vec<Vec<u8>> {
     vec![
         CLEAN.into(),
         json.into(),
+        format!("[{}]", json.replace("\n\n", ",")).into(),
+        format!("[\r\n{}\r\n]\r\n", json.replace("\n\n", ",").replace(", \"", ",\r\n  \"")).into(),
+        [gzip(&CLEAN[..5]), gzip(&CLEAN[5..])].concat(),
+        format!("# a, b, c, \"d\n#\n{CLEAN}").into(),
+        format!("# a, b, c, d\n# {CLEAN}").into(),
         format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         CLEAN.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         CLEAN.chars().map(|character| character as u8).collect(),
@@ -110,7 +123,8 @@ fn a_wrong_file_names_its_line_and_loads_nothing() {
     let mut client = node.connect();
     client.batch_execute(PEOPLE).unwrap();
     let deep = format!("{{\"id\": {}", "[".repeat(100_000));
-    let cases: [(&[u8], &str); 14] = [
+    let packed = gzip(CLEAN);
+    let cases: [(&[u8], &str); 18] = [
         (b"", "the file is empty"),
         (b"PK\x03\x04", "workbook"),
         (b"id,name\n1,\"a\n\nb\"\n\n1,c\n", "line 6: duplicate key"),
@@ -123,7 +137,11 @@ fn a_wrong_file_names_its_line_and_loads_nothing() {
         (b"id;balance\n1;1,5\n2;1.5\n", "another decimal mark than \"1,5\" in line 2"),
         (b"id,name\n1.5\x1b,a\n", "\"1.5\\u{1b}\" is not a number"),
         (b"{\"id\": 1}\n{\"id\": 2, \"id\": 3}\n", "line 2: the key \"id\" appears twice"),
-        (b"[{\"id\": 1}]", "line 1: invalid JSON"),
+        (b"[{\"id\": 1}, 2]", "line 1, element 2: invalid JSON"),
+        (b"[{\"id\": 1},\n{\"id\": 1}]", "line 2, element 2: duplicate key"),
+        (b"[{\"id\": 1},", "never closed"),
+        (b"[{\"id\": 1}]\n[{\"id\": 2}]", "line 2: invalid JSON: there is text after the array"),
+        (&packed[..packed.len() - 4], "cannot decompress"),
         (deep.as_bytes(), "line 1: invalid JSON"),
     ];
     for (data, message) in cases {
@@ -188,5 +206,114 @@ fn imports_work_in_a_cluster() {
     let plan = Plan::new();
     let nodes = start_all(&plan);
     check_all_or_nothing(&nodes[1], &nodes[2]);
+    check_conflicts_and_rejects(&nodes[1]);
     check_encodings(&mut nodes[0].connect());
+}
+
+#[test]
+fn a_new_table_keeps_lists_and_leaves_out_comments() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let lists = "id,tags\n1,\"1,2\"\n2,7\n";
+    let typed = "u,t,d\n6BA7B810-9DAD-11D1-80B4-00C04FD430C8,1:30 PM,3:45\n";
+    let long = format!("[{{\"a\": \"],\\\"\\\\\"}},{}{{\"a\": \"é\"}}]", " ".repeat(200_000));
+    for (data, flags, note, loaded) in [
+        (lists, "", "could be a list", "1|1,2 2|7"),
+        (lists, "--decimal comma", "numeric", "1|1.2 2|7"),
+        ("id;n\n1;1,2\n", "", "decimal comma", "1|1.2"),
+        ("# exported\n# by x, y\nid,name\n1,a\n", "", "(\"id\" bigint, \"name\" text)", "1|a"),
+        ("# by x, y\n# id,name\n1,a\n", "", "(\"id\" bigint, \"name\" text)", "1|a"),
+        ("#,name\n#a,b\n", "", "(\"column_1\" text, \"name\" text)", "#a|b"),
+        ("# a,b\nc,d\n", "--header", "(\"a\" text, \"b\" text)", "c|d"),
+        (typed, "", "uuid, \"t\" time, \"d\" text", "6ba7b810-9dad-11d1-80b4-00c04fd430c8|13:30:00|3:45"),
+        (long.as_str(), "", "text", "],\"\\ é"),
+    ] {
+        let output = import(&node, "t", &format!("--create {flags}"), data);
+        assert!(output.status == 0 && output.err.contains(note), "{loaded}: {output:?}");
+        assert_eq!(rows(&mut client, "SELECT * FROM t ORDER BY 1").join(" "), loaded);
+        client.batch_execute("DROP TABLE t").unwrap();
+    }
+    assert!(import(&node, "t", "--create", "# a,b\nc,d\ne,f\n").err.contains("line 1: cannot tell"));
+    let file = folder.path().join("2024 Sales.CSV.gz");
+    std::fs::write(&file, gzip(CLEAN)).unwrap();
+    let output = distdb(&["import", file.to_str().unwrap(), &url(&node), "--create"], b"");
+    assert_eq!(output.out, "imported 2 rows into \"2024_sales\"\n", "{output:?}");
+    assert!(distdb(&["import", "-", &url(&node), "--create"], CLEAN.as_bytes()).err.contains("--table"));
+}
+
+#[test]
+fn records_are_loaded_as_the_key_value_calls_store_them() {
+    let folder = Folder::new();
+    let node = folder.start();
+    for (flags, data) in [
+        ("", "partition_key,value\nn/a,C:\\dir\nb,old\n"),
+        ("--create --on-conflict update", "partition_key,clustering_key,value\nb,,\\x41\n"),
+    ] {
+        let output = import(&node, "kv.records", flags, data);
+        assert_eq!(output.status, 0, "{output:?}");
+    }
+    let all = "SELECT convert_from(partition_key || '=' || clustering_key || value, 'UTF8') FROM kv.records ORDER BY 1";
+    assert_eq!(rows(&mut node.connect(), all), ["b=A", "n/a=C:\\dir"]);
+}
+
+fn check_conflicts_and_rejects(node: &Node) {
+    let (folder, mut client) = (Folder::new(), node.connect());
+    for mode in ["raft", "leader", "multi"] {
+        let columns = "id int PRIMARY KEY, name varchar(4) NOT NULL, day date";
+        client.batch_execute(&format!("CREATE TABLE {mode} ({columns}) WITH (replication = '{mode}')")).unwrap();
+        let (file, bad) = (folder.path().join(mode), "1,a\n5,\"too\nlong\"\nx,a\n6\n7,\n");
+        let rejects = format!("--rejects {}", file.display());
+        // A doubt about the whole file is not a row's fault.
+        assert_eq!(import(node, mode, &rejects, "id,name,day\nx,a,\n8,a,\n9,a,03/04/2001\n").status, 1);
+        let mixed = format!("id,name\n4,f\n{bad}8,g");
+        for (flags, data, summary) in [
+            ("--dry-run", "id,name\n1,a\n", "would import 1 row into T"),
+            ("", "id,name,day\n1,a,2001-01-31\n", "imported 1 row into T"),
+            ("--on-conflict skip", "id,name\n1,b\n2,'\\\n2,c\n", "imported 1 row into T, 2 skipped"),
+            ("--on-conflict update", "id,name\n1,c\n3,d\n1,e\n", "imported 3 rows into T"),
+            (rejects.as_str(), mixed.as_str(), "imported 2 rows into T, 5 rejected"),
+        ] {
+            let output = import(node, mode, flags, data);
+            assert_eq!(output.out.trim_end(), summary.replace('T', mode), "{output:?}");
+            assert_eq!(output.err.contains("not atomic"), mode == "multi" && flags != "--dry-run");
+        }
+        for (flags, data, message) in [
+            (rejects.as_str(), "id,name\n9,a\n", "exists already"),
+            ("--on-conflict update", "id,name\n1,z\n9,\n", "line 3"),
+            ("--on-conflict update", "name\nz\n", "must have the primary key"),
+        ] {
+            let output = import(node, mode, flags, data);
+            assert!(output.status == 1 && output.err.contains(message), "{output:?}");
+        }
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), format!("id,name\n{bad}"));
+        let loaded = rows(&mut client, &format!("SELECT concat_ws('|', id, name, day) FROM {mode} ORDER BY id"));
+        assert_eq!(loaded, ["1|e|2001-01-31", "2|'\\", "3|d", "4|f", "8|g"], "{mode}");
+    }
+}
+
+#[test]
+fn conflicts_and_rejected_rows_are_handled_in_every_mode() {
+    let folder = Folder::new();
+    check_conflicts_and_rejects(&folder.start());
+}
+
+#[test]
+fn the_whole_file_is_checked_before_a_multi_leader_table_is_written() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client
+        .batch_execute("CREATE TABLE m (id int PRIMARY KEY, n gcounter, a text) WITH (replication = 'multi')")
+        .unwrap();
+    client.batch_execute("INSERT INTO m VALUES (0, 1)").unwrap();
+    // Two batches.
+    let lines: String = (1..=30).map(|id| format!("{id},2,{}\n", "x".repeat(10_000))).collect();
+    for last in ["0,1,", "1,1,", "31,-1,", "99999999999,1,", "31,x,"] {
+        let output = import(&node, "m", "", format!("id,n,a\n{lines}{last}"));
+        assert!(output.status == 1 && output.err.contains("line 32"), "{output:?}");
+        assert_eq!(rows(&mut client, "SELECT count(*) FROM m"), ["1"], "{output:?}");
+    }
+    assert_eq!(import(&node, "m", "", format!("id,n,a\n{lines}")).out, "imported 30 rows into m\n");
+    assert_eq!(rows(&mut client, "SELECT count(*), sum(n) FROM m"), ["31|61"]);
 }

@@ -6,11 +6,12 @@ use super::{
     layout::Layout,
     options::Options,
     refusal, shown,
-    table::{Kind, Table},
+    table::{Kind, NAMESPACE_KEY, Table},
 };
 use crate::{Result, cli::pg::Connection};
 
 /// A column that is loaded.
+#[derive(Clone)]
 pub struct Column {
     pub name: String,
     /// Its position in a record.
@@ -60,6 +61,10 @@ pub fn assign(
     }
     if columns.is_empty() {
         return Err(refusal("no field of the file goes to a column", "Assign fields with --map or --columns."));
+    }
+    if table.is_namespace && columns.iter().all(|column| column.name != NAMESPACE_KEY[1]) {
+        // A field that no record has.
+        columns.push(Column::new(NAMESPACE_KEY[1].into(), usize::MAX, Some(Kind::Text)));
     }
     for (name, type_name) in &options.types {
         let position = find(columns.iter().map(|column| column.name.as_str()), name);
@@ -121,13 +126,17 @@ fn existing(layout: &Layout, chosen: &[Option<String>], table: &Table, notes: &m
     Ok(columns)
 }
 
-/// A new column gets a name that needs no quotes: `Order No.` becomes `order_no`.
+/// A name that needs no quotes: `Order No.` becomes `order_no`. `None` if nothing is left.
+pub fn plain_name(name: &str) -> Option<String> {
+    let is_separator =
+        |character: char| character.is_whitespace() || character.is_ascii() && !character.is_alphanumeric();
+    let words: Vec<&str> = name.split(is_separator).filter(|word| !word.is_empty()).collect();
+    (!words.is_empty()).then(|| words.join("_").to_lowercase())
+}
+
 fn new(layout: &Layout, chosen: &[Option<String>]) -> Vec<Column> {
     let columns = layout.names.iter().zip(chosen).enumerate().map(|(field, (name, chosen))| {
-        let is_separator =
-            |character: char| character.is_whitespace() || character.is_ascii() && !character.is_alphanumeric();
-        let words: Vec<&str> = name.split(is_separator).filter(|word| !word.is_empty()).collect();
-        let plain = if words.is_empty() { format!("column_{}", field + 1) } else { words.join("_").to_lowercase() };
+        let plain = plain_name(name).unwrap_or_else(|| format!("column_{}", field + 1));
         Column::new(chosen.clone().unwrap_or(plain), field, None)
     });
     columns.filter(|column| !column.name.is_empty()).collect()

@@ -1,6 +1,7 @@
 //! Rewrites one value of the file in the syntax that the node reads.
 
 use super::{
+    Notes, counted,
     date::{self, Order, Parts},
     json,
     number::{self, Mark},
@@ -9,7 +10,7 @@ use super::{
     refusal, shown,
     table::Kind,
 };
-use crate::{Error, Result};
+use crate::{Error, Result, base::sqlstate::SqlState};
 use std::borrow::Cow;
 
 /// What people write for "no value". In a text column these are text.
@@ -23,8 +24,20 @@ pub struct Convention<T> {
     pub reason: String,
 }
 
+impl<T> Convention<T> {
+    /// The error for a value that is written in another way. Unless a flag has decided, the other value may be the wrong one.
+    fn contradicted(&self, text: &str, what: &str) -> Error {
+        let cause = format!("has another {what} than {}", self.reason);
+        if self.reason.starts_with("--") {
+            invalid(text, &cause)
+        } else {
+            refusal(format!("{} {cause}", shown(text)), VALUE_HINT)
+        }
+    }
+}
+
 /// How one column writes numbers and dates. `None` if nothing shows it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Conventions {
     pub mark: Option<Convention<Mark>>,
     pub order: Option<Convention<Order>>,
@@ -48,13 +61,26 @@ pub fn is_missing_word(text: &str) -> bool {
 /// Converts values, and counts the liberties that it takes.
 pub struct Converter<'a> {
     options: &'a Options,
-    pub missing_words: u64,
-    pub serial_dates: u64,
+    missing_words: u64,
+    serial_dates: u64,
 }
 
 impl<'a> Converter<'a> {
     pub fn new(options: &'a Options) -> Converter<'a> {
         Converter { options, missing_words: 0, serial_dates: 0 }
+    }
+
+    /// What the user should know about the values converted so far.
+    pub fn notes(&self) -> Notes {
+        let mut notes = Notes::new();
+        if self.missing_words > 0 {
+            notes.push(format!("read {} such as n/a as NULL", counted(self.missing_words, "value")));
+        }
+        if self.serial_dates > 0 {
+            let numbers = counted(self.serial_dates, "number");
+            notes.push(format!("read {numbers} as spreadsheet dates of the 1900 system (see --serial-dates)"));
+        }
+        notes
     }
 
     /// `None` is NULL. Values that need no rewriting are left for the node to check.
@@ -106,8 +132,7 @@ impl<'a> Converter<'a> {
             (Some(order), ..) => read(order),
             (None, _, None, None) => None,
             (None, Some(order), ..) => {
-                let cause = format!("has another order of day and month than {}", order.reason);
-                Some(read(order.choice).ok_or_else(|| invalid(text, &cause))?)
+                Some(read(order.choice).ok_or_else(|| order.contradicted(text, "order of day and month"))?)
             }
             (None, None, Some(first), Some(second)) if first != second && !parts.has_periods => {
                 let message = format!("{} could be {first} or {second}", shown(text));
@@ -150,7 +175,7 @@ fn read_number(text: &str, kind: Kind, ways: &Conventions) -> Result<String> {
     }
     match (number::read(text, Mark::Point), number::read(text, Mark::Comma), &ways.mark) {
         (None, None, _) => Err(invalid(text, "is not a number")),
-        (_, _, Some(mark)) => Err(invalid(text, &format!("has another decimal mark than {}", mark.reason))),
+        (_, _, Some(mark)) => Err(mark.contradicted(text, "decimal mark")),
         (Some(point), Some(comma), None) if point != comma => {
             if ways.suggests_point && (kind == Kind::Integer || !text.contains(',')) {
                 return Ok(point);
@@ -162,6 +187,9 @@ fn read_number(text: &str, kind: Kind, ways: &Conventions) -> Result<String> {
     }
 }
 
+/// The state of an error in a value itself. Other errors are doubts about how to read the file, and stop any import.
+pub const BAD_VALUE: SqlState = SqlState::INVALID_TEXT_REPRESENTATION;
+
 fn invalid(text: &str, cause: &str) -> Error {
-    refusal(format!("{} {cause}", shown(text)), VALUE_HINT)
+    Error::new(BAD_VALUE, format!("{} {cause}", shown(text))).with_hint(VALUE_HINT)
 }

@@ -77,6 +77,22 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// Whether it is a time of day. `3:45` is not, because durations and scores are written that way too.
+pub fn is_time(text: &str) -> bool {
+    let twelve_hour = ["AM", "PM", "am", "pm"].into_iter().find_map(|half| text.strip_suffix(half));
+    let (clock, hours) = twelve_hour.map_or((text, 0..=23), |clock| (clock.trim_end_matches(' '), 1..=12));
+    let Some((hour, rest)) = clock.split_once(':') else { return false };
+    let is_valid = match rest.as_bytes() {
+        [b'0'..=b'5', b'0'..=b'9'] => hour.len() == 2 || twelve_hour.is_some(),
+        [b'0'..=b'5', b'0'..=b'9', b':', b'0'..=b'5', b'0'..=b'9', fraction @ ..] => match fraction {
+            [b'.', digits @ ..] => (1..=6).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit),
+            other => other.is_empty(),
+        },
+        _ => false,
+    };
+    is_valid && hour.len() <= 2 && is_digits(hour) && hour.parse::<u8>().is_ok_and(|hour| hours.contains(&hour))
+}
+
 /// The date and time that a spreadsheet stores as this number of days.
 pub fn from_serial(days: f64, epoch: Epoch) -> Option<String> {
     let (start, days_min) = match epoch {

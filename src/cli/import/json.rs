@@ -1,9 +1,10 @@
-//! Reads JSON Lines. Values keep their source text, so no digit of a number is lost.
+//! Reads JSON objects as records. Values keep their source text, so no digit of a number is lost.
 
 use super::{
     at_line,
-    record::{Record, Syntax},
-    shown,
+    objects::Objects,
+    record::{Place, Record, Syntax},
+    refusal, shown,
     source::Source,
 };
 use crate::{Result, base::limits::TABLE_COLUMNS_MAX};
@@ -19,14 +20,17 @@ const ARRAY_DIMENSIONS_MAX: usize = 6;
 pub struct Keys(BTreeMap<String, usize>);
 
 impl Keys {
-    /// Reads the whole file, because a key may first appear in its last line.
-    pub fn collect(source: &Source) -> Result<Keys> {
-        let (mut lines, mut line, mut keys) = (source.lines("reading the keys"), String::new(), BTreeMap::new());
-        while lines.next(&mut line)? {
-            if line.trim().is_empty() {
-                continue;
-            }
-            for (key, _) in members(&line, lines.number)? {
+    /// Reads the whole file, because a key may first appear in its last line. With `is_lenient` it passes over what is
+    /// not an object.
+    pub fn collect(source: &Source, is_array: bool, is_lenient: bool) -> Result<Keys> {
+        let (mut lines, mut text, mut keys) = (source.lines("reading the keys"), String::new(), BTreeMap::new());
+        let mut objects = Objects::new(is_array);
+        while let Some(place) = objects.next(&mut lines, &mut text)? {
+            let members = match members(&text) {
+                Err(_) if is_lenient => continue,
+                members => members.map_err(|error| place.locate(&error, None))?,
+            };
+            for (key, _) in members {
                 let position = keys.len();
                 keys.entry(key).or_insert(position);
             }
@@ -45,19 +49,24 @@ impl Keys {
         names.into_iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Reads one line that is not blank.
-    pub fn read(&self, line: &str, number: u64, record: &mut Record) -> Result<()> {
-        record.start(number);
+    /// Reads the text of one object.
+    pub fn read(&self, text: &str, place: Place, record: &mut Record) {
+        record.start(place.line);
+        record.element = place.element;
+        record.fault = self.read_fields(text, record).err();
+    }
+
+    fn read_fields(&self, text: &str, record: &mut Record) -> Result<()> {
         record.fields.resize(self.0.len(), (0..0, Syntax::Missing));
         let mut is_seen = vec![false; self.0.len()];
-        for (key, value) in members(line, number)? {
+        for (key, value) in members(text)? {
             let position = self.0.get(&key).filter(|position| !std::mem::replace(&mut is_seen[**position], true));
-            let twice = || at_line(number, format!("the key {} appears twice", shown(&key)), "Remove one of them.");
+            let twice = || refusal(format!("the key {} appears twice", shown(&key)), "Remove one of them.");
             let (position, start) = (*position.ok_or_else(twice)?, record.text.len());
             let syntax = match value.get() {
                 "null" => Syntax::Missing,
                 text if text.starts_with('"') => {
-                    let string: String = serde_json::from_str(text).map_err(|cause| malformed(number, &cause))?;
+                    let string: String = serde_json::from_str(text).map_err(|cause| malformed(&cause))?;
                     record.text.push_str(&string);
                     Syntax::JsonString
                 }
@@ -72,16 +81,15 @@ impl Keys {
     }
 }
 
-fn members(line: &str, number: u64) -> Result<Vec<(String, &RawValue)>> {
+fn members(line: &str) -> Result<Vec<(String, &RawValue)>> {
     let mut input = Deserializer::from_str(line.trim_end());
     let members = input.deserialize_map(Members).and_then(|members| input.end().map(|()| members));
-    members.map_err(|cause| malformed(number, &cause))
+    members.map_err(|cause| malformed(&cause))
 }
 
-fn malformed(line: u64, cause: &serde_json::Error) -> crate::Error {
+fn malformed(cause: &serde_json::Error) -> crate::Error {
     let message = format!("invalid JSON: {}", cause.to_string().replace(" at line 1 column ", " at byte "));
-    let hint = "Each line must be one object: `jq -c .` joins lines, and `jq -c '.[]'` unpacks an array.";
-    at_line(line, message, format!("{hint} --skip-lines {line} leaves this line out."))
+    refusal(message, "Each line must be one object; `jq -c .` joins lines. --skip-lines and --rejects leave lines out.")
 }
 
 /// Collects an object's members in their order.

@@ -1,10 +1,11 @@
 //! Where the rows of a file are, and what their fields are called.
 
 use super::{
-    Notes, at_line, counted,
+    Notes, at_line, comments, counted,
     delimited::Dialect,
     header::{Sample, is_value},
     json::Keys,
+    objects::Objects,
     options::{Format, Options},
     record::Record,
     refusal,
@@ -15,7 +16,7 @@ use crate::{Error, Result};
 
 enum Reader {
     Delimited(Dialect),
-    Json(Keys),
+    Json { keys: Keys, is_array: bool },
 }
 
 pub struct Layout {
@@ -35,26 +36,30 @@ impl Layout {
     pub fn detect(source: &Source, table: &Table, options: &Options, notes: &mut Notes) -> Result<Layout> {
         let (mut lines, mut line) = (source.lines("reading"), String::new());
         while line.trim().is_empty() {
-            if !lines.next(&mut line)? {
+            if !lines.next_piece(&mut line)? {
                 return Err(empty_file());
             }
         }
         // A comment or a code fence says nothing about the format.
         let mut sign = line.clone();
         let first_line = lines.number;
-        while ["```", "//", "# "].iter().any(|start| sign.starts_with(start)) && lines.next(&mut sign)? {}
+        while ["```", "//", "# "].iter().any(|start| sign.starts_with(start)) && lines.next_piece(&mut sign)? {}
         let has_csv_flags = options.delimiter.is_some() || options.header || options.no_header || options.no_quotes;
         let has_csv_flags =
             has_csv_flags || options.keep_spaces || options.totals.is_some() || !options.columns.is_empty();
-        if options.format.map_or(starts_like_json(&sign), |format| format == Format::Jsonl) {
+        if options.format.map_or(starts_like_json(&sign), |format| matches!(format, Format::Jsonl | Format::Json)) {
             if has_csv_flags {
                 let hint = "Leave out the flags for delimited files and use --map for names, or give --format csv.";
-                return Err(refusal("the file is JSON Lines, but a flag is for CSV", hint));
+                return Err(refusal("the file is JSON, but a flag is for CSV", hint));
             }
-            let keys = Keys::collect(source)?;
+            let is_array = options.format != Some(Format::Jsonl) && sign.trim_start().starts_with('[');
+            let keys = Keys::collect(source, is_array, options.rejects.is_some())?;
             let names = keys.names();
+            if names.is_empty() {
+                return Err(refusal("the file has no JSON object with a key", "Check the export that made it."));
+            }
             return Ok(Layout {
-                reader: Reader::Json(keys),
+                reader: Reader::Json { keys, is_array },
                 fields_max: names.len(),
                 names,
                 has_header: false,
@@ -78,7 +83,11 @@ impl Layout {
         options: &Options,
         notes: &mut Notes,
     ) -> Result<Layout> {
-        let (sample, header) = Sample::choose(source, first_line, announced, table, options)?;
+        let choose = |line| Sample::choose(source, line, announced, table, options);
+        let (sample, header) = match comments::header_after(source, first_line, &choose, table, options, notes)? {
+            Some(found) => found,
+            None => choose(first_line)?,
+        };
         let (names, fields_max, first_line) = match header {
             Some(position) => {
                 let record = &sample.records[position];
@@ -113,15 +122,21 @@ impl Layout {
 
     /// Whether the format goes with a decimal point: where the comma is the decimal mark, files have other separators.
     pub fn suggests_decimal_point(&self) -> bool {
-        matches!(self.reader, Reader::Json(_) | Reader::Delimited(Dialect { delimiter: b',', .. }))
+        matches!(self.reader, Reader::Json { .. } | Reader::Delimited(Dialect { delimiter: b',', .. }))
     }
 
     pub fn rows<'a>(&'a self, source: &'a Source, activity: &'static str) -> Rows<'a> {
-        Rows { layout: self, lines: source.lines(activity), line: String::new(), repeated_headers: 0 }
+        let objects = Objects::new(matches!(self.reader, Reader::Json { is_array: true, .. }));
+        let mut lines = source.lines(activity);
+        lines.transcript = self.is_delimited().then(String::new);
+        Rows { layout: self, lines, objects, line: String::new(), header: String::new(), repeated_headers: 0 }
     }
 
-    /// Refuses a row with too few or too many fields, whose values would go to the wrong columns.
-    pub fn check_width(&self, record: &Record) -> Result<()> {
+    /// Refuses invalid JSON, and a row with too few or too many fields, whose values would go to the wrong columns.
+    pub fn check_shape(&self, record: &Record) -> Result<()> {
+        if let Some(fault) = &record.fault {
+            return Err(record.place().locate(fault, None));
+        }
         let (found, expected) = (record.fields.len(), self.names.len());
         if found == expected || (found > expected && found <= self.fields_max && record.extent() <= expected) {
             return Ok(());
@@ -138,7 +153,10 @@ impl Layout {
 pub struct Rows<'a> {
     layout: &'a Layout,
     lines: Lines<'a>,
+    objects: Objects,
     line: String,
+    /// The header as the file has it, once a row has been read.
+    pub header: String,
     /// Copies of the header that were passed over, as in files that were joined with `cat`.
     pub repeated_headers: u64,
 }
@@ -147,25 +165,39 @@ impl Rows<'_> {
     /// Reads the next row that is not blank. Returns `false` at the end of the file.
     pub fn next(&mut self, record: &mut Record) -> Result<bool> {
         let Layout { reader, names, has_header, first_line, rule_line, .. } = self.layout;
-        while self.lines.next(&mut self.line)? {
-            match reader {
-                _ if self.lines.number < *first_line || self.line.trim().is_empty() => {}
-                Reader::Json(keys) => return keys.read(&self.line, self.lines.number, record).map(|()| true),
-                Reader::Delimited(dialect) => {
-                    dialect.read(&mut self.line, &mut self.lines, record)?;
-                    let texts = record.texts().map(|text| text.trim_start_matches('\u{feff}'));
-                    // With one column, a value may well equal the name.
-                    let is_repeated = *has_header && names.len() > 1 && texts.take(names.len()).eq(names);
-                    match (*has_header && record.line == *first_line) || Some(record.line) == *rule_line {
-                        true => {}
-                        false if is_repeated => self.repeated_headers += 1,
-                        false if record.is_blank() => {}
-                        false => return Ok(true),
-                    }
-                }
+        let dialect = match reader {
+            Reader::Delimited(dialect) => dialect,
+            Reader::Json { keys, .. } => {
+                let Some(place) = self.objects.next(&mut self.lines, &mut self.line)? else { return Ok(false) };
+                keys.read(&self.line, place, record);
+                return Ok(true);
+            }
+        };
+        loop {
+            self.lines.transcript.iter_mut().for_each(String::clear);
+            if !self.lines.next(&mut self.line)? {
+                return Ok(false);
+            }
+            if self.lines.number < *first_line || self.line.trim().is_empty() {
+                continue;
+            }
+            dialect.read(&mut self.line, &mut self.lines, record)?;
+            let texts = record.texts().map(|text| text.trim_start_matches('\u{feff}'));
+            // With one column, a value may well equal the name.
+            let is_repeated = *has_header && names.len() > 1 && texts.take(names.len()).eq(names);
+            if *has_header && record.line == *first_line {
+                self.header = self.text().to_owned();
+            } else if is_repeated {
+                self.repeated_headers += 1;
+            } else if Some(record.line) != *rule_line && !record.is_blank() {
+                return Ok(true);
             }
         }
-        Ok(false)
+    }
+
+    /// The last row as the file has it.
+    pub fn text(&self) -> &str {
+        self.lines.transcript.as_ref().unwrap_or(&self.line)
     }
 }
 
@@ -173,10 +205,9 @@ pub fn empty_file() -> Error {
     refusal("the file is empty", "Check the export that made it.")
 }
 
-/// An array is not JSON Lines, but the JSON reader has the better message for it.
 fn starts_like_json(line: &str) -> bool {
     let start: String = line.chars().filter(|character| !character.is_whitespace()).take(2).collect();
-    matches!(start.as_bytes(), b"{\"" | b"{}" | b"{" | b"[{" | b"[")
+    matches!(start.as_bytes(), b"{\"" | b"{}" | b"{" | b"[{" | b"[]" | b"[")
 }
 
 /// Accepts what is above the header as a title, unless it looks like rows of the table.

@@ -3,19 +3,19 @@
 use super::{
     Notes,
     columns::Column,
-    convert::Converter,
-    counted,
-    layout::Layout,
+    convert::{BAD_VALUE, Converter},
+    layout::{Layout, Rows},
     options::Options,
     record::Record,
-    refusal, reworded,
+    refusal,
     source::Source,
-    table::{Kind, Table},
+    table::{Kind, NAMESPACE_KEY, Table, name_list},
 };
 use crate::{
     Error, Result,
-    cli::pg::{Connection, Event, identifier},
+    cli::pg::{Connection, Event},
 };
+use std::borrow::Cow;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -32,8 +32,8 @@ pub struct Load<'a> {
 impl Load<'_> {
     /// Runs the COPY in the connection's open transaction.
     pub fn run(&self, connection: &mut Connection, options: &Options, notes: &mut Notes) -> Result<()> {
-        let names: Vec<String> = self.columns.iter().map(|column| identifier(&column.name)).collect();
-        connection.start(&format!("COPY {} ({}) FROM STDIN", self.table.sql_name, names.join(", ")))?;
+        let names = name_list(self.columns.iter().map(|column| &column.name));
+        connection.start(&format!("COPY {} ({names}) FROM STDIN", self.table.sql_name))?;
         loop {
             match connection.next()? {
                 Event::CopyIn => break,
@@ -46,14 +46,31 @@ impl Load<'_> {
         self.send(connection, &mut converter)?;
         connection.copy_end(None)?;
         connection.finish().map_err(|error| self.located(error))?;
-        if converter.missing_words > 0 {
-            notes.push(format!("read {} such as n/a as NULL", counted(converter.missing_words, "value")));
-        }
-        if converter.serial_dates > 0 {
-            let numbers = counted(converter.serial_dates, "number");
-            notes.push(format!("read {numbers} as spreadsheet dates of the 1900 system (see --serial-dates)"));
-        }
+        notes.extend(converter.notes());
         Ok(())
+    }
+
+    /// The value of a column in the node's syntax; `None` is NULL.
+    pub fn value<'r>(
+        &self,
+        record: &'r Record,
+        column: &Column,
+        converter: &mut Converter,
+    ) -> Result<Option<Cow<'r, str>>> {
+        let located = |error: Error| record.place().locate(&error, Some(&column.name));
+        let value =
+            converter.convert(record.field(column.field), column.kind.unwrap_or(Kind::Text), &column.conventions);
+        match value.map_err(located)? {
+            None if self.table.is_namespace && column.name == NAMESPACE_KEY[1] => Ok(Some("".into())),
+            Some(text) if text.contains('\0') => {
+                let error = Error::new(BAD_VALUE, "text cannot hold a NUL character");
+                Err(located(error.with_hint("Remove it, for example with tr -d '\\0'.")))
+            }
+            Some(text) if self.table.byte_columns.contains(&column.name) && !text.starts_with("\\x") => {
+                Ok(Some(text.replace('\\', "\\\\").into()))
+            }
+            value => Ok(value),
+        }
     }
 
     /// Stops early if the node has refused a row.
@@ -61,10 +78,8 @@ impl Load<'_> {
         let (mut rows, mut record, mut data) =
             (self.layout.rows(self.source, "loading"), Record::default(), Vec::new());
         for sent in 1..=self.rows {
-            if !rows.next(&mut record)? {
-                return Err(refusal("the file became shorter during the import", "Import it again."));
-            }
-            self.layout.check_width(&record)?;
+            read_again(&mut rows, &mut record)?;
+            self.layout.check_shape(&record)?;
             self.write_row(&record, converter, &mut data)?;
             if data.len() >= CHUNK_BYTES || sent == self.rows {
                 for chunk in data.chunks(CHUNK_BYTES) {
@@ -81,9 +96,7 @@ impl Load<'_> {
     /// Appends one line in COPY's text format.
     fn write_row(&self, record: &Record, converter: &mut Converter, data: &mut Vec<u8>) -> Result<()> {
         for (position, column) in self.columns.iter().enumerate() {
-            let value =
-                converter.convert(record.field(column.field), column.kind.unwrap_or(Kind::Text), &column.conventions);
-            let value = value.map_err(|error| at(&error, record.line, Some(column)))?;
+            let value = self.value(record, column, converter)?;
             if position > 0 {
                 data.push(b'\t');
             }
@@ -97,11 +110,6 @@ impl Load<'_> {
                     b'\t' => data.extend_from_slice(b"\\t"),
                     b'\n' => data.extend_from_slice(b"\\n"),
                     b'\r' => data.extend_from_slice(b"\\r"),
-                    0 => {
-                        let error =
-                            refusal("text cannot hold a NUL character", "Remove it, for example with tr -d '\\0'.");
-                        return Err(at(&error, record.line, Some(column)));
-                    }
                     _ => data.push(byte),
                 }
             }
@@ -120,14 +128,17 @@ impl Load<'_> {
             for _ in 0..row.parse::<u64>().ok()? {
                 rows.next(&mut record).ok().filter(|is_found| *is_found)?;
             }
-            let hint = format!("Correct the line, or leave it out with --skip-lines {}.", record.line);
-            Some(at(&error, record.line, column).with_hint(error.hint().unwrap_or(&hint)))
+            Some(record.place().locate(&error, column.map(|column| column.name.as_str())))
         };
         find().unwrap_or(error)
     }
 }
 
-fn at(error: &Error, line: u64, column: Option<&Column>) -> Error {
-    let column = column.map_or(String::new(), |column| format!(", column {}", column.name));
-    reworded(error, error.state(), &format!("line {line}{column}: {}", error.message()))
+/// Reads a row that the survey has counted.
+pub fn read_again(rows: &mut Rows, record: &mut Record) -> Result<()> {
+    if rows.next(record)? {
+        Ok(())
+    } else {
+        Err(refusal("the file became shorter during the import", "Import it again."))
+    }
 }

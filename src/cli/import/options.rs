@@ -3,7 +3,7 @@
 use super::{date::Order, number::Mark};
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, path::PathBuf};
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -13,6 +13,17 @@ pub enum Format {
     Tsv,
     /// One JSON object per line
     Jsonl,
+    /// One JSON array of objects
+    Json,
+}
+
+/// What to do with a row whose key is in the table already.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum OnConflict {
+    /// Keep the table's row
+    Skip,
+    /// Set the columns that the file has, in the row with the same primary key
+    Update,
 }
 
 /// What to do with a last row that looks like totals.
@@ -34,9 +45,9 @@ pub enum Epoch {
 /// Each `None` means that the import detects the setting.
 #[derive(Args)]
 pub struct Options {
-    /// The table, as SQL names it: people, sales.orders
+    /// The table, as SQL names it: people, sales.orders [default: the file's name]
     #[arg(long, short)]
-    pub table: String,
+    pub table: Option<String>,
     /// Create the table if it does not exist, with types inferred from all rows
     #[arg(long)]
     pub create: bool,
@@ -46,6 +57,12 @@ pub struct Options {
     /// The type of a column of a new table; may be repeated
     #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = pair, requires = "create")]
     pub types: Vec<(String, String)>,
+    /// What to do with a row whose key exists already [default: fail]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub on_conflict: Option<OnConflict>,
+    /// Write the rows that cannot be loaded to this new file, and load the others
+    #[arg(long, value_name = "FILE")]
+    pub rejects: Option<PathBuf>,
     /// Load the file, then roll back
     #[arg(long)]
     pub dry_run: bool,

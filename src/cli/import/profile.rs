@@ -2,12 +2,13 @@
 
 use super::{
     convert::{Convention, is_missing_word},
-    date::{Order, Parts},
+    date::{self, Order, Parts},
     number::{self, Mark},
     record::{Field, Syntax},
     shown,
     table::Kind,
 };
+use uuid::{Uuid, fmt::Hyphenated};
 
 #[derive(Default)]
 pub struct Profile {
@@ -19,6 +20,12 @@ pub struct Profile {
     numbers: u64,
     dates: u64,
     booleans: u64,
+    uuids: u64,
+    times: u64,
+    /// The first number that could also be a list, by the decimal mark that reads it: `1,234` and `1,2`.
+    lists: [Option<String>; 2],
+    /// Whether a number with a comma is hardly a list, such as `1.234,5`.
+    has_formatted_number: bool,
     has_json: bool,
     /// Whether some number is no `bigint`, with a decimal point and with a decimal comma.
     is_fractional: [bool; 2],
@@ -52,6 +59,10 @@ impl Profile {
             self.dates += 1;
         } else if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
             self.booleans += 1;
+        } else if text.len() == Hyphenated::LENGTH && Uuid::try_parse(text).is_ok() {
+            self.uuids += 1;
+        } else if date::is_time(text) {
+            self.times += 1;
         } else if self.first_text.is_none() {
             self.first_text = Some(place(text, line));
         }
@@ -90,7 +101,29 @@ impl Profile {
         if is_number {
             self.observe_mark(field, line);
         }
+        if is_number && text.contains(',') {
+            self.has_formatted_number |= text.contains(['.', ' ', '\u{a0}', '\u{202f}']);
+            self.lists[usize::from(readings[0].is_none())].get_or_insert_with(|| place(text, line));
+        }
         is_number
+    }
+
+    /// Decides whether values such as `1,2` are numbers, and returns what to say about the column. They are not where the format
+    /// goes with a decimal point.
+    pub fn settle_commas(&mut self, suggests_point: bool) -> Option<String> {
+        if self.kind() != Kind::Number || self.has_formatted_number {
+            return None;
+        }
+        match &self.lists {
+            [_, Some(value)] if suggests_point => {
+                self.numbers = 0;
+                Some(format!("is text, because {value} could be a list; give --decimal comma if it is a number"))
+            }
+            [_, Some(value)] => Some(format!("has numbers with a decimal comma, such as {value} (see --type)")),
+            [value, None] => {
+                value.as_ref().map(|value| format!("has numbers, although {value} could be a list (see --type)"))
+            }
+        }
     }
 
     /// Returns whether the value is a date, perhaps with a time.
@@ -120,7 +153,7 @@ impl Profile {
             0 => Kind::Text,
             all if all == self.numbers => Kind::Number,
             all if all == self.dates => Kind::Date,
-            all if all == self.booleans => Kind::Other,
+            all if [self.booleans, self.uuids, self.times].contains(&all) => Kind::Other,
             _ => Kind::Text,
         }
     }
@@ -133,6 +166,8 @@ impl Profile {
             Kind::Date if self.has_zone => (Kind::Date, "timestamptz"),
             Kind::Date => (Kind::Date, if self.has_time { "timestamp" } else { "date" }),
             Kind::Json => (Kind::Json, "jsonb"),
+            Kind::Other if self.uuids > 0 => (Kind::Other, "uuid"),
+            Kind::Other if self.times > 0 => (Kind::Other, "time"),
             Kind::Other => (Kind::Other, "boolean"),
             _ => (Kind::Text, "text"),
         }

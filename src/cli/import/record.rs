@@ -1,5 +1,7 @@
 //! One row of the file, as text fields in a buffer that is reused.
 
+use super::reworded;
+use crate::Error;
 use std::ops::Range;
 
 /// How a field was written.
@@ -21,15 +23,53 @@ pub struct Field<'a> {
     pub syntax: Syntax,
 }
 
-#[derive(Clone, Default)]
+/// Where a record starts.
+#[derive(Clone, Copy)]
+pub struct Place {
+    pub line: u64,
+    /// Its number in a JSON array, whose elements may share a line.
+    pub element: Option<u64>,
+}
+
+impl Place {
+    pub fn describe(self) -> String {
+        format!("line {}{}", self.line, self.element.map_or(String::new(), |number| format!(", element {number}")))
+    }
+
+    /// The error with this place in its message, and with a hint.
+    pub fn locate(self, error: &Error, column: Option<&str>) -> Error {
+        let column = column.map_or(String::new(), |column| format!(", column {column}"));
+        let located = reworded(error, error.state(), &format!("{}{column}: {}", self.describe(), error.message()));
+        match (error.hint(), self.element) {
+            (hint, Some(_)) if hint.is_none_or(|hint| hint.contains("--skip-lines")) => {
+                located.with_hint("Correct the element, or set it aside with --rejects FILE.")
+            }
+            (None, _) => located.with_hint(format!(
+                "Correct the line, or leave it out with --skip-lines {}. See also --rejects and --on-conflict.",
+                self.line
+            )),
+            _ => located,
+        }
+    }
+}
+
+#[derive(Default)]
 pub struct Record {
     /// The line that the record starts on.
     pub line: u64,
+    /// See [`Place::element`].
+    pub element: Option<u64>,
+    /// Why a line or element is not a JSON object.
+    pub fault: Option<Error>,
     pub text: String,
     pub fields: Vec<(Range<usize>, Syntax)>,
 }
 
 impl Record {
+    pub fn place(&self) -> Place {
+        Place { line: self.line, element: self.element }
+    }
+
     pub fn start(&mut self, line: u64) {
         self.line = line;
         self.text.clear();

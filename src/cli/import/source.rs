@@ -3,13 +3,18 @@
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "reads the user's file"))]
 
 use super::{Notes, at_line, options::Options, refusal};
-use crate::{Error, Result, base::limits::ROW_BYTES_MAX, cli::progress};
+use crate::{
+    Error, Result,
+    base::limits::ROW_BYTES_MAX,
+    cli::{complain, progress},
+};
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{self, Read, Seek},
     ops::RangeInclusive,
     os::unix::fs::FileExt,
     path::Path,
@@ -19,11 +24,14 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes take two hexadecimal digits in a file.
 pub const RECORD_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 const SIGNS: &str = "£€–—‘’“”…°§©®\u{a0}";
+const GZIP: &[u8] = b"\x1F\x8B";
 /// Files that are not text, by their first bytes, with what to do.
-const SIGNATURES: [(&[u8], &str, &str); 6] = [
+const SIGNATURES: [(&[u8], &str, &str); 8] = [
     (b"PK\x03\x04", "a ZIP archive or a workbook", "Unpack it, or save the sheet as CSV."),
     (b"\xD0\xCF\x11\xE0", "an Excel workbook", "Save the sheet as CSV."),
-    (b"\x1F\x8B", "compressed with gzip", "Unpack it on the way: zcat FILE | distdb import - --table TABLE"),
+    (GZIP, "compressed twice", "Unpack it on the way: zcat FILE | distdb import - --table TABLE"),
+    (b"\x28\xB5\x2F\xFD", "compressed with zstd", "Unpack it on the way: zstdcat FILE | distdb import - --table TABLE"),
+    (b"\xFD7zXZ", "compressed with xz", "Unpack it on the way: xzcat FILE | distdb import - --table TABLE"),
     (b"PAR1\x15", "a Parquet file", "Convert it to CSV or JSON Lines."),
     (b"\xFF\xFE\0\0", "in UTF-32", "Convert it with iconv -f UTF-32 -t UTF-8."),
     (b"\0\0\xFE\xFF", "in UTF-32", "Convert it with iconv -f UTF-32 -t UTF-8."),
@@ -43,7 +51,14 @@ impl Source {
         let bar = progress::bar("reading");
         bar.set_length(file.metadata().map_err(unreadable)?.len());
         let mut source = Source { file, encoding: UTF_8, skipped: Vec::new(), bar };
+        if source.chunk(0)?.starts_with(GZIP) {
+            let hint = "Check the file with gzip -t, and the free space in $TMPDIR.";
+            source.decompress().map_err(|cause| refusal(format!("cannot decompress the file: {cause}"), hint))?;
+        }
         let start = source.chunk(0)?;
+        if start.get(257..).is_some_and(|rest| rest.starts_with(b"ustar")) && start.contains(&0) {
+            return Err(refusal("the file is a tar archive", "Unpack it, and import each of its files."));
+        }
         if let Some((_, what, hint)) = SIGNATURES.iter().find(|(signature, ..)| start.starts_with(signature)) {
             return Err(refusal(format!("the file is {what}"), *hint));
         }
@@ -59,12 +74,38 @@ impl Source {
         Ok(source)
     }
 
+    /// Replaces the file with a temporary one. This also verifies the checksum before any row is loaded.
+    fn decompress(&mut self) -> io::Result<()> {
+        let mut plain = tempfile::tempfile()?;
+        self.bar.set_message("decompressing");
+        self.file.rewind()?;
+        let length = io::copy(&mut MultiGzDecoder::new(self.bar.wrap_read(&self.file)), &mut plain)?;
+        self.bar.set_length(length);
+        self.file = plain;
+        Ok(())
+    }
+
+    /// Prints a message above the progress bar.
+    pub fn report(&self, message: &str) {
+        self.bar.suspend(|| complain(message));
+    }
+
     /// Reads from the start. `activity` labels the progress bar.
     pub fn lines(&self, activity: &'static str) -> Lines<'_> {
         self.bar.set_message(activity);
         self.bar.reset();
         let decoder = self.encoding.new_decoder_with_bom_removal();
-        Lines { source: self, decoder, offset: 0, text: String::new(), used: 0, end: None, number: 0 }
+        Lines {
+            source: self,
+            decoder,
+            offset: 0,
+            text: String::new(),
+            used: 0,
+            end: None,
+            number: 0,
+            is_mid_line: false,
+            transcript: None,
+        }
     }
 
     fn chunk(&self, offset: u64) -> Result<Vec<u8>> {
@@ -78,7 +119,7 @@ impl Source {
     fn utf_8_or_western(&self, notes: &mut Notes) -> Result<&'static Encoding> {
         let (mut lines, mut line, mut has_utf_8) = (self.lines("checking the encoding"), String::new(), false);
         let error = loop {
-            match lines.next(&mut line) {
+            match lines.next_piece(&mut line) {
                 Ok(true) => has_utf_8 |= !line.is_ascii(),
                 Ok(false) => return Ok(UTF_8),
                 Err(error) => break error,
@@ -103,7 +144,8 @@ impl Source {
             let name = if guess == WINDOWS_1252 { "macintosh".into() } else { guess.name().to_lowercase() };
             return Err(error.with_hint(format!("Name the encoding, such as --encoding {name} or windows-1252.")));
         }
-        notes.push(format!("line {} is not UTF-8; read the file as Windows-1252 (see --encoding)", lines.number + 1));
+        notes
+            .push(format!("line {} is not UTF-8; read the file as Windows-1252 (see --encoding)", lines.next_number()));
         Ok(WINDOWS_1252)
     }
 }
@@ -175,42 +217,63 @@ pub struct Lines<'a> {
     end: Option<End>,
     /// The number of the line returned last.
     pub number: u64,
+    is_mid_line: bool,
+    /// If set, every line that is returned is appended to it.
+    pub transcript: Option<String>,
 }
 
 impl Lines<'_> {
     /// Puts the next line, with its line end, into `line`. Returns `false` at the end of the file.
     pub fn next(&mut self, line: &mut String) -> Result<bool> {
+        self.read(line, usize::MAX)
+    }
+
+    /// The same, but a long line comes in several pieces, so that it may have any length.
+    pub fn next_piece(&mut self, piece: &mut String) -> Result<bool> {
+        self.read(piece, CHUNK_BYTES)
+    }
+
+    fn next_number(&self) -> u64 {
+        self.number + u64::from(!self.is_mid_line)
+    }
+
+    fn read(&mut self, line: &mut String, piece_bytes: usize) -> Result<bool> {
         loop {
-            let length = self.next_length()?;
+            let length = self.next_length(piece_bytes)?;
             if length == 0 {
                 return Ok(false);
             }
             self.used += length;
-            self.number += 1;
+            self.number = self.next_number();
+            self.is_mid_line = !self.text[..self.used].ends_with(['\n', '\r']);
             if !self.source.skipped.iter().any(|range| range.contains(&self.number)) {
                 line.clear();
                 line.push_str(&self.text[self.used - length..self.used]);
+                if let Some(transcript) = &mut self.transcript {
+                    transcript.push_str(line);
+                }
                 return Ok(true);
             }
         }
     }
 
-    fn next_length(&mut self) -> Result<usize> {
+    fn next_length(&mut self, piece_bytes: usize) -> Result<usize> {
         let mut searched = 0;
         loop {
             let rest = &self.text.as_bytes()[self.used..];
             searched += memchr::memchr2(b'\n', b'\r', &rest[searched..]).unwrap_or(rest.len() - searched);
             match (&rest[searched..], self.end) {
                 ([b'\r', b'\n', ..], _) => return Ok(searched + 2),
+                ([], None) if searched >= piece_bytes => return Ok(searched),
                 // A line feed may follow in the next chunk.
                 ([] | [b'\r'], None) if searched <= RECORD_BYTES_MAX => self.decode()?,
                 ([] | [b'\r'], None) => {
-                    return Err(at_line(self.number + 1, "the line is too long", "A row may have at most 64 MiB."));
+                    return Err(at_line(self.next_number(), "the line is too long", "A row may have at most 64 MiB."));
                 }
                 ([], Some(End::Complete)) => return Ok(searched),
                 ([], Some(End::Malformed(_))) => {
                     let message = format!("the text is not valid {}", self.source.encoding.name());
-                    return Err(at_line(self.number + 1, message, "Correct the line, or give another --encoding."));
+                    return Err(at_line(self.next_number(), message, "Correct the line, or give another --encoding."));
                 }
                 _ => return Ok(searched + 1),
             }

@@ -30,13 +30,16 @@ pub fn run(
 ) -> Result<u64> {
     let mut profiles: Vec<Profile> = columns.iter().map(|_| Profile::default()).collect();
     let observe = |record: &Record, profiles: &mut [Profile]| {
+        if let Err(error) = layout.check_shape(record) {
+            return if options.rejects.is_some() { Ok(()) } else { Err(error) };
+        }
         for (column, profile) in columns.iter().zip(profiles) {
             let field = record.field(column.field);
             if !is_null(field, options) {
                 profile.observe(field, record.line, column.kind);
             }
         }
-        layout.check_width(record)
+        Ok(())
     };
     // Each row is held back until the next one shows that it is not the last.
     let (mut rows, mut count) = (layout.rows(source, "checking"), 0);
@@ -56,6 +59,10 @@ pub fn run(
     }
     if rows.repeated_headers > 0 {
         notes.push(format!("left out {} of the header", counted(rows.repeated_headers, "repetition")));
+    }
+    for (column, profile) in columns.iter().zip(&mut profiles).filter(|_| options.decimal.is_none()) {
+        let decision = profile.settle_commas(layout.suggests_decimal_point());
+        notes.extend(decision.map(|decision| format!("the column {} {decision}", column.name)));
     }
     settle(columns, &profiles, layout, options, notes);
     Ok(count)

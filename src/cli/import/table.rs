@@ -3,7 +3,7 @@
 use super::{columns::Column, options::Options, refusal};
 use crate::{
     Result,
-    cli::pg::{Connection, identifier, literal},
+    cli::pg::{Connection, Relation, identifier, literal},
 };
 
 /// The groups of types whose values are rewritten in the same way.
@@ -43,6 +43,10 @@ impl Kind {
     }
 }
 
+/// The primary key of every key-value namespace.
+pub const NAMESPACE_KEY: [&str; 2] = ["partition_key", "clustering_key"];
+
+#[derive(Default)]
 pub struct Table {
     /// The name without its schema.
     pub name: String,
@@ -50,33 +54,76 @@ pub struct Table {
     pub sql_name: String,
     /// `None` if the table is to be created.
     existing: Option<Vec<(String, Kind)>>,
+    /// The columns of an existing table's primary key.
+    key: Vec<String>,
+    /// Such a table has no transactions.
+    pub is_multi_leader: bool,
+    pub is_namespace: bool,
+    /// The `bytea` columns of a namespace, which take text as the key-value calls do.
+    pub byte_columns: Vec<String>,
 }
 
 impl Table {
-    pub fn look_up(connection: &mut Connection, options: &Options) -> Result<Table> {
-        let parts = connection.query(&format!("SELECT * FROM unnest(parse_ident({}))", literal(&options.table)));
+    pub fn look_up(connection: &mut Connection, name: &str, options: &Options) -> Result<Table> {
+        let parts = connection.query(&format!("SELECT * FROM unnest(parse_ident({}))", literal(name)));
         let hint = "Put a name with spaces or capitals in double quotes: --table '\"My Table\"'.";
         let parts = parts.map_err(|error| if connection.is_lost() { error } else { error.with_hint(hint) })?;
         let mut parts: Vec<String> = parts.into_iter().flatten().flatten().collect();
         let sql_name = parts.iter().map(|part| identifier(part)).collect::<Vec<_>>().join(".");
-        let rows = connection.query(&format!(
-            "SELECT a.attname, t.typname, t.typcategory FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid \
-             WHERE a.attrelid = to_regclass({}) AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum",
-            literal(&sql_name)
+        match Relation::find(connection, &sql_name)? {
+            None if options.create => Ok(Table::named(parts.pop().unwrap_or_default(), sql_name)),
+            None if options.table.is_none() => Err(refusal(
+                format!("there is no table {name}"),
+                "Give --create to create it, or name one with --table.",
+            )),
+            None => Err(refusal(format!("there is no table {name}"), "Give --create to create it.")),
+            Some(relation) if options.primary_key.is_empty() && options.types.is_empty() => {
+                Table::of(connection, &relation)
+            }
+            Some(_) => {
+                let message = format!("the table {name} exists already");
+                Err(refusal(message, "Leave out --primary-key and --type to add rows to it."))
+            }
+        }
+    }
+
+    /// A table that is to be created.
+    pub fn named(name: String, sql_name: String) -> Table {
+        Table { name, sql_name, ..Table::default() }
+    }
+
+    fn of(connection: &mut Connection, relation: &Relation) -> Result<Table> {
+        let attributes = relation.attributes(connection)?;
+        let rows: Vec<[String; 4]> = connection.texts(&format!(
+            "SELECT a.attname, t.typname, t.typcategory, a.attnum = ANY (k.conkey) FROM {attributes} \
+             JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_constraint k ON k.conrelid = {} AND k.contype = 'p' \
+             ORDER BY a.attnum",
+            relation.oid
         ))?;
-        let columns = rows.iter().filter_map(|row| match &row[..] {
-            [Some(column), Some(name), Some(category)] => Some((column.clone(), Kind::of(name, category))),
-            _ => None,
+        let multi = connection.query(&format!("SELECT 1 {} AND replication = 'multi'", relation.placement()))?;
+        let mut table = Table::named(relation.name.clone(), relation.sql_name());
+        table.is_multi_leader = !multi.is_empty();
+        table.is_namespace =
+            relation.schema == "kv" && rows.iter().take(2).map(|row| row[0].as_str()).eq(NAMESPACE_KEY);
+        let mut columns = Vec::new();
+        for [column, type_name, category, is_key] in rows {
+            let is_bytes = table.is_namespace && type_name == "bytea";
+            table.byte_columns.extend(is_bytes.then(|| column.clone()));
+            let is_key = is_key == "t" || table.is_namespace && NAMESPACE_KEY.contains(&column.as_str());
+            table.key.extend(is_key.then(|| column.clone()));
+            columns.push((column, if is_bytes { Kind::Text } else { Kind::of(&type_name, &category) }));
+        }
+        table.existing = Some(columns);
+        Ok(table)
+    }
+
+    /// The columns of the primary key, which for a new table are those of `--primary-key`.
+    pub fn key(&self, columns: &[Column], options: &Options) -> Vec<String> {
+        let given = options.primary_key.iter().map(|name| {
+            let found = super::columns::find(columns.iter().map(|column| column.name.as_str()), name);
+            found.map_or(name, |position| &columns[position].name)
         });
-        let existing = (!rows.is_empty()).then(|| columns.collect());
-        if existing.is_none() && !options.create {
-            return Err(refusal(format!("there is no table {}", options.table), "Give --create to create it."));
-        }
-        if existing.is_some() && !(options.primary_key.is_empty() && options.types.is_empty()) {
-            let message = format!("the table {} exists already", options.table);
-            return Err(refusal(message, "Leave out --primary-key and --type to add rows to it."));
-        }
-        Ok(Table { name: parts.pop().unwrap_or_default(), sql_name, existing })
+        given.chain(&self.key).cloned().collect()
     }
 
     pub fn exists(&self) -> bool {
@@ -92,13 +139,14 @@ impl Table {
     pub fn definition(&self, columns: &[Column], options: &Options) -> String {
         let mut items: Vec<String> =
             columns.iter().map(|column| format!("{} {}", identifier(&column.name), column.type_name)).collect();
-        let key = options.primary_key.iter().map(|name| {
-            let found = super::columns::find(columns.iter().map(|column| column.name.as_str()), name);
-            identifier(found.map_or(name, |position| &columns[position].name))
-        });
         if !options.primary_key.is_empty() {
-            items.push(format!("PRIMARY KEY ({})", key.collect::<Vec<_>>().join(", ")));
+            items.push(format!("PRIMARY KEY ({})", name_list(&self.key(columns, options))));
         }
         format!("CREATE TABLE {} ({})", self.sql_name, items.join(", "))
     }
+}
+
+/// Names as SQL lists them.
+pub fn name_list<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    names.into_iter().map(|name| identifier(name)).collect::<Vec<_>>().join(", ")
 }

@@ -218,8 +218,19 @@ impl Connection {
         self.finish()
     }
 
+    /// Runs a query that has `N` columns. NULL becomes the empty string.
+    pub fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+        let texts = |mut row: Row| std::array::from_fn(|at| row.get_mut(at).and_then(Option::take).unwrap_or_default());
+        Ok(self.query(sql)?.into_iter().map(texts).collect())
+    }
+
     /// Reads the rest of an answer, and returns its rows or its error.
     pub fn finish(&mut self) -> Result<Vec<Row>> {
+        self.finish_with(drop)
+    }
+
+    /// The same, and passes the other events to `observe`.
+    pub fn finish_with(&mut self, mut observe: impl FnMut(Event)) -> Result<Vec<Row>> {
         let (mut rows, mut failure) = (Vec::new(), None);
         loop {
             match self.next() {
@@ -227,7 +238,7 @@ impl Connection {
                 Ok(Event::Row(_)) => failure = Some(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many rows")),
                 Ok(Event::Failed(error)) => failure = Some(error),
                 Ok(Event::Ready) => return failure.map_or(Ok(rows), Err),
-                Ok(_) => {}
+                Ok(event) => observe(event),
                 // A node that ends a session says why first.
                 Err(lost) => return Err(failure.iter().fold(lost, |lost, why| lost.with_detail(why.message()))),
             }

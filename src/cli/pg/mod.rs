@@ -3,10 +3,12 @@
 //! It uses simple queries and the text format only. The `postgres` crate would bring a second runtime into the binary.
 
 mod connection;
+mod relation;
 mod scram;
 mod target;
 
 pub use connection::{Column, Connection, Event, Row, Transaction};
+pub use relation::Relation;
 pub use scram::libpq_key;
 pub use target::{Target, TargetArgs};
 
