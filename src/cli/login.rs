@@ -130,7 +130,7 @@ pub fn password_needed(address: impl std::fmt::Display, user: &str) -> Error {
         .with_hint("Set PGPASSWORD or DISTDB_PASSWORD, give --password-file, or run the command in a terminal.")
 }
 
-fn variable(name: &str) -> Option<String> {
+pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 

@@ -32,11 +32,15 @@ pub(super) fn printable_lines(text: &str) -> String {
     text.split("\r\n").map(|part| escape(part, &['\n', '\t'])).collect::<Vec<_>>().join("\r\n")
 }
 
+/// Whether it is a control character, or reorders the text around it.
+pub(super) fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 fn escape(text: &str, allowed: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        let reorders_text = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        match (character.is_control() || reorders_text) && !allowed.contains(&character) {
+        match is_unprintable(character) && !allowed.contains(&character) {
             true => escaped.extend(character.escape_default()),
             false => escaped.push(character),
         }

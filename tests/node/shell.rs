@@ -86,12 +86,15 @@ fn a_script_creates_loads_and_describes() {
          COPY t FROM stdin;\n1\tDROP TABLE t;\n\\.\n\\copy t TO '{file}' csv\nUPDATE t SET id = 22;\n\
          \\copy t FROM '{file}' csv\n\\dt t*\n\\d t\nSELECT id, length(name) AS n FROM t ORDER BY id"
     );
-    let expected = "CREATE TABLE\nCOPY 1\nCOPY 1\nUPDATE 1\nCOPY 1\n schema | name\n--------+------\n public | t\n(1 row)\n\n \
+    let expected = "CREATE TABLE\nCOPY 1\nCOPY 1\nUPDATE 1\nCOPY 1\n schema | name\n--------+------\n public | t\n(1 row)\n\nTable \"public.t\"\n \
         column | type    | nullable | default\n--------+---------+----------+-----------\n id     | integer | not null |\n \
-        name   | text    | not null | ';'::text\n(2 rows)\n\nIndexes:\n  t_pkey PRIMARY KEY (id)\n\n \
+        name   | text    | not null | ';'::text\n(2 rows)\n\nIndexes:\n  t_pkey PRIMARY KEY (id)\n\n\
+        Placement:\n  replication raft, replication_factor 1\n  partitioning hash, partitions #\n\n \
         id |  n\n----+----\n  1 | 13\n 22 | 13\n(2 rows)\n\n";
     let output = sql(&node, &[], &script);
-    assert_eq!((output.status, output.out.as_str(), output.err.as_str()), (0, expected, ""));
+    let partitions = rows(&mut node.connect(), "SELECT partitions FROM system.tables WHERE table_name = 't'");
+    let expected = expected.replace('#', &partitions[0]);
+    assert_eq!((output.status, output.out.as_str(), output.err.as_str()), (0, expected.as_str(), ""));
     let output = sql(
         &node,
         &["-t", "--timing", "-c", "CREATE DATABASE d", "-c", "\\c d", "-c", "SELECT current_database()"],
@@ -128,6 +131,13 @@ fn errors_end_a_script_and_set_the_exit_status() {
         (&[], "SELECT 'open", "unterminated"),
         (&[], "S\0E\0L\0", "not UTF-8"),
         (&[], "\\restrict k\n\\echo a", "restricted"),
+        (&[], "\\gx", "no statement"),
+        (&[], "SELECT 1 \\watch -1", "SECONDS"),
+        (&[], "SELECT 1 \\e", "only at the prompt"),
+        (&[], "\\h nothing", "no help"),
+        (&[], "\\d nothing*", "no table"),
+        (&[], "\\if true\nSELECT 1", "cut off"),
+        (&["--continue-on-error"], "\\set ON_ERROR_STOP on\n\\endif\nSELECT 1", "invalid command"),
     ] {
         let output = sql(&node, flags, input);
         assert!(output.status == 1 && output.out.is_empty() && output.err.contains(message), "{output:?}");
@@ -216,4 +226,84 @@ fn the_shell_and_the_node_list_work_in_a_cluster() {
     assert_eq!(sql(&nodes[1], &[], "BEGIN;\nCOPY kept FROM stdin;\n1\t2\tx\n\\.\nCOMMIT;").status, 0);
     let output = sql(&nodes[2], &["--csv", "-c", "\\dt", "-c", "SELECT * FROM kept"], "");
     assert_eq!(output.out, "schema,name\npublic,accounts\npublic,kept\nid,twice,note\n1,2,x\n");
+    check_descriptions(&nodes[1]);
+}
+
+fn check_descriptions(node: &Node) {
+    let schema = "CREATE TABLE p (id serial PRIMARY KEY) PARTITION BY RANGE (id) WITH (bounds = ARRAY[10]);
+        CREATE TABLE c (p int REFERENCES p CHECK (p > 0)); COMMENT ON COLUMN c.p IS 'the parent';
+        CREATE TABLE m (id int PRIMARY KEY, \"N\" gcounter) WITH (replication = 'multi');
+        CREATE VIEW v AS SELECT 7 AS seven; CREATE FUNCTION f(a int) RETURNS int RETURN a; CREATE ROLE ann CREATEDB";
+    assert_eq!(sql(node, &[], schema).status, 0);
+    let cases: [(&str, &[&str]); 15] = [
+        ("\\d+ c", &["CHECK (p > 0)", "FOREIGN KEY (p) REFERENCES p(id)", "the parent"]),
+        ("\\d+ p", &["Referenced by: TABLE c", "PARTITION BY RANGE (id)", "[10, ) on node"]),
+        ("\\d m", &["N | gcounter", "replication multi", "conflict crdt"]),
+        ("\\d+ v", &["View \"public.v\"", "SELECT 7 AS seven"]),
+        ("\\d+ kv.*", &["partition_key | bytea | not null", "partitioning hash"]),
+        ("\\d+ system.tables", &["sloppy | boolean"]),
+        ("\\dt system.*", &["system | partitions"]),
+        ("\\d", &["v | view", "p | table", "p_id_seq | sequence"]),
+        ("\\dt+ m", &["| multi |", "(1 row)"]),
+        ("\\dv", &["v | view", "(1 row)"]),
+        ("\\ds\n\\d p_id_seq", &["p_id_seq | sequence", "AS integer START 1"]),
+        ("\\df+", &["f | integer | a integer | function", "(1 row)"]),
+        ("\\du+", &["ann | Create DB, Cannot login"]),
+        ("SET ROLE ann;\n\\d+ c\n\\d+", &["CHECK (p > 0)"]),
+        ("\\h drop table\n\\h", &["DROP kind", "CREATE TRIGGER"]),
+    ];
+    for (command, parts) in cases {
+        let output = sql(node, &[], command);
+        let text = output.out.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(output.status == 0 && parts.iter().all(|part| text.contains(part)), "{command}: {output:?}");
+    }
+}
+
+#[test]
+fn commands_describe_every_kind_of_object() {
+    let folder = Folder::new();
+    check_descriptions(&folder.start());
+}
+
+#[test]
+fn statements_are_repeated_and_printed_as_json() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let script = "CREATE SEQUENCE s; SELECT nextval('s') AS n \\gx\nnonsense \\r\n\\g\n\\watch 0.01 c=2";
+    assert_eq!(sql(&node, &["-t"], script).out, "-[ row 1 ]-\nn | 1\n2\n3\n4\n");
+    let query = "SELECT 1.50 AS a, 'NaN'::float8 AS a, true AS b, NULL AS c, '[1,\n2]'::json AS d, '\"\u{9b}' AS e";
+    let object = r#"{"a":1.50,"a_2":"NaN","b":true,"c":null,"d":[1, 2],"e":"\"\u009b"}"#;
+    assert_eq!(sql(&node, &["--format", "jsonl"], query).out, format!("{object}\n"));
+    let script = format!("BEGIN; {query} FROM generate_series(1, 2); {query} LIMIT 0; END");
+    assert_eq!(sql(&node, &["--format", "json"], &script).out, format!("[\n{object},\n{object}\n]\n[]\n"));
+}
+
+#[test]
+fn a_terminal_has_a_pager_an_editor_and_expands_wide_rows() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let setup = "stty cols 60 rows 20; export PAGER='sed \"s/^/paged/;3q\"' EDITOR='sed -i s/40/50/'";
+    let shell = format!("{setup}; exec '{}' sql {} --no-history", env!("CARGO_BIN_EXE_distdb"), url(&node));
+    let mut child = spawn("script", &["-qec", &shell, "/dev/null"]);
+    let (mut screen, mut keyboard) = (Screen::of(&mut child), child.stdin.take().unwrap());
+    screen.wait_for("distdb> ");
+    for (keys, expected) in [
+        ("BEGIN; SELECT 40 + 2 AS a, 1 AS b;\r", "\n 42 | 1"),
+        ("\\e\r", "\n 52 | 1"),
+        ("SELECT repeat('a', 30), repeat('b', 30);\r", "\nrepeat | bbb"),
+        // This pager quits early, which must not fail the transaction.
+        ("SELECT repeat('a', 50) FROM generate_series(1, 5000);\r", "paged aaa"),
+        ("\\pset pager off\r", "The pager is off"),
+        ("SELECT generate_series(1, 30);\r", "\n(30 rows)"),
+    ] {
+        keyboard.write_all(keys.as_bytes()).unwrap();
+        screen.wait_for(expected);
+        screen.wait_for("distdb*> ");
+    }
+    keyboard.write_all(b"\\watch 1000\r").unwrap();
+    screen.wait_for("(30 rows)");
+    keyboard.write_all(b"\x03").unwrap();
+    screen.wait_for("distdb*> ");
+    keyboard.write_all(b"\x04").unwrap();
+    assert_eq!(finish(child).status, 0);
 }

@@ -1,10 +1,11 @@
 //! Backslash commands.
 
 use super::{
-    copy, describe,
+    buffer, copy, describe, listing,
     output::Format,
     script::Script,
     shell::{Failure, Outcome, Shell, Stop},
+    syntax,
 };
 use crate::{
     Error, Result,
@@ -21,20 +22,33 @@ use std::{io::Write, path::PathBuf, sync::Arc};
 
 /// Also the list that Tab completes commands from.
 pub const HELP: &str = "\
-\\d [TABLE]            describe a table, or list the tables
-\\dt [PATTERN]         list tables; * and ? are wildcards, as in sales.*
+\\d [PATTERN]          describe a table, view, index or sequence, or list them
+\\d+ [PATTERN]         the same with more detail; the listings below take a + too
+\\dt [PATTERN]         list tables; * and ? are wildcards, as in sales.* and system.*
+\\dv [PATTERN]         list views
+\\dm [PATTERN]         list materialized views
+\\ds [PATTERN]         list sequences
 \\di [PATTERN]         list indexes
-\\dn                   list schemas
-\\l                    list databases
+\\df [PATTERN]         list functions and procedures; \\dfS adds the built-in ones
+\\du [PATTERN]         list roles
+\\dn [PATTERN]         list schemas
+\\l [PATTERN]          list databases
 \\c DATABASE           connect to another database
 \\conninfo             show the connection
 \\password [ROLE]      change a password, without sending or showing it
-\\format FORMAT        print rows as table, expanded or csv
-\\x [on|off]           switch between table and expanded
+\\format FORMAT        print rows as table, expanded, auto, csv, json or jsonl
+\\x [on|off|auto]      switch between table and expanded; auto expands wide results
+\\pset pager [on|off]  show long results in $PAGER
+\\g                    run the statement before it, or the previous one again
+\\gx                   the same, with expanded output
+\\watch [SECS] [c=N]   the same every 2 seconds, until Ctrl-C or N times
+\\e [FILE]             edit the statement or a file in $EDITOR, and run it
+\\r                    discard the unfinished statement
 \\timing [on|off]      print the time that each statement takes
 \\i FILE               run a script
 \\copy ...             COPY from or to a local file: \\copy t FROM 'a.csv' csv header
 \\echo TEXT            print a text
+\\h [STATEMENT]        show the syntax of a SQL statement
 \\?                    show this help
 \\q                    quit; Ctrl-D does the same
 ";
@@ -43,6 +57,7 @@ pub const HELP: &str = "\
 pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
     let text = text.trim_end_matches(';');
     let (name, argument) = text.split_once(char::is_whitespace).map_or((text, ""), |(name, rest)| (name, rest.trim()));
+    let pending = shell.buffer.take();
     if let Some(key) = &shell.restriction {
         if (name, argument) != ("unrestrict", key) {
             return Err(invalid("backslash commands are restricted until \\unrestrict with the right key").into());
@@ -52,12 +67,16 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
     }
     match (name, argument) {
         ("q" | "quit", "") => return Err(Failure::Stop(Stop::Quit)),
-        ("?" | "h" | "help", "") => write!(shell.out, "{HELP}")?,
-        ("d", table) if !table.is_empty() => describe::table(shell, table, script)?,
-        ("d" | "dt", pattern) => shell.execute(&describe::tables(pattern), script, None)?,
-        ("di", pattern) => shell.execute(&describe::indexes(pattern), script, None)?,
-        ("dn", "") => shell.execute(describe::SCHEMAS, script, None)?,
-        ("l", "") => shell.execute(describe::DATABASES, script, None)?,
+        ("?", "") => write!(shell.out, "{HELP}")?,
+        ("h" | "help", topic) => writeln!(shell.out, "{}", syntax::help(topic)?)?,
+        ("d" | "d+", pattern) if !pattern.is_empty() => describe::run(shell, pattern, name == "d+")?,
+        ("g" | "gx", "") => {
+            let format = if name == "gx" { Format::Expanded } else { shell.style.format };
+            buffer::run(shell, pending, format, script)?;
+        }
+        ("watch", arguments) => buffer::watch(shell, pending, arguments, script)?,
+        ("e" | "edit", file) => buffer::edit(shell, pending, file, script)?,
+        ("r" | "reset", "") => {}
         ("c" | "connect", database) if !database.is_empty() => {
             shell.reconnect(Target { database: unquote(database), ..shell.target.clone() })?;
         }
@@ -66,13 +85,10 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
             writeln!(shell.out, "{}", printable(&format!("Database {database} at {address}, as user {user}.")))?;
         }
         ("password", role) => change_password(shell, role, script)?,
-        ("format", format) => {
-            shell.style.format = Format::from_str(format, true).map_err(|_| usage("\\format table|expanded|csv"))?;
-        }
-        ("x", value) => {
-            let is_on = switch(name, value, shell.style.format == Format::Expanded)?;
-            shell.style.format = if is_on { Format::Expanded } else { Format::Table };
-            confirm(script, "Expanded output", is_on);
+        ("format" | "x", value) => set_output(shell, name, value, script)?,
+        ("pset", setting) => {
+            let (name, value) = setting.split_once(char::is_whitespace).unwrap_or((setting, ""));
+            set_output(shell, name, value.trim(), script)?;
         }
         ("timing", value) => {
             shell.timing = switch(name, value, shell.timing)?;
@@ -81,9 +97,45 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
         ("i", file) if !file.is_empty() => shell.include(Script::open(&path(file))?)?,
         ("copy", arguments) => copy::run(shell, arguments, script)?,
         ("echo", text) => writeln!(shell.out, "{}", printable(&unquote(text)))?,
+        ("set", setting) => {
+            let value = setting.strip_prefix("ON_ERROR_STOP").ok_or_else(|| usage("\\set ON_ERROR_STOP [on|off]"))?;
+            shell.continue_on_error = !switch("set ON_ERROR_STOP", value.trim(), false)?;
+        }
+        // `distdb dump` puts these around its output, so that a dump that is cut off fails.
+        ("if", "true") => script.open_blocks += 1,
+        ("endif", "") if script.open_blocks > 0 => script.open_blocks -= 1,
         // pg_dump puts these around its output.
         ("restrict", key) if !key.is_empty() => shell.restriction = Some(key.into()),
-        _ => return Err(invalid(&format!("invalid command \\{text}")).with_hint("\\? lists the commands.").into()),
+        (_, pattern) => {
+            let unknown = || invalid(&format!("invalid command \\{text}")).with_hint("\\? lists the commands.");
+            let query = listing::query(&mut shell.connection, name, pattern)?.ok_or_else(unknown)?;
+            shell.execute(&query, script, None)?;
+        }
+    }
+    Ok(())
+}
+
+fn set_output(shell: &mut Shell, name: &str, value: &str, script: &Script) -> Result<()> {
+    match name {
+        "format" => {
+            let format = Format::from_str(if value == "aligned" { "table" } else { value }, true);
+            shell.style.format = format.map_err(|_| usage("\\format table|expanded|auto|csv|json|jsonl"))?;
+        }
+        "x" | "expanded" if value.eq_ignore_ascii_case("auto") => {
+            shell.style.format = Format::Auto;
+            confirm(script, "Expanded output for wide results", true);
+        }
+        "x" | "expanded" => {
+            let is_on =
+                switch(name, value, shell.style.format == Format::Expanded).map_err(|_| usage("\\x [on|off|auto]"))?;
+            shell.style.format = if is_on { Format::Expanded } else { Format::Table };
+            confirm(script, "Expanded output", is_on);
+        }
+        "pager" => {
+            shell.out.is_pager_on = switch("pset pager", value, shell.out.is_pager_on)?;
+            confirm(script, "The pager", shell.out.is_pager_on);
+        }
+        _ => return Err(usage("\\pset pager|format|expanded [VALUE]")),
     }
     Ok(())
 }
@@ -107,8 +159,8 @@ fn change_password(shell: &mut Shell, role: &str, script: &mut Script) -> Outcom
 fn switch(name: &str, value: &str, current: bool) -> Result<bool> {
     match value.to_ascii_lowercase().as_str() {
         "" => Ok(!current),
-        "on" => Ok(true),
-        "off" => Ok(false),
+        "on" | "true" | "1" => Ok(true),
+        "off" | "false" | "0" => Ok(false),
         _ => Err(usage(&format!("\\{name} [on|off]"))),
     }
 }
@@ -136,6 +188,6 @@ pub fn usage(form: &str) -> Error {
     invalid("invalid arguments").with_hint(format!("Write {form}."))
 }
 
-fn invalid(message: &str) -> Error {
+pub fn invalid(message: &str) -> Error {
     Error::new(SqlState::SYNTAX_ERROR, message)
 }

@@ -2,7 +2,7 @@
 
 use super::{
     command::HELP,
-    describe::{IS_USER_SCHEMA, RELATIONS},
+    listing::{IS_USER_SCHEMA, RELATIONS},
 };
 use crate::{
     Result,
@@ -23,7 +23,7 @@ const KEYWORDS: &str = "add all alter analyze and as asc begin between bigint bo
     returning right rollback savepoint schema select set show table tables text then timestamp timestamptz true truncate \
     union unique update using uuid vacuum values varchar when where with";
 /// The words that a table name follows.
-const BEFORE_TABLE: &str = "from join into update table truncate copy analyze \\d \\dt \\copy";
+const BEFORE_TABLE: &str = "from join into update table truncate copy analyze \\d \\d+ \\dt \\dv \\copy";
 
 /// The user's tables and columns, quoted where SQL needs it.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Names {
         let rows = connection.query(&format!(
             "SELECT quote_ident(n.nspname), quote_ident(c.relname), quote_ident(a.attname), pg_table_is_visible(c.oid) \
              FROM {RELATIONS} JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
-             WHERE c.relkind IN ('r', 'p', 'v') AND {IS_USER_SCHEMA} AND a.attnum > 0 AND NOT a.attisdropped \
+             WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {IS_USER_SCHEMA} AND a.attnum > 0 AND NOT a.attisdropped \
              LIMIT {COLUMNS_MAX}"
         ))?;
         let names = rows.into_iter().filter_map(|row| {

@@ -2,6 +2,7 @@
 
 use super::{
     complete::Names,
+    pager::Size,
     script::Script,
     shell::{Shell, Stop},
     split::Splitter,
@@ -24,7 +25,12 @@ use rustyline::{
     history::FileHistory,
     validate::{ValidationContext, ValidationResult, Validator},
 };
-use std::{cell::OnceCell, io, path::PathBuf, process::ExitCode};
+use std::{
+    cell::OnceCell,
+    io::{self, IsTerminal},
+    path::PathBuf,
+    process::ExitCode,
+};
 
 const HISTORY_ENTRIES_MAX: usize = 2000;
 
@@ -36,9 +42,17 @@ pub fn run(mut shell: Shell, mut history: Option<PathBuf>) -> Result<ExitCode> {
         let _ = editor.load_history(path);
     }
     complain(&format!("Connected to {}. End statements with ; and type \\? for help.\n", shell.target.address()));
+    shell.is_interactive = true;
     loop {
         editor.set_helper(Some(SqlHelper { target: shell.target.clone(), names: OnceCell::new() }));
-        let text = match editor.readline(&prompt(&shell)) {
+        let input = match shell.edited.take() {
+            Some(text) if Splitter::is_complete(&text) => Ok(text),
+            Some(text) => editor.readline_with_initial(&prompt(&shell), (&text, "")),
+            None => editor.readline(&prompt(&shell)),
+        };
+        shell.out.screen = screen_size();
+        shell.style.width = shell.out.screen.map_or(shell.style.width, |(columns, _)| columns);
+        let text = match input {
             Ok(text) => text,
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => break,
@@ -67,6 +81,12 @@ pub fn run(mut shell: Shell, mut history: Option<PathBuf>) -> Result<ExitCode> {
     }
     shell.close();
     Ok(ExitCode::SUCCESS)
+}
+
+/// `None` unless standard output is a terminal that knows its size.
+pub fn screen_size() -> Option<Size> {
+    let (columns, rows) = io::stdout().is_terminal().then(editor)?.ok()?.dimensions()?;
+    (rows < u16::MAX).then_some((usize::from(columns), usize::from(rows)))
 }
 
 /// Whether the word PASSWORD comes before a string, as in `ALTER ROLE`. Such input is kept out of the history.

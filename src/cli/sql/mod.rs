@@ -2,18 +2,23 @@
 //!
 //! [`split`] cuts input into statements and backslash commands, [`shell`] runs them, and [`output`] prints the results.
 
+mod buffer;
 mod command;
 mod complete;
 mod copy;
 mod describe;
 mod editor;
+mod json;
+mod listing;
 mod output;
+mod pager;
 mod report;
 mod script;
 mod shell;
 mod split;
+mod syntax;
 
-use super::pg::TargetArgs;
+use super::{login::variable, pg::TargetArgs};
 use crate::Result;
 use clap::Args;
 use output::{Format, Style};
@@ -37,6 +42,7 @@ Examples:
   distdb sql --host db1.example --user ann --sslrootcert server.crt
   distdb sql -f schema.sql
   distdb sql --csv -c 'SELECT * FROM users' > users.csv
+  distdb sql --format json -c 'SELECT * FROM users' | jq length
 
 Exit status: 0 on success; 1 if a statement of a script failed; 69 if the node does not answer or the connection is
 lost; 130 if a script was interrupted.";
@@ -55,9 +61,9 @@ pub struct Sql {
     /// Go on with a script after an error; the exit status is still 1
     #[arg(long)]
     continue_on_error: bool,
-    /// How to print rows
-    #[arg(long, value_enum, default_value_t = Format::Table)]
-    format: Format,
+    /// How to print rows [default: auto at a terminal, else table]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
     /// The same as --format csv
     #[arg(long, conflicts_with = "format")]
     csv: bool,
@@ -84,8 +90,11 @@ impl Sql {
     /// Connects and runs the input. Errors of statements are printed here, and show only in the exit status.
     pub fn run(mut self) -> Result<ExitCode> {
         let target = self.target.resolve(self.url.as_deref(), "distdb sql")?;
-        let format = if self.csv { Format::Csv } else { self.format };
-        let mut shell = Shell::connect(target, Style { format, rows_only: self.rows_only, raw: self.raw })?;
+        let width = editor::screen_size().map(|(columns, _)| columns);
+        let usual = if width.is_some() && !self.rows_only { Format::Auto } else { Format::Table };
+        let format = if self.csv { Format::Csv } else { self.format.unwrap_or(usual) };
+        let width = width.or_else(|| variable("COLUMNS")?.parse().ok()).unwrap_or(usize::MAX);
+        let mut shell = Shell::connect(target, Style { format, rows_only: self.rows_only, raw: self.raw, width })?;
         shell.timing = self.timing;
         shell.continue_on_error = self.continue_on_error;
         if self.command.is_empty() && self.file.is_empty() {

@@ -1,8 +1,9 @@
-//! Prints result rows as an aligned table, as one block per row, or as CSV.
+//! Prints result rows as an aligned table, as one block per row, as CSV or as JSON.
 //!
 //! Stored text stays text: control characters are escaped, and a CSV cell that a spreadsheet would run as a formula gets a
 //! leading apostrophe.
 
+use super::json;
 use crate::cli::{
     pg::{Column, Row},
     table::{printable, printable_lines},
@@ -17,7 +18,7 @@ const PAGE_BYTES: usize = 8 << 20;
 /// A longer value is printed whole, but the other rows are not padded to match it.
 const COLUMN_WIDTH_MAX: usize = 200;
 /// `int8`, `int2`, `int4`, `oid`, `float4`, `float8` and `numeric`.
-const NUMBER_OIDS: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
+pub const NUMBER_OIDS: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
 const INTERVAL_OID: u32 = 1186;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -28,6 +29,12 @@ pub enum Format {
     Expanded,
     /// Comma-separated values
     Csv,
+    /// A table if it fits on the screen, else expanded
+    Auto,
+    /// An array with an object per row
+    Json,
+    /// An object per line
+    Jsonl,
 }
 
 /// The user's choices for output.
@@ -36,6 +43,15 @@ pub struct Style {
     pub format: Format,
     pub rows_only: bool,
     pub raw: bool,
+    /// Of the screen, for [`Format::Auto`].
+    pub width: usize,
+}
+
+impl Style {
+    /// Whether command tags, titles and footers are printed. They would spoil rows that a program reads.
+    pub fn is_for_people(self) -> bool {
+        !self.rows_only && matches!(self.format, Format::Table | Format::Expanded | Format::Auto)
+    }
 }
 
 /// Prints one result.
@@ -51,7 +67,10 @@ pub struct Printer {
 }
 
 impl Printer {
-    pub fn new(style: Style, columns: Vec<Column>) -> Printer {
+    pub fn new(style: Style, mut columns: Vec<Column>) -> Printer {
+        if matches!(style.format, Format::Json | Format::Jsonl) {
+            json::rename_duplicates(&mut columns);
+        }
         let widths = vec![0; columns.len()];
         Printer { style, columns, page: Vec::new(), page_bytes: 0, widths, is_header_due: !style.rows_only, rows: 0 }
     }
@@ -67,10 +86,14 @@ impl Printer {
                 });
                 writeln!(out, "{}", cells.collect::<Vec<_>>().join(","))
             }
-            Format::Expanded => self.expanded_row(row, out),
-            Format::Table => {
+            Format::Json => {
+                write!(out, "{}\n{}", if self.rows == 1 { '[' } else { ',' }, json::object(&self.columns, row))
+            }
+            Format::Jsonl => writeln!(out, "{}", json::object(&self.columns, row)),
+            Format::Expanded => self.expanded_row(self.rows, &self.cells(row), out),
+            Format::Table | Format::Auto => {
                 self.page_bytes += row.iter().flatten().map(String::len).sum::<usize>();
-                self.page.push(row.iter().map(|value| self.lines(value.as_deref())).collect());
+                self.page.push(self.cells(row));
                 if self.page.len() >= PAGE_ROWS || self.page_bytes >= PAGE_BYTES { self.flush(out) } else { Ok(()) }
             }
         }
@@ -80,7 +103,9 @@ impl Printer {
     pub fn finish(mut self, out: &mut dyn Write) -> io::Result<()> {
         match self.style.format {
             Format::Csv => return self.csv_header(out),
-            Format::Table => self.flush(out)?,
+            Format::Json => return writeln!(out, "{}]", if self.rows == 0 { '[' } else { '\n' }),
+            Format::Jsonl => return Ok(()),
+            Format::Table | Format::Auto => self.flush(out)?,
             Format::Expanded => {}
         }
         if self.style.rows_only {
@@ -89,9 +114,9 @@ impl Printer {
         writeln!(out, "({} {})\n", self.rows, if self.rows == 1 { "row" } else { "rows" })
     }
 
-    fn lines(&self, value: Option<&str>) -> Vec<String> {
+    fn cells(&self, row: &Row) -> Vec<Vec<String>> {
         let line = |line: &str| if self.style.raw { line.into() } else { printable(line) };
-        value.unwrap_or("NULL").split('\n').map(line).collect()
+        row.iter().map(|value| value.as_deref().unwrap_or("NULL").split('\n').map(line).collect()).collect()
     }
 
     fn flush(&mut self, out: &mut dyn Write) -> io::Result<()> {
@@ -102,6 +127,15 @@ impl Printer {
         for row in header.iter().chain(&page) {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = cell.iter().map(|line| line.width().min(COLUMN_WIDTH_MAX)).fold(*width, usize::max);
+            }
+        }
+        if self.style.format == Format::Auto {
+            // The first page decides for the whole result.
+            let width = self.widths.iter().map(|width| width + 3).sum::<usize>();
+            let is_wide = self.widths.len() > 1 && width - 1 > self.style.width;
+            self.style.format = if is_wide { Format::Expanded } else { Format::Table };
+            if is_wide {
+                return page.iter().zip(1..).try_for_each(|(row, number)| self.expanded_row(number, row, out));
             }
         }
         if let Some(header) = header {
@@ -133,12 +167,12 @@ impl Printer {
         Ok(())
     }
 
-    fn expanded_row(&self, row: &Row, out: &mut dyn Write) -> io::Result<()> {
+    fn expanded_row(&self, number: u64, row: &[Vec<String>], out: &mut dyn Write) -> io::Result<()> {
         let names: Vec<String> = self.columns.iter().map(|column| printable(&column.name)).collect();
         let width = names.iter().map(|name| name.width()).max().unwrap_or(0);
-        writeln!(out, "-[ row {} ]-", self.rows)?;
+        writeln!(out, "-[ row {number} ]-")?;
         for (name, value) in names.iter().zip(row) {
-            for (number, line) in self.lines(value.as_deref()).iter().enumerate() {
+            for (number, line) in value.iter().enumerate() {
                 let label = if number == 0 { name.as_str() } else { "" };
                 writeln!(out, "{label}{} | {line}", " ".repeat(width - label.width()))?;
             }
@@ -179,7 +213,7 @@ mod tests {
 
     fn printed(format: Format, raw: bool, rows: &[[Option<&str>; 2]]) -> String {
         let columns = [("n", 23), ("=t", 25)].map(|(name, type_oid)| Column { name: name.into(), type_oid });
-        let mut printer = Printer::new(Style { format, rows_only: false, raw }, columns.to_vec());
+        let mut printer = Printer::new(Style { format, rows_only: false, raw, width: 80 }, columns.to_vec());
         let mut out = Vec::new();
         for row in rows {
             printer.row(&row.iter().map(|value| value.map(String::from)).collect(), &mut out).unwrap();

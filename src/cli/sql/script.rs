@@ -23,6 +23,8 @@ pub struct Script {
     pub line: u64,
     /// Whether the data of `COPY … FROM STDIN` follows the statement here, rather than on standard input.
     pub has_copy_data: bool,
+    /// The number of `\if` that still lack their `\endif`.
+    pub open_blocks: u64,
     reader: Box<dyn BufRead>,
 }
 
@@ -33,18 +35,25 @@ impl Script {
             return Ok(Script {
                 name: Some("stdin".into()),
                 line: 0,
+                open_blocks: 0,
                 has_copy_data: true,
                 reader: Box::new(StandardInput::default()),
             });
         }
         let name = path.display().to_string();
         let file = File::open(path).map_err(|cause| Error::io(format_args!("cannot open {name}"), cause))?;
-        Ok(Script { name: Some(name), line: 0, has_copy_data: true, reader: Box::new(BufReader::new(file)) })
+        Ok(Script {
+            name: Some(name),
+            line: 0,
+            open_blocks: 0,
+            has_copy_data: true,
+            reader: Box::new(BufReader::new(file)),
+        })
     }
 
     pub fn from_text(text: String) -> Script {
         let has_copy_data = text.lines().any(|line| line == "\\.");
-        Script { name: None, line: 0, has_copy_data, reader: Box::new(Cursor::new(text)) }
+        Script { name: None, line: 0, open_blocks: 0, has_copy_data, reader: Box::new(Cursor::new(text)) }
     }
 
     /// The next line with its line end, or `None` at the end.

@@ -5,7 +5,8 @@
 use super::{
     command,
     copy::{self, CopyFile},
-    output::{Format, Printer, Style},
+    output::{Printer, Style},
+    pager::Output,
     report,
     script::Script,
     split::{Item, Splitter},
@@ -21,7 +22,7 @@ use crate::{
 };
 use signal_hook::{consts::SIGINT, flag};
 use std::{
-    io::{self, BufWriter, ErrorKind, IsTerminal, Stdout, Write},
+    io::{self, ErrorKind, IsTerminal, Write},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -57,7 +58,11 @@ impl From<Error> for Failure {
 
 impl From<io::Error> for Failure {
     fn from(cause: io::Error) -> Failure {
-        Failure::Error(Error::io("cannot write the output", cause))
+        match cause.kind() {
+            // A reader that has gone (`| head`) needs no message, but the rest of the script does not run.
+            ErrorKind::BrokenPipe => Failure::Stop(Stop::OutputClosed),
+            _ => Failure::Error(Error::io("cannot write the output", cause)),
+        }
     }
 }
 
@@ -73,7 +78,14 @@ pub struct Shell {
     pub has_failed: bool,
     /// The key of `\restrict`, while backslash commands are switched off.
     pub restriction: Option<String>,
-    pub out: BufWriter<Stdout>,
+    pub out: Output,
+    /// The unfinished statement before the running command.
+    pub buffer: Option<String>,
+    /// The statement that the user ran last.
+    pub previous: String,
+    /// Whether a user types the input, and what `\e` has made the next one.
+    pub is_interactive: bool,
+    pub edited: Option<String>,
     /// Ctrl-C sets this flag, or ends the process if it is set already.
     interrupt: Arc<AtomicBool>,
     is_terminal: bool,
@@ -96,7 +108,11 @@ impl Shell {
             continue_on_error: false,
             has_failed: false,
             restriction: None,
-            out: BufWriter::new(io::stdout()),
+            out: Output::new(interrupt.clone()),
+            buffer: None,
+            previous: String::new(),
+            is_interactive: false,
+            edited: None,
             interrupt,
             is_terminal: io::stdout().is_terminal(),
             depth: 0,
@@ -124,6 +140,10 @@ impl Shell {
         loop {
             let line = script.next_text().and_then(|line| check_length(&splitter).map(|()| line));
             let Some(line) = line.map_err(|error| self.fail(&error, &script, script.line, ""))? else {
+                if script.open_blocks > 0 {
+                    let error = command::invalid("the script is cut off: \\if has no \\endif");
+                    return Err(self.fail(&error, &script, script.line, ""));
+                }
                 return splitter.finish().map_or(Ok(()), |item| self.run_item(&item, &mut script));
             };
             for item in splitter.feed(&line, script.line) {
@@ -152,10 +172,17 @@ impl Shell {
         // Only while something runs is there anything to cancel; otherwise Ctrl-C ends the process.
         self.interrupt.store(false, Ordering::Relaxed);
         let (line, statement, outcome) = match item {
-            Item::Statement(sql, line) => (*line, sql.as_str(), self.execute(sql, script, None)),
+            Item::Statement(sql, line) => {
+                self.previous.clone_from(sql);
+                (*line, sql.as_str(), self.execute(sql, script, None))
+            }
+            Item::Buffer(sql) => {
+                self.buffer = Some(sql.clone());
+                (script.line, "", Ok(()))
+            }
             Item::Command(text) => (script.line, "", command::run(self, text, script)),
         };
-        let flushed = self.out.flush().or_else(output_error);
+        let flushed = self.out.flush().map_err(Failure::from);
         let is_interrupted = self.interrupt.swap(true, Ordering::Relaxed);
         let stop = match outcome.and(flushed) {
             Ok(()) => None,
@@ -182,8 +209,7 @@ impl Shell {
         let (first_line, is_file) = (script.line, file.is_some());
         self.connection.start(sql)?;
         let (mut printer, mut failure, mut written) = (None, None::<Error>, Ok(()));
-        // A command tag would spoil rows that a program reads.
-        let mut shows_tag = self.style.format != Format::Csv && !self.style.rows_only;
+        let mut shows_tag = self.style.is_for_people();
         loop {
             let event = self.connection.next().map_err(|lost| match &failure {
                 Some(reason) => lost.with_detail(reason.message()),
@@ -215,7 +241,7 @@ impl Shell {
         if failure.is_some() && script.line == first_line && !is_file && self.continue_on_error {
             copy::skip_data(sql, script)?;
         }
-        written.and_then(|()| self.out.flush()).or_else(output_error)?;
+        written.and_then(|()| self.out.flush())?;
         if self.timing {
             complain(&format!("Time: {:.3} ms\n", started.elapsed().as_secs_f64() * 1000.0));
         }
@@ -238,9 +264,4 @@ fn check_length(splitter: &Splitter) -> Result<()> {
     }
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the statement is too long")
         .with_hint("Check that every quote and parenthesis before this line is closed."))
-}
-
-/// A reader that has gone (`| head`) needs no message, but the rest of the script does not run.
-fn output_error(cause: io::Error) -> Outcome {
-    Err(if cause.kind() == ErrorKind::BrokenPipe { Failure::Stop(Stop::OutputClosed) } else { cause.into() })
 }

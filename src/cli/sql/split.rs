@@ -9,7 +9,12 @@ pub enum Item {
     Statement(String, u64),
     /// A backslash command, without the backslash. It extends to the end of its line.
     Command(String),
+    /// An unfinished statement, which the command that follows works on.
+    Buffer(String),
 }
+
+/// The commands that end a statement in place of a semicolon.
+const BUFFER_COMMANDS: [&str; 7] = ["g", "gx", "watch", "e", "edit", "r", "reset"];
 
 #[derive(Default, PartialEq)]
 enum State {
@@ -54,6 +59,12 @@ impl Splitter {
         while !rest.is_empty() {
             let was_plain = self.state == State::Plain;
             if was_plain && let Some(command) = rest.strip_prefix('\\') {
+                let name = command.split(|character: char| character.is_whitespace() || character == ';').next();
+                if name.is_some_and(|name| BUFFER_COMMANDS.contains(&name))
+                    && let Some(Item::Statement(text, _)) = self.take()
+                {
+                    items.push(Item::Buffer(text));
+                }
                 items.push(Item::Command(command.trim().into()));
                 break;
             }
