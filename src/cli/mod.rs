@@ -11,6 +11,7 @@ mod backup;
 mod cert;
 mod demo;
 mod door;
+mod dump;
 mod endpoint;
 mod http;
 mod import;
@@ -76,9 +77,12 @@ enum Command {
     /// Run SQL, interactively or from a script
     #[command(long_about = sql::LONG_ABOUT)]
     Sql(sql::Sql),
-    /// Load a CSV, TSV or JSON Lines file into a table
+    /// Load a CSV, TSV or JSON file into a table
     #[command(long_about = import::LONG_ABOUT)]
     Import(Box<import::Import>),
+    /// Print a database as SQL, with its modes, partitioning and records
+    #[command(long_about = dump::LONG_ABOUT)]
+    Dump(dump::Dump),
     /// Show the health of a running node
     Status(status::Status),
     /// Back up a running node or cluster
@@ -124,6 +128,7 @@ pub fn main() -> ExitCode {
             Err(error) => Err(error),
         },
         Command::Import(import) => import.run(),
+        Command::Dump(dump) => dump.run(),
         Command::Status(status) => status.run(),
         Command::Backup(backup) => on_io_backend(|| backup.run()),
         Command::Restore(restore) => on_io_backend(|| restore.run()),

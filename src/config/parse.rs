@@ -26,6 +26,10 @@ pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
 /// Puts what a TOML file says into `values`; a key that is no setting is an error, with the nearest one as the hint.
 pub fn file(name: &str, text: &str, values: &mut BTreeMap<&'static str, Value>) -> Result<()> {
     let table: toml::Table = text.parse().map_err(|cause: toml::de::Error| {
+        if let Some((line, character, (what, remedy))) = cause.span().and_then(|span| look_alike(text, span.start)) {
+            let message = format!("{name} is not valid TOML: line {line} has {what} (U+{:04X})", u32::from(character));
+            return invalid(message).with_detail(cause.message()).with_hint(remedy);
+        }
         let message = format!("{name} is not valid TOML: {}", cause.message());
         let line = cause.span().map(|span| text[..span.start.min(text.len())].lines().count().max(1));
         let place = line.map_or(String::new(), |line| format!(" The error is at line {line}."));
@@ -45,6 +49,25 @@ pub fn file(name: &str, text: &str, values: &mut BTreeMap<&'static str, Value>) 
         values.insert(setting.key, Value { key: setting.key, text, origin });
     }
     Ok(())
+}
+
+/// A character that came with text pasted from a web page, in the line of this offset and outside of strings and comments: the
+/// line's number, the character, and its name and remedy.
+fn look_alike(text: &str, offset: usize) -> Option<(usize, char, (&'static str, &'static str))> {
+    let number = text.get(..offset)?.matches('\n').count();
+    let unquoted = text.lines().nth(number)?.split(['"', '\'']).step_by(2).flat_map(str::chars);
+    unquoted.take_while(|character| *character != '#').filter(|character| !character.is_ascii()).find_map(|character| {
+        let words = match character {
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "Replace it with an ordinary space."),
+            _ if character.is_whitespace() => ("a typographic space", "Replace it with an ordinary space."),
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "Type the line again.")
+            }
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "Replace it with a straight quote (\")."),
+            _ => return None,
+        };
+        Some((number + 1, character, words))
+    })
 }
 
 /// Text, numbers and lists of text as the flags would give them.

@@ -176,6 +176,14 @@ fn broken_files_are_refused_with_their_place() {
     let error = with(&[], &[], "port = 1\npg_port 5").expect_err("no TOML");
     assert!(error.to_string().starts_with("distdb.toml is not valid TOML"), "{error}");
     assert!(error.hint().is_some_and(|hint| hint.contains("line 2")), "{:?}", error.hint());
+    for (line, cause) in [
+        ("pg_port =\u{a0}5", "a no-break space (U+00A0)"),
+        ("\u{200b}pg_port = 5", "an invisible character (U+200B)"),
+        ("log = “info”", "a typographic quote (U+201C)"),
+    ] {
+        let error = with(&[], &[], &format!("port = 1 # \u{a0}\n{line}")).expect_err(line);
+        assert_eq!(error.message(), format!("distdb.toml is not valid TOML: line 2 has {cause}"));
+    }
     let error = with(&[], &[], "[port]\na = 1").expect_err("a table");
     assert_eq!(error.to_string(), "port in distdb.toml: a table does not belong here");
     assert!(with(&[], &[], "cluster_nodes = [\"node1@127.0.0.1:5000\"]").is_ok());

@@ -1,10 +1,10 @@
 //! What people do to a cluster: who may join, who leaves, what goes where. Over HTTP, as `distdb token`, `node`,
 //! `partition` and `setting` ask for it; any node takes it. `distdb backup` asks a node in the same way for its files.
 
-use super::backup::Holds;
+use super::{availability::Availability, backup::Holds};
 use crate::{
     base::{
-        ids::{NodeId, ShardId, TabletId},
+        ids::{NodeId, RoleId, ShardId, TabletId},
         join::join_all,
         sqlstate::SqlState,
     },
@@ -34,7 +34,7 @@ fn replicated(shard: &Shard) -> Option<Arc<Topology>> {
 }
 
 /// Nodes, replicas that do not do their part, and what is under way, for `/health`. `statuses` are those of this node's cores.
-pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
+pub fn summary(shard: &Shard, statuses: &[Status], availability: &Availability, role: Option<RoleId>) -> Value {
     let Some(topology) = replicated(shard) else { return json!({}) };
     json!({
         "nodes": NodeInfo::all(shard),
@@ -42,22 +42,9 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
         "jobs": cluster::jobs(&topology),
         "features": topology.features.names(),
         "clock_offset_ms": shard.tablets().multi().peer_clocks().offset_micros(shard.env()).map(|micros| micros / 1000),
-        "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)).unwrap_or(0),
+        "tolerated_node_failures": availability.tolerated_failures.unwrap_or(0),
+        "availability": availability.to_json(&shard.catalog(), role),
     })
-}
-
-/// How many more nodes may fail, whichever they are, before a partition loses its majority. `None` if one has lost it.
-fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(NodeId) -> bool) -> Option<usize> {
-    let ailing = statuses.iter().flat_map(|status| &status.ailing);
-    let unfit = ailing.filter(|one| !matches!(one.ailment, Ailment::Behind | Ailment::Leaderless));
-    let out: BTreeSet<_> = unfit.map(|one| (one.node, one.tablet)).collect();
-    let spare = topology.tablets.iter().map(|(id, tablet)| {
-        let works = |place: &&Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, *id));
-        let spare = |places: &[Place]| places.iter().filter(works).count().checked_sub(places.len() / 2 + 1);
-        // Until a move has ended, either set may be the voters.
-        spare(&tablet.established()).min(spare(&tablet.wanted))
-    });
-    spare.min().flatten()
 }
 
 /// The replicas on this node that count towards no majority.
@@ -68,14 +55,14 @@ fn out_of_service(statuses: &[Status]) -> BTreeSet<(NodeId, TabletId)> {
 }
 
 /// An entry for the `troubles` of `/health`, if some nodes are unreachable: which, and what further failures would mean.
-pub fn unreachable_nodes(shard: &Shard, statuses: &[Status]) -> Option<Value> {
+pub fn unreachable_nodes(shard: &Shard, availability: &Availability) -> Option<Value> {
     let topology = replicated(shard)?;
     let subject = match &missing(shard, &topology)[..] {
         [] => return None,
         [one] => format!("{one} is"),
         several => format!("{} are", several.join(", ")),
     };
-    let margin = match tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)) {
+    let margin = match availability.tolerated_failures {
         None => "some partitions have no majority".into(),
         Some(0) => "no further node may be lost".into(),
         Some(more) => format!("{more} more may be lost"),
@@ -225,21 +212,21 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                     from: seat(&topology, &from)?,
                     to: seat(&topology, &to)?,
                 };
-                let after = shard.control().change_topology(change).await?;
+                let after = change_visibly(&shard, change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::MergePartition { partition, into } => {
                 let change = Change::Merge { tablet: TabletId(partition), into: TabletId(into) };
-                let after = shard.control().change_topology(change).await?;
+                let after = change_visibly(&shard, change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::SplitPartition { partition } => {
                 let change = Change::Split { tablet: TabletId(partition), to: Vec::new() };
-                let after = shard.control().change_topology(change).await?;
+                let after = change_visibly(&shard, change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::Set { name, value } => {
-                let after = shard.control().change_topology(Change::Set { name, value }).await?;
+                let after = change_visibly(&shard, Change::Set { name, value }).await?;
                 Ok(json!({ "settings": after.settings }))
             }
             Command::HoldFiles => holds.begin(&shard).await,
@@ -250,6 +237,14 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
             Command::EndBackup { backup, is_stored } => holds.exports().end(&backup, is_stored),
         }
     })
+}
+
+/// Makes a change, and has all cores of this node adopt it, so that the user's next command sees it.
+async fn change_visibly(shard: &Shard, change: Change) -> Result<Arc<Topology>> {
+    let after = shard.control().change_topology(change).await?;
+    // The change is committed, so a failure here is not the command's: a heartbeat brings the topology again.
+    let _ = shard.router().call_core(ShardId(0), calls::InstallTopology { topology: after.clone() }).await;
+    Ok(after)
 }
 
 /// A core as people write it: `node1/0`.
@@ -267,7 +262,11 @@ fn seat(topology: &Topology, text: &str) -> Result<Seat> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Member;
+    use crate::{catalog::Catalog, cluster::Member};
+
+    fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(NodeId) -> bool) -> Option<usize> {
+        Availability::assess(topology, &Catalog::default(), statuses, is_up).tolerated_failures
+    }
 
     #[test]
     fn replicas_that_fail_are_told_by_node() {

@@ -355,6 +355,15 @@ fn a_node_with_a_certificate_of_another_authority_is_refused_and_the_log_says_so
     }
 }
 
+#[test]
+fn nodes_whose_port_ranges_overlap_are_refused() {
+    let plan = Plan::new();
+    let nodes = format!("node0@localhost:{},node1@127.0.0.1:{}", plan.ports[0], plan.ports[0] + 1);
+    let (mut node, mut lines) = start_waiting(&plan, 0, &nodes, free_ports(2));
+    assert!(lines.any(|line| line.contains("the port ranges of node0") && line.contains("overlap")));
+    assert_eq!(node.wait().unwrap().code(), Some(78));
+}
+
 /// Two nodes were told of different third ones. Neither begins, and who reads the log of one learns what both were told.
 #[test]
 fn nodes_that_mean_different_clusters_begin_none() {

@@ -195,6 +195,10 @@ fn what_is_set_at_one_node_holds_for_all_and_stays() {
     let mut nodes = start_all(&plan);
     let refused = distdb(&nodes[0], &["setting", "set", "max-transfer-rate", "3"]).unwrap_err();
     assert!(refused.contains("at least 1MiB"), "{refused}");
+    for (node, rate) in nodes.iter().cycle().zip(3..12) {
+        let shown = distdb(node, &["setting", "set", "max-transfer-rate", &format!("{rate}MiB")]).unwrap();
+        assert_eq!(distdb(node, &["setting", "list"]).unwrap(), shown);
+    }
     let shown = distdb(&nodes[0], &["setting", "set", "max-transfer-rate", "2MiB"]).unwrap();
     assert!(shown.contains("max-transfer-rate  2.00 MiB/s"), "{shown}");
     nodes.remove(2).kill();

@@ -164,6 +164,11 @@ fn a_single_node_splits_and_merges_and_survives_a_kill_in_between() {
     assert_eq!((partitions(&node, "ranged").len(), partitions(&node, "hashed").len()), (8, 7));
     act(&node, "rebalance", json!({}));
     assert_eq!(request(&node, "POST", "/cluster/actions/compact", "", ""), (200, json!({})));
+    for action in ["compact", "reset_metrics", "failover", "anti_entropy", "mark_hot_key"] {
+        let ask = |wait: &str| request(&node, "POST", &format!("/cluster/actions/{action}?table=hashed{wait}"), "", "");
+        assert_eq!(ask("&wait=true"), ask(""), "{action}");
+        assert_eq!(ask("&wait=perhaps").0, 400, "{action}");
+    }
     check(&mut node.connect(), "ranged", ranged);
     check(&mut node.connect(), "hashed", hashed);
 }

@@ -227,5 +227,19 @@ fn plan(config: &NodeConfig, mut members: Vec<Member>, settings: Settings) -> Re
         )
         .with_hint("Bootstrap a cluster with the same version of distdb on all of its nodes."));
     }
+    check_port_ranges(&members)?;
     Ok(tablet_count::first_topology(members, usize::from(config.replication_factor), settings))
+}
+
+/// Refuses nodes on one host that share a port: each would take a core of its own for the other.
+fn check_port_ranges(members: &[Member]) -> Result<()> {
+    let mut members: Vec<&Member> = members.iter().collect();
+    members.sort_by_key(|member| (member.host, member.port));
+    let overlap = members.array_windows().find(|[low, high]| low.host == high.host && high.port - low.port < low.cores);
+    let Some([low, high]) = overlap else { return Ok(()) };
+    let range = |member: &Member| format!("{} ({}-{})", member.name, member.port, member.port + (member.cores - 1));
+    let message = format!("the port ranges of {} and {} overlap on {}", range(low), range(high), low.host);
+    let hint =
+        format!("Core n listens on port + n. Give nodes on one host ports that are at least {} apart.", low.cores);
+    Err(Error::new(SqlState::CONFIG_FILE_ERROR, message).with_hint(hint))
 }

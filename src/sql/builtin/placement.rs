@@ -8,12 +8,13 @@ use crate::base::types::{DataType, TypeKind};
 pub const SCHEMA: &str = "system";
 
 const BOOL: DataType = DataType::of(TypeKind::Bool);
+const FLOAT8: DataType = DataType::of(TypeKind::Float8);
 const INT4: DataType = DataType::of(TypeKind::Int4);
 const INT8: DataType = DataType::of(TypeKind::Int8);
 const TEXT: DataType = DataType::of(TypeKind::Text);
 const TEXT_ARRAY: DataType = DataType::array_of(TypeKind::Text);
 
-pub(super) const ALL: &[Relation] = &[
+pub const ALL: &[Relation] = &[
     view(
         13_901,
         "tables",
@@ -64,6 +65,48 @@ pub(super) const ALL: &[Relation] = &[
             ("op_log", INT8),
             ("tombstones", INT8),
             ("read_repairs", INT8),
+        ],
+    ),
+    view(
+        13_904,
+        "nodes",
+        &[
+            ("node", TEXT),
+            ("state", TEXT),
+            ("address", TEXT),
+            ("version", TEXT),
+            ("cores", INT4),
+            ("replicas", INT4),
+            ("leaders", INT4),
+            ("io_backend", TEXT),
+            ("process_id", INT8),
+            ("memory_bytes", INT8),
+            ("resident_bytes", INT8),
+            ("disk_free_bytes", INT8),
+            ("disk_bytes", INT8),
+            ("uptime_seconds", FLOAT8),
+            ("cpu_seconds", FLOAT8),
+            ("clock_offset_seconds", FLOAT8),
+            ("replication_paused", BOOL),
+        ],
+    ),
+    view(
+        13_905,
+        "cores",
+        &[
+            ("node", TEXT),
+            ("core", INT4),
+            ("uptime_seconds", FLOAT8),
+            ("busy_seconds", FLOAT8),
+            ("query_seconds", FLOAT8),
+            ("log_seconds", FLOAT8),
+            ("load_seconds", FLOAT8),
+            ("flush_seconds", FLOAT8),
+            ("compaction_seconds", FLOAT8),
+            ("replication_seconds", FLOAT8),
+            ("background_seconds", FLOAT8),
+            ("queued_tasks", INT8),
+            ("stalls", INT8),
         ],
     ),
     view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),

@@ -13,7 +13,7 @@ use crate::{
         Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table, TableKind,
     },
     error::{Error, Result},
-    sql::{names::quote, utility::Listing},
+    sql::{builtin::placement, names::quote, utility::Listing},
 };
 
 /// The rows for a session in this database, sorted.
@@ -21,14 +21,19 @@ pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Resul
     let mut rows: Vec<Vec<String>> = match listing {
         Listing::Databases => catalog.databases().map(|database| vec![database.name.clone()]).collect(),
         Listing::Tables { schema: wanted } => {
-            if let Some(name) = wanted.as_ref().filter(|name| catalog.resolve_schema(database, name).is_none()) {
+            let is_system = wanted.as_deref() == Some(placement::SCHEMA);
+            if let Some(name) =
+                wanted.as_ref().filter(|name| !is_system && catalog.resolve_schema(database, name).is_none())
+            {
                 let error = Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"));
                 return Err(error.with_hint("SHOW TABLES FROM takes a schema that holds users' tables."));
             }
             let is_wanted = |schema: &Schema| wanted.as_ref().is_none_or(|name| *name == schema.name);
             let tables = catalog.tables().filter_map(|table| Some((catalog.schema(table.schema)?, table)));
             let tables = tables.filter(|(schema, _)| schema.database == database && is_wanted(schema));
-            tables.map(|(schema, table)| vec![schema.name.clone(), table.name.clone()]).collect()
+            let views = placement::ALL.iter().filter(|_| is_system);
+            let views = views.map(|view| vec![view.schema.to_owned(), view.name.to_owned()]);
+            tables.map(|(schema, table)| vec![schema.name.clone(), table.name.clone()]).chain(views).collect()
         }
         Listing::CreateTable(id) => {
             let row = catalog.table(*id).and_then(|table| {
@@ -39,6 +44,8 @@ pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Resul
         }
     };
     rows.sort();
+    // `system.divergent_ops` is a view until it becomes a table.
+    rows.dedup();
     Ok(rows)
 }
 
@@ -53,6 +60,14 @@ fn definition(catalog: &Catalog, schema: &Schema, table: &Table, keyspace: &Keys
     };
     let schema = if table.kind == TableKind::Temporary { "pg_temp".to_owned() } else { quote(&schema.name) };
     let mut text = format!("CREATE {kind} {schema}.{} ({}\n)", quote(&table.name), items.join(","));
+    text += &placement(table, keyspace);
+    indexes.iter().for_each(|index| text.push_str(&format!(";\n{index}")));
+    Ok(text + ";")
+}
+
+/// PARTITION BY and WITH, as they follow the columns of CREATE TABLE.
+pub(super) fn placement(table: &Table, keyspace: &Keyspace) -> String {
+    let mut text = String::new();
     let is_range = keyspace.partitioner().is_ordered();
     if is_range || table.partition_columns.is_some() {
         let strategy = if is_range { "RANGE" } else { "HASH" };
@@ -62,11 +77,10 @@ fn definition(catalog: &Catalog, schema: &Schema, table: &Table, keyspace: &Keys
     if !options.is_empty() {
         text.push_str(&format!(" WITH ({})", options.join(", ")));
     }
-    indexes.iter().for_each(|index| text.push_str(&format!(";\n{index}")));
-    Ok(text + ";")
+    text
 }
 
-fn column_list(table: &Table, positions: impl Iterator<Item = usize>) -> String {
+pub(super) fn column_list(table: &Table, positions: impl Iterator<Item = usize>) -> String {
     positions.map(|position| quote(&table.columns[position].name)).collect::<Vec<_>>().join(", ")
 }
 
@@ -122,16 +136,21 @@ pub fn mode_options(table: &Table, replication: &Replication) -> Vec<(&'static s
     }
 }
 
-/// The bounds that were declared or split by hand, as `ARRAY[…]`. The option takes only values of the first partition column.
+/// The bounds that were declared or split by hand, as `ARRAY[…]`.
 fn bounds(table: &Table, keyspace: &Keyspace) -> Option<String> {
-    let data_type = table.columns.get(table.partition_positions().next()?)?.data_type;
+    let literals: Vec<String> = bound_literals(table, keyspace).into_iter().flatten().collect();
+    (!literals.is_empty()).then(|| format!("ARRAY[{}]", literals.join(", ")))
+}
+
+/// Each of these bounds; `None` for one that the option cannot express, as it takes only values of the first partition column.
+pub(super) fn bound_literals(table: &Table, keyspace: &Keyspace) -> Vec<Option<String>> {
     let chosen = keyspace.partitions().iter().skip(1).filter(|it| !it.is_automatic && !it.is_merging);
-    let literals = chosen.filter_map(|partition| {
+    let literals = chosen.map(|partition| {
+        let data_type = table.columns.get(table.partition_positions().next()?)?.data_type;
         let mut rest = partition.start.as_slice();
         let value = key::decode_value(&mut rest, data_type, false).ok()?;
         let is_declarable = rest.is_empty() && !value.is_null() && !data_type.array;
-        is_declarable.then(|| format!("'{}'", text::to_text(&value, data_type.with_modifier(-1)).replace('\'', "''")))
+        is_declarable.then(|| definitions::literal(&text::to_text(&value, data_type.with_modifier(-1))))
     });
-    let literals: Vec<String> = literals.collect();
-    (!literals.is_empty()).then(|| format!("ARRAY[{}]", literals.join(", ")))
+    literals.collect()
 }

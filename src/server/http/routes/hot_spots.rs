@@ -1,6 +1,6 @@
 //! The routes that find hot partitions and keys, and act on them.
 
-use super::partitions::{only_table_name, table_name};
+use super::partitions::{action_table, table_name};
 use crate::{
     coordinator::{ColdRule, HotRule},
     error::Result,
@@ -68,14 +68,16 @@ async fn check_cold(request: Request) -> Result<Response> {
 }
 
 async fn reset(request: Request) -> Result<Response> {
-    let table = only_table_name(&request)?;
+    let mut parameters = request.parameters()?;
+    let table = action_table(&mut parameters)?;
+    parameters.finish()?;
     request.coordinator()?.hot_spots().reset(&table).await?;
     Response::json(&json!({}))
 }
 
 async fn mark_hot_key(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
-    let (table, key) = (table_name(&mut parameters)?, parameters.required("key")?);
+    let (table, key) = (action_table(&mut parameters)?, parameters.required("key")?);
     let buckets = parameters.within("buckets", 1..=BUCKETS_MAX)?.unwrap_or(4);
     parameters.flag("migrate")?;
     parameters.finish()?;

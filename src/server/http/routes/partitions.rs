@@ -47,14 +47,16 @@ async fn jobs(request: Request) -> Result<Response> {
 
 async fn failover(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
-    let (table, node) = (table_name(&mut parameters)?, parameters.text("node")?);
+    let (table, node) = (action_table(&mut parameters)?, parameters.text("node")?);
     parameters.finish()?;
     let tablets = request.coordinator()?.partitions().fail_over(&table, node.as_deref()).await?;
     Response::json(&json!({ "tablets": tablets }))
 }
 
 async fn compact(request: Request) -> Result<Response> {
-    let table = only_table_name(&request)?;
+    let mut parameters = request.parameters()?;
+    let table = action_table(&mut parameters)?;
+    parameters.finish()?;
     request.coordinator()?.partitions().compact(&table).await?;
     Response::json(&json!({}))
 }
@@ -78,6 +80,12 @@ fn merge(parameters: &mut Parameters) -> Result<PartitionAction> {
 fn transfer(parameters: &mut Parameters) -> Result<PartitionAction> {
     let (pid, from, to) = (parameters.number("pid")?, parameters.required("src")?, parameters.required("dst")?);
     Ok(PartitionAction::Transfer { pid, from, to })
+}
+
+/// The table of an action that answers only when it is done. Like every action, it takes `wait`.
+pub(super) fn action_table(parameters: &mut Parameters) -> Result<TableName> {
+    parameters.flag("wait")?;
+    table_name(parameters)
 }
 
 /// The table of a request that takes no other parameters.

@@ -1,6 +1,6 @@
 //! The routes that pause replication, and compare and repair the replicas of multi-leader tables.
 
-use super::partitions::table_name;
+use super::partitions::action_table;
 use crate::{
     error::Result,
     server::http::{
@@ -38,7 +38,7 @@ async fn pause(request: Request) -> Result<Response> {
 
 async fn anti_entropy(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
-    let (table, repair) = (table_name(&mut parameters)?, parameters.parsed("repair", "true or false")?);
+    let (table, repair) = (action_table(&mut parameters)?, parameters.parsed("repair", "true or false")?);
     parameters.finish()?;
     Response::json(&request.coordinator()?.partitions().anti_entropy(&table, repair.unwrap_or(true)).await?)
 }
