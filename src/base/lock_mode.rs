@@ -18,6 +18,10 @@ pub enum LockMode {
 }
 
 impl LockMode {
+    /// The shared lock of a key-value transaction. It conflicts with the same row modes as FOR SHARE, but also holds a key that
+    /// has no value.
+    pub const SHARED_KEY: LockMode = LockMode::Share;
+
     /// All modes, weakest first.
     pub const ALL: [LockMode; 8] = [
         LockMode::AccessShare,

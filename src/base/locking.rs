@@ -14,6 +14,17 @@ pub enum LockStrategy {
     TwoPhase,
 }
 
+/// The lock that a transaction has on a key, weakest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeyLock {
+    /// The commit validates the key.
+    #[default]
+    None,
+    /// Excludes writes and exclusive locks.
+    Shared,
+    Exclusive,
+}
+
 /// How a key-value transaction locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -25,11 +36,18 @@ pub struct TransactionOptions {
     /// Permits multi-leader tables, which are otherwise refused with 0A000. They are read outside of the snapshot. Writes to them
     /// are invisible to the transaction, and are sent after the rest has committed.
     pub mixed: bool,
+    /// Reads take shared locks, so that readers do not wait for each other. It needs [`LockStrategy::TwoPhase`].
+    pub shared_read_locks: bool,
 }
 
 impl Default for TransactionOptions {
     fn default() -> TransactionOptions {
-        TransactionOptions { lock_strategy: LockStrategy::default(), lock_timeout: LOCK_TIMEOUT_DEFAULT, mixed: false }
+        TransactionOptions {
+            lock_strategy: LockStrategy::default(),
+            lock_timeout: LOCK_TIMEOUT_DEFAULT,
+            mixed: false,
+            shared_read_locks: false,
+        }
     }
 }
 
@@ -47,5 +65,10 @@ impl TransactionOptions {
     /// The same options, with or without multi-leader tables.
     pub fn with_mixed(self, mixed: bool) -> TransactionOptions {
         TransactionOptions { mixed, ..self }
+    }
+
+    /// The same options, with shared or exclusive locks for reads.
+    pub fn with_shared_read_locks(self, shared_read_locks: bool) -> TransactionOptions {
+        TransactionOptions { shared_read_locks, ..self }
     }
 }

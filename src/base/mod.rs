@@ -29,6 +29,7 @@ pub mod position;
 pub mod protobuf;
 pub mod random;
 pub mod row;
+pub mod row_scan;
 pub(crate) mod saslprep;
 pub mod session;
 pub mod sqlstate;

@@ -1,7 +1,7 @@
 //! The calls of one user as futures. The blocking handles wrap these.
 
 use super::{
-    Consistency, CrdtOp, DriverOptions, Key, PartitionMap, Receipt, Record, Rows,
+    AsyncTable, Consistency, CrdtOp, DriverOptions, Key, PartitionMap, Receipt, Record, Rows,
     dispatch::Delivery,
     job::{Operation, Settings},
     unexpected,
@@ -66,6 +66,11 @@ impl AsyncKvClient {
     /// The same handle for another namespace than `records`.
     pub fn namespace(&self, name: &str) -> AsyncKvClient {
         self.with(|settings| settings.request.namespace = name.into())
+    }
+
+    /// The rows of `table` or `schema.table`, with this handle's user, options and transaction.
+    pub fn table(&self, name: &str) -> AsyncTable {
+        AsyncTable::new(self.clone(), name)
     }
 
     /// The same handle with W and R of a level. Only multi-leader namespaces take them; others answer 22023.
@@ -217,7 +222,9 @@ impl AsyncKvClient {
             lock_timeout_ms: Some(u64::try_from(options.lock_timeout.as_millis()).unwrap_or(u64::MAX)),
             mixed: options.mixed,
         };
-        let Outcome::Transaction(begun) = self.call(Call::BeginTransaction(call)).await? else {
+        let begin =
+            if options.shared_read_locks { Call::BeginSharedTransaction(call) } else { Call::BeginTransaction(call) };
+        let Outcome::Transaction(begun) = self.call(begin).await? else {
             return Err(other_result());
         };
         let client = self.with(|settings| {
@@ -318,14 +325,27 @@ impl AsyncKvClient {
     }
 
     async fn change(&self, call: Call) -> Result<kv::Receipt> {
+        let Outcome::Receipt(receipt) = self.send_write(call).await? else {
+            return Err(other_result().with_effect(Effect::Unknown));
+        };
+        Ok(receipt)
+    }
+
+    pub(super) async fn call_rows(&self, call: Call) -> Result<kv::TableRows> {
+        let outcome = if kv::is_write(&call) { self.send_write(call).await } else { self.call(call).await };
+        let Outcome::TableRows(rows) = outcome? else { return Err(other_result().with_effect(Effect::Unknown)) };
+        Ok(rows)
+    }
+
+    /// A transaction does not commit while one of its writes has no definite answer.
+    async fn send_write(&self, call: Call) -> Result<Outcome> {
         let doubtful = self.settings.doubtful_writes.as_deref();
         doubtful.inspect(|count| _ = count.fetch_add(1, Ordering::SeqCst));
         let outcome = self.call(call).await;
         if !outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
             doubtful.inspect(|count| _ = count.fetch_sub(1, Ordering::SeqCst));
         }
-        let Outcome::Receipt(receipt) = outcome? else { return Err(other_result().with_effect(Effect::Unknown)) };
-        Ok(receipt)
+        outcome
     }
 
     async fn run_sql(&self, call: Call) -> Result<Rows> {
@@ -388,6 +408,17 @@ impl AsyncTransaction {
             .read(key.into(), Call::GetForUpdate, false)
             .await?
             .map(|record| record.value))
+    }
+
+    /// As [`AsyncTransaction::get_for_update`], with a lock that other readers may hold too.
+    pub async fn get_for_share(&self, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
+        self.get_for_share_in(&self.client.settings.request.namespace, key).await
+    }
+
+    /// The same for a key of another namespace.
+    pub async fn get_for_share_in(&self, namespace: &str, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
+        let record = self.client.namespace(namespace).read(key.into(), Call::GetForShare, false).await?;
+        Ok(record.map(|record| record.value))
     }
 
     /// Makes all writes durable, or none. After 40003 it is not known which.

@@ -1,6 +1,6 @@
 //! The calls of one user, waiting for their results.
 
-use super::{AsyncKvClient, AsyncTransaction, Consistency, CrdtOp, Key, Receipt, Record, Rows};
+use super::{AsyncKvClient, AsyncTransaction, Consistency, CrdtOp, Key, Receipt, Record, Rows, Table};
 use crate::{base::locking::TransactionOptions, error::Result};
 use futures_lite::future::block_on;
 use std::ops::Deref;
@@ -23,6 +23,11 @@ impl KvClient {
     /// See [`AsyncKvClient::namespace`].
     pub fn namespace(&self, name: &str) -> KvClient {
         KvClient(self.0.namespace(name))
+    }
+
+    /// See [`AsyncKvClient::table`].
+    pub fn table(&self, name: &str) -> Table {
+        Table(self.0.table(name))
     }
 
     /// See [`AsyncKvClient::with_consistency`].
@@ -165,6 +170,16 @@ impl Transaction {
     /// See [`AsyncTransaction::get_for_update_in`].
     pub fn get_for_update_in(&self, namespace: &str, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
         block_on(self.inner.get_for_update_in(namespace, key))
+    }
+
+    /// See [`AsyncTransaction::get_for_share`].
+    pub fn get_for_share(&self, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
+        block_on(self.inner.get_for_share(key))
+    }
+
+    /// See [`AsyncTransaction::get_for_share_in`].
+    pub fn get_for_share_in(&self, namespace: &str, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
+        block_on(self.inner.get_for_share_in(namespace, key))
     }
 
     /// See [`AsyncTransaction::commit`].

@@ -45,6 +45,7 @@ mod options;
 mod record;
 mod router;
 mod scatter;
+mod table;
 mod users;
 mod worker;
 
@@ -56,6 +57,7 @@ pub(crate) use map::PartitionMap;
 pub use options::{Consistency, Contact, DriverOptions, level_to_quorum};
 pub use record::{CrdtOp, CrdtValue, Key, Receipt, Record, Rows, Version, compose_key};
 pub use router::Router;
+pub use table::{AsyncTable, Table, TableRow};
 
 use crate::{base::sqlstate::SqlState, error::Error};
 

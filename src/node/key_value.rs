@@ -4,7 +4,7 @@
 //! names begin with `local`. Writes are durable when a call returns. None of this may be called from a core itself.
 
 use super::{
-    Call, Node, Transaction, TransactionOptions,
+    Call, Node, Table, Transaction, TransactionOptions,
     call::{self, Caller, Command},
 };
 use crate::{
@@ -63,6 +63,11 @@ impl Node {
     /// are already; otherwise fails with 55000 if `kv.records` has rows, or anything was added to it.
     pub fn order_keys(&self) -> Result<()> {
         self.run_on(self.any_core(), |coordinator| async move { coordinator.order_keys().await })?
+    }
+
+    /// The rows of `table` or `schema.table`, spelled as in the catalog. Each call is a transaction of its own.
+    pub fn table(&self, name: &str) -> Table {
+        Table::on_cores(self.commands.iter().cloned().collect(), name)
     }
 
     /// Begins an optimistic [`Transaction`] over keys, whose snapshot is taken now.

@@ -2,7 +2,9 @@
 
 pub use crate::coordinator::{LockStrategy, TransactionOptions};
 
+use super::Table;
 use crate::{
+    base::locking::KeyLock,
     coordinator::{DEFAULT_NAMESPACE, Listing, RecordKey, TransactionHandle},
     error::Result,
 };
@@ -47,13 +49,23 @@ pub struct Transaction(pub(super) TransactionHandle);
 impl Transaction {
     /// The value of a key.
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        self.read(key.as_ref(), false)
+        self.read(key.as_ref(), KeyLock::None)
     }
 
     /// Locks a key until the transaction ends, and returns its newest value. Waits for another transaction's lock, and fails with
     /// 55P03 after the lock timeout, with 40P01 in a deadlock, and with 40001 if something that was read before has changed.
     pub fn get_for_update(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        self.read(key.as_ref(), true)
+        self.read(key.as_ref(), KeyLock::Exclusive)
+    }
+
+    /// The same with a lock that other readers may hold too.
+    pub fn get_for_share(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        self.read(key.as_ref(), KeyLock::Shared)
+    }
+
+    /// The rows of `table` or `schema.table`. Its calls are steps of this transaction, and a write locks its row at once.
+    pub fn table(&self, name: &str) -> Table {
+        Table::in_transaction(self.0.clone(), name)
     }
 
     /// Writes a value, whatever was there.
@@ -93,8 +105,8 @@ impl Transaction {
         self.0.abort().into_iter().for_each(block_on);
     }
 
-    fn read(&self, key: &[u8], for_update: bool) -> Result<Option<Vec<u8>>> {
-        let record = block_on(self.0.get(DEFAULT_NAMESPACE, plain(key), for_update))?;
+    fn read(&self, key: &[u8], lock: KeyLock) -> Result<Option<Vec<u8>>> {
+        let record = block_on(self.0.get_locked(DEFAULT_NAMESPACE, plain(key), lock))?;
         Ok(record.map(|record| record.value().to_vec()))
     }
 }

@@ -11,6 +11,7 @@
 //! Start reading at [`pg::Server`] (connections) and then `pg/session.rs` (the life of one).
 
 mod auth;
+mod columns;
 pub mod http;
 pub mod kv;
 pub mod pg;

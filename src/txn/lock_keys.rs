@@ -78,6 +78,7 @@ impl Transactions {
                 None => self.check_locked_row(writer, key, self.newest(key).await?, request)?,
             };
             match tried {
+                Tried::Done(KeyState::Missing) if request.mode == LockMode::SHARED_KEY => break KeyState::Locked,
                 Tried::Done(found) => break found,
                 Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_)) if !request.waits => break KeyState::Skipped,
                 Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,

@@ -66,6 +66,7 @@ fn check_calls(driver: &Driver, prefix: &str) {
     driver_batches::check_calls(&client, prefix);
     check_transactions(&client, prefix);
     check_sql(&client, prefix);
+    crate::table_rows::check_driver(&client, prefix);
     check_siblings(driver, prefix);
     let (counts, tags) = (client.namespace("counts"), client.namespace("tags"));
     counts.apply_crdt(prefix, 5).unwrap();
@@ -440,6 +441,8 @@ fn a_driver_and_a_router_serve_a_cluster() {
     assert_eq!(routed.namespace("docs").update_partition_map().unwrap().len(), 4);
     check_sessions(&driver, &nodes);
     // It is the only contact of both.
-    check_node_failure(&driver, nodes.remove(0));
+    crate::table_rows::check_triggers_fire_once(&routed.client("rows"), || {
+        check_node_failure(&driver, nodes.remove(0))
+    });
     assert_eq!(text(routed.get("", "owned")), "v");
 }

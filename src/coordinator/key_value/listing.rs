@@ -28,7 +28,7 @@ use std::{
 /// The most records of a page.
 const LIMIT_MAX: usize = 10_000;
 /// A page ends with the record that brings it to this size.
-const PAGE_BYTES: usize = 8 << 20;
+pub(super) const PAGE_BYTES: usize = 8 << 20;
 /// Index entries that are read at once.
 const ENTRIES_AT_ONCE: usize = 4096;
 /// Memory of the keys that one lookup finds, and what each takes besides its bytes.

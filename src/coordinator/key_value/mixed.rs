@@ -149,11 +149,11 @@ pub(super) fn check_access(is_mixed: bool, for_update: bool) -> Result<()> {
     let refuse = |message: &str, hint: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint));
     match (is_mixed, for_update) {
         (_, true) => refuse(
-            "a record of a multi-leader namespace cannot be locked",
+            "a record of a multi-leader namespace or table cannot be locked",
             "Any replica takes its writes. Use a namespace with replication = 'raft'.",
         ),
         (false, _) => refuse(
-            "a multi-leader namespace takes no part in transactions",
+            "a multi-leader namespace or table takes no part in transactions",
             "Begin the transaction with \"mixed\": true to have such writes sent after its commit, without isolation.",
         ),
         (true, false) => Ok(()),

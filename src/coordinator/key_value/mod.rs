@@ -4,7 +4,7 @@
 //! the calls that are a transaction each. `transaction.rs` has the longer transactions, and `registry.rs` makes these reachable
 //! from any core or thread. `plain.rs` has the library's calls on `kv.records`. `multi.rs` reads and writes multi-leader
 //! namespaces, and `mixed.rs` has what a transaction may do with them. `batch.rs` runs the batches of drivers, and
-//! `key_calls.rs` those of the library.
+//! `key_calls.rs` those of the library. `rows` has the same calls for the rows of any table.
 
 pub(crate) mod batch;
 mod definition;
@@ -17,6 +17,7 @@ mod namespace;
 mod plain;
 mod registry;
 mod routes;
+pub(crate) mod rows;
 mod transaction;
 
 pub use crate::base::locking::{LockStrategy, TransactionOptions};
@@ -38,7 +39,7 @@ use self::{
 };
 use super::Coordinator;
 use crate::{
-    base::{sqlstate::SqlState, time::Timestamp},
+    base::{features::Feature, sqlstate::SqlState, time::Timestamp},
     env::signal::Signal,
     error::{Error, Result},
     kv::{
@@ -202,6 +203,9 @@ impl Records<'_> {
     /// Begins a transaction, whose snapshot is taken now.
     pub async fn begin(self, options: TransactionOptions) -> Result<TransactionHandle> {
         options.check()?;
+        if options.shared_read_locks {
+            self.kv().router().require_feature(Feature::TableRecords)?;
+        }
         let transaction = RecordTransaction::begin(self.0, options).await?;
         self.kv().control().seal_snapshots().await;
         if self.0.0.stopping.get() || self.0.is_draining() {

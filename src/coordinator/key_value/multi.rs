@@ -51,7 +51,8 @@ impl RecordOptions {
         let mut quorums = [("w", write), ("r", read)].into_iter().filter_map(|(name, quorum)| Some((name, quorum?)));
         if !namespace.table.is_multi() {
             let (name, mode) = (quorums.next().map_or("sloppy", |(name, _)| name), replication.mode.name());
-            let message = format!("parameter \"{name}\" does not apply to a namespace with replication = '{mode}'");
+            let message =
+                format!("parameter \"{name}\" does not apply to a {} with replication = '{mode}'", namespace.noun());
             return Err(invalid(message, "It belongs to replication = 'multi'. Leave it out."));
         }
         let factor = replication.factor.map_or_else(|| kv.router().topology().default_copies(), usize::from);

@@ -25,7 +25,7 @@ use crate::{
         records::{bucket_tablets, check_value},
     },
     rpc::calls,
-    sql::modify::Layout,
+    sql::{modify::Layout, names::quote},
     txn::{ReadView, SchemaVersion, TableUse},
 };
 use std::{
@@ -146,14 +146,19 @@ impl Namespace {
     /// Fails with 42P01 if there is no such table, or it has other columns or another primary key.
     pub fn resolve(catalog: &Arc<Catalog>, name: &str) -> Result<Namespace> {
         let table = namespace_table(catalog, name)?;
-        let kind = table.namespace_type().ok_or_else(|| {
+        table.namespace_type().ok_or_else(|| {
             missing(name)
                 .with_detail("The table of this name has other columns or another primary key than a namespace.")
         })?;
+        Namespace::of_table(catalog, table)
+    }
+
+    /// Any table, for placing and locking its keys. Its rows are records only if it has the columns of a namespace.
+    pub fn of_table(catalog: &Arc<Catalog>, table: &Arc<Table>) -> Result<Namespace> {
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
         Ok(Namespace {
             catalog: catalog.clone(),
-            is_text: kind == TypeKind::Text,
+            is_text: table.namespace_type() == Some(TypeKind::Text),
             is_plain: table.indexes.is_empty()
                 && table.triggers.is_empty()
                 && table.live_columns().count() == RECORDS_COLUMNS.len(),
@@ -161,6 +166,22 @@ impl Namespace {
             table: table.clone(),
             keyspace: keyspace.clone(),
         })
+    }
+
+    /// Whether record calls can name it.
+    pub fn has_records(&self) -> bool {
+        self.table.namespace_type().is_some() && self.catalog.namespace_schema() == Some(self.table.schema)
+    }
+
+    /// What messages call it.
+    pub fn noun(&self) -> &'static str {
+        if self.has_records() { "namespace" } else { "table" }
+    }
+
+    /// The table's name in SQL, with its schema.
+    pub fn qualified_name(&self) -> String {
+        let schema = self.catalog.schema(self.table.schema).map_or("", |schema| schema.name.as_str());
+        format!("{}.{}", quote(schema), quote(&self.table.name))
     }
 
     /// Whether a row can be written without reading the old one or looking at triggers.

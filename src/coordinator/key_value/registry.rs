@@ -10,10 +10,11 @@ use super::{
     mixed::DeferredWrite,
     multi::RecordOptions,
     namespace::{Record, RecordKey},
+    rows::{RowCall, RowSet},
     transaction::RecordTransaction,
 };
 use crate::{
-    base::{limits::RECORD_TRANSACTIONS_MAX, sqlstate::SqlState, time::Timestamp},
+    base::{limits::RECORD_TRANSACTIONS_MAX, locking::KeyLock, sqlstate::SqlState, time::Timestamp},
     env::{
         Env, TaskClass,
         queue::{self, Receiver, Sender, TrySendError},
@@ -131,7 +132,16 @@ impl TransactionTask {
     async fn serve(&self, slot: &mut Slot, mut calls: Receiver<Request>) -> End {
         let mut requests = Vec::new();
         loop {
-            match self.env.timeout(IDLE_MAX, calls.recv_many(&mut requests)).await {
+            // A terminated session ends the idle time, so that its locks are released at once.
+            let terminated = async {
+                match &*slot {
+                    Ok(transaction) => transaction.terminated().await,
+                    Err(_) => future::pending().await,
+                }
+                None
+            };
+            let received = future::or(self.env.timeout(IDLE_MAX, calls.recv_many(&mut requests)), terminated).await;
+            match received {
                 // The entry was removed for an abort, which is on its way.
                 Some(false) => return future::pending().await,
                 None if self.expire() => return End::Abort(None),
@@ -171,10 +181,15 @@ impl TransactionHandle {
 
     /// A record as the transaction sees it; with `for_update` its newest version, locked.
     pub async fn get(&self, namespace: &str, key: RecordKey<'_>, for_update: bool) -> Result<Option<Record>> {
+        self.get_locked(namespace, key, if for_update { KeyLock::Exclusive } else { KeyLock::None }).await
+    }
+
+    /// The same with any lock.
+    pub async fn get_locked(&self, namespace: &str, key: RecordKey<'_>, lock: KeyLock) -> Result<Option<Record>> {
         let (namespace, partition, clustering) =
             (namespace.to_owned(), key.partition.to_vec(), key.clustering.to_vec());
         self.call(async move |transaction| {
-            transaction.get(&namespace, RecordKey { partition: &partition, clustering: &clustering }, for_update).await
+            transaction.get(&namespace, RecordKey { partition: &partition, clustering: &clustering }, lock).await
         })
         .await
     }
@@ -188,6 +203,11 @@ impl TransactionHandle {
             transaction.write(&namespace, key, value.as_deref()).await
         })
         .await
+    }
+
+    /// Makes a call on rows a step of the transaction.
+    pub(crate) async fn call_rows(&self, call: RowCall) -> Result<RowSet> {
+        self.call(async move |transaction| Box::pin(transaction.call_rows(&call)).await).await
     }
 
     /// A page of records as the transaction sees them.
@@ -219,7 +239,8 @@ impl TransactionHandle {
         self.call(async move |transaction| transaction.defer(write)).await
     }
 
-    /// Ends the transaction after the calls that were made before, whether it commits or not. Returns the commit timestamp.
+    /// Ends the transaction after the calls that were made before, whether it commits or not. Returns the commit timestamp,
+    /// or zero after calls on rows.
     pub async fn commit(&self) -> Result<Timestamp> {
         let (reply, replies) = queue::bounded(1);
         self.send(Request::Commit(reply))?;

@@ -8,6 +8,9 @@
 //! A locking read that meets a newer version keeps its lock and moves the snapshot forward, if all keys that the transaction has
 //! touched without a lock are unchanged there.
 
+mod rows;
+
+use self::rows::Inner;
 use super::{
     Records, invalid,
     listing::{Listing, Page, Reader, columns_of},
@@ -17,10 +20,12 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{TableId, TabletId},
         key::PREFIX_BYTES,
         limits::{RECORD_TRANSACTION_BYTES_MAX, RECORD_TRANSACTION_KEYS_MAX},
-        locking::{LockStrategy, TransactionOptions},
+        lock_mode::LockMode,
+        locking::{KeyLock, LockStrategy, TransactionOptions},
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -33,7 +38,7 @@ use crate::{
     error::{Effect, Error, Result},
     kv::{self, Kv, WriteBatch},
     sql::execute::memory::Held,
-    txn::stale_snapshot,
+    txn::{LockRequest, ReadView, stale_snapshot},
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -45,10 +50,27 @@ const ACCESS_BYTES: usize = 192;
 
 impl TransactionOptions {
     pub(super) fn check(&self) -> Result<()> {
+        if self.shared_read_locks && self.lock_strategy != LockStrategy::TwoPhase {
+            let hint = "Choose the lock strategy 2pl, or lock single keys with for_share.";
+            return Err(invalid("shared_read_locks needs two-phase locking", hint));
+        }
         if self.lock_timeout <= LOCK_TIMEOUT_MAX {
             return Ok(());
         }
         Err(invalid("the lock timeout is too long", format!("The maximum is {} ms.", LOCK_TIMEOUT_MAX.as_millis())))
+    }
+
+    fn write_lock(&self) -> KeyLock {
+        if self.lock_strategy == LockStrategy::TwoPhase { KeyLock::Exclusive } else { KeyLock::None }
+    }
+
+    /// The lock of a read: the one that its caller asks for, or else that of the strategy.
+    fn read_lock(&self, asked: KeyLock) -> KeyLock {
+        match asked {
+            KeyLock::None if self.shared_read_locks => KeyLock::Shared,
+            KeyLock::None => self.write_lock(),
+            asked => asked,
+        }
     }
 
     /// To a tablet, a timeout of zero means that the caller would rather move its snapshot than wait.
@@ -60,7 +82,7 @@ impl TransactionOptions {
 /// What a transaction has done to one key. Without a write it has read the key.
 #[derive(Default)]
 pub(super) struct Access {
-    is_locked: bool,
+    lock: KeyLock,
     /// `Some(None)`: the record is deleted.
     pub write: Option<Option<Record>>,
 }
@@ -83,7 +105,7 @@ impl TableAccesses {
 /// An open key-value transaction. Every method but `commit` may be cancelled, after which it must be dropped or rolled back.
 pub(super) struct RecordTransaction {
     coordinator: Coordinator,
-    inner: kv::Transaction,
+    inner: Inner,
     options: TransactionOptions,
     /// The tables and indexes that the snapshot shows.
     made: Made,
@@ -91,7 +113,7 @@ pub(super) struct RecordTransaction {
     deferred: DeferredWrites,
     keys: usize,
     memory: Held,
-    /// A request for locks has failed in a way that leaves open whether it still waits.
+    /// A request for locks has failed in a way that leaves open whether it still waits, or a statement was not undone.
     is_broken: bool,
 }
 
@@ -105,7 +127,7 @@ impl RecordTransaction {
         let (coordinator, memory) = (coordinator.clone(), shard.scratch().budget().hold(0));
         Ok(RecordTransaction {
             coordinator,
-            inner,
+            inner: Inner::new(inner),
             options,
             made,
             tables: BTreeMap::new(),
@@ -121,24 +143,21 @@ impl RecordTransaction {
         self.is_broken || error.is_retryable()
     }
 
-    pub async fn get(&mut self, name: &str, key: RecordKey<'_>, for_update: bool) -> Result<Option<Record>> {
-        if self.is_multi(name, for_update).await? {
+    pub async fn get(&mut self, name: &str, key: RecordKey<'_>, lock: KeyLock) -> Result<Option<Record>> {
+        if self.is_multi(name, lock != KeyLock::None).await? {
             return Box::pin(self.get_multi(name, key)).await;
         }
         self.attempt(name, async |this, namespace| {
             let stored = namespace.stored_key(key)?;
             let columns = stored[PREFIX_BYTES..].to_vec();
-            if for_update || this.locks_at_once() {
-                this.touch(namespace, vec![columns.clone()], true).await?;
-                this.check_unlocked_keys().await?;
-            }
+            this.lock_for_read(namespace, &columns, lock).await?;
             let own = this.accesses(namespace).and_then(|keys| keys.get(&columns)?.write.clone());
             let at = this.snapshot();
             let record = match own {
                 Some(own) => own,
                 None => namespace.read(this.kv(), stored.clone(), at).await?,
             };
-            this.touch(namespace, vec![columns], false).await?;
+            this.touch(namespace, vec![columns], KeyLock::None).await?;
             namespace.count_op(this.kv(), &stored);
             Ok(record)
         })
@@ -195,7 +214,7 @@ impl RecordTransaction {
             }
             let record = self.deferred.record(self.kv(), &namespace, stored).await?;
             listed += usize::from(record.as_ref().is_some_and(|record| listing.takes(record)));
-            own.insert(columns.to_vec(), Access { is_locked: false, write: Some(record) });
+            own.insert(columns.to_vec(), Access { lock: KeyLock::None, write: Some(record) });
             self.kv().router().env().yield_if_needed().await;
         }
         let list = async |reader: Reader<'_>| Reader { own: Some(&own), ..reader }.list(listing).await;
@@ -224,7 +243,7 @@ impl RecordTransaction {
             let replaced = this.accesses(namespace).and_then(|keys| keys.get(columns)?.write.as_ref()?.as_ref());
             let (before, after) = (replaced.map_or(0, Record::bytes), record.as_ref().map_or(0, Record::bytes));
             this.check_room(0, after.saturating_sub(before))?;
-            this.touch(namespace, vec![columns.to_vec()], this.locks_at_once()).await?;
+            this.touch(namespace, vec![columns.to_vec()], this.options.write_lock()).await?;
             this.memory.change(this.memory.bytes() + after - before);
             this.accesses_mut(namespace).entry(columns.to_vec()).or_default().write = Some(record);
             Ok((namespace.clone(), stored))
@@ -240,7 +259,7 @@ impl RecordTransaction {
             let at = this.snapshot();
             let page = this.reader(namespace, at).list(listing).await?;
             let keys = page.records.iter().map(|record| columns_of(record.key())).collect::<Result<_>>()?;
-            this.touch(namespace, keys, this.locks_at_once()).await.map(|()| page)
+            this.touch(namespace, keys, this.options.read_lock(KeyLock::None)).await.map(|()| page)
         })
         .await
     }
@@ -253,7 +272,7 @@ impl RecordTransaction {
             let at = this.snapshot();
             let found = Vec::from_iter(this.reader(namespace, at).query_index(field, value).await?);
             let keys = found.iter().map(|columns| decode_key(columns)).collect::<Result<Vec<_>>>()?;
-            this.touch(namespace, found, this.locks_at_once()).await.map(|()| keys)
+            this.touch(namespace, found, this.options.read_lock(KeyLock::None)).await.map(|()| keys)
         })
         .await
     }
@@ -293,20 +312,35 @@ impl RecordTransaction {
                 Err(error) if error.is_stale_snapshot() || error.is_stale_catalog() => error,
                 outcome => return outcome,
             };
-            if error.is_stale_catalog() {
-                self.kv().control().try_refresh_catalog().await;
-            }
-            if !self.move_snapshot().await? {
-                return Err(error.with_detail("A key that the transaction has read or written has changed since."));
-            }
+            self.recover(error).await?;
         }
         Err(stale_snapshot())
+    }
+
+    /// Moves the snapshot after a call was too late for it, or returns the call's error.
+    async fn recover(&mut self, error: Error) -> Result<()> {
+        if error.is_stale_catalog() {
+            self.kv().control().try_refresh_catalog().await;
+        }
+        if self.move_snapshot().await? {
+            return Ok(());
+        }
+        Err(error.with_detail("A key that the transaction has read or written has changed since."))
+    }
+
+    async fn lock_for_read(&mut self, namespace: &Rc<Namespace>, columns: &[u8], asked: KeyLock) -> Result<()> {
+        let lock = self.options.read_lock(asked);
+        if lock == KeyLock::None {
+            return Ok(());
+        }
+        self.touch(namespace, vec![columns.to_vec()], lock).await?;
+        self.check_unlocked_keys().await
     }
 
     /// Fails with 40001 if the commit is bound to, so that a client does not act on a locked value in vain.
     async fn check_unlocked_keys(&mut self) -> Result<()> {
         let unlocked = self.unlocked_keys();
-        if unlocked.is_empty() || self.inner.are_keys_unchanged(unlocked.iter().map(Vec::as_slice)).await? {
+        if unlocked.is_empty() || self.inner.kv().are_keys_unchanged(unlocked.iter().map(Vec::as_slice)).await? {
             return Ok(());
         }
         Err(stale_snapshot())
@@ -315,7 +349,7 @@ impl RecordTransaction {
     fn unlocked_keys(&self) -> Vec<Vec<u8>> {
         let mut unlocked = Vec::new();
         for table in self.tables.values() {
-            let keys = table.keys.iter().filter(|(_, access)| !access.is_locked);
+            let keys = table.keys.iter().filter(|(_, access)| access.lock == KeyLock::None);
             unlocked.extend(keys.map(|(columns, _)| table.stored_key(columns)));
         }
         unlocked
@@ -323,7 +357,7 @@ impl RecordTransaction {
 
     async fn move_snapshot(&mut self) -> Result<bool> {
         let (made, unlocked) = (Made::by(&self.kv().router().catalog()), self.unlocked_keys());
-        let has_moved = self.inner.advance_snapshot(unlocked.iter().map(Vec::as_slice)).await?;
+        let has_moved = self.inner.advance_snapshot(&unlocked, &made).await?;
         if has_moved {
             self.made = made;
         }
@@ -331,30 +365,43 @@ impl RecordTransaction {
     }
 
     /// Adds keys to those that the transaction relies on, and with `lock` locks them now.
-    async fn touch(&mut self, namespace: &Rc<Namespace>, mut keys: Vec<Vec<u8>>, lock: bool) -> Result<()> {
+    async fn touch(&mut self, namespace: &Rc<Namespace>, mut keys: Vec<Vec<u8>>, lock: KeyLock) -> Result<()> {
         let known = self.accesses(namespace);
         let access = |columns: &[u8]| known.and_then(|known| known.get(columns));
-        keys.retain(|columns| access(columns).is_none_or(|access| lock && !access.is_locked));
+        keys.retain(|columns| access(columns).is_none_or(|access| access.lock < lock));
         let new = keys.iter().filter(|columns| access(columns).is_none());
         let (count, bytes) = new.fold((0, 0), |(count, bytes), key| (count + 1, bytes + key.len() + ACCESS_BYTES));
         if keys.is_empty() {
             return Ok(());
         }
         self.check_room(count, bytes)?;
-        if lock {
-            let catalog = self.kv().router().catalog();
-            check_current(&catalog, namespace).map_err(Error::with_stale_catalog)?;
-            let stored = keys.iter().map(|columns| [&namespace.prefix_of(columns), &columns[..]].concat()).collect();
-            let locked = self.inner.lock(vec![namespace.version()], stored, self.options.lock_wait()).await;
-            locked.inspect_err(|error| {
-                self.is_broken |= !error.is_retryable() && error.state() != SqlState::LOCK_NOT_AVAILABLE;
-            })?;
+        let stored = keys.iter().map(|columns| [&namespace.prefix_of(columns), &columns[..]].concat());
+        match lock {
+            KeyLock::None => self.inner.note_reads(stored),
+            _ => self.lock(namespace, stored.collect(), lock).await?,
         }
         self.keys += count;
         self.memory.change(self.memory.bytes() + bytes);
         let accesses = self.accesses_mut(namespace);
-        keys.into_iter().for_each(|columns| accesses.entry(columns).or_default().is_locked |= lock);
+        keys.into_iter().for_each(|columns| accesses.entry(columns).or_default().lock = lock);
         Ok(())
+    }
+
+    async fn lock(&mut self, namespace: &Namespace, stored: Vec<Vec<u8>>, lock: KeyLock) -> Result<()> {
+        check_current(&self.kv().router().catalog(), namespace).map_err(Error::with_stale_catalog)?;
+        let (tables, wait) = (vec![namespace.version()], self.options.lock_wait());
+        let locked = if lock == KeyLock::Shared {
+            // An older leader would not keep the lock of a key without a value.
+            self.kv().router().require_feature(Feature::TableRecords)?;
+            let request =
+                LockRequest { mode: LockMode::SHARED_KEY, waits: true, skips_changed: false, is_covered: false };
+            Box::pin(self.inner.kv().lock_rows(tables, &stored, request, wait)).await.map(drop)
+        } else {
+            self.inner.kv().lock(tables, stored, wait).await
+        };
+        locked.inspect_err(|error| {
+            self.is_broken |= !error.is_retryable() && error.state() != SqlState::LOCK_NOT_AVAILABLE;
+        })
     }
 
     /// Fails with 54000 if the transaction cannot grow by so much, and with 53200 if its core cannot.
@@ -382,7 +429,7 @@ impl RecordTransaction {
             let mut old_rows = self.old_rows(&table, batch.catalog(), at).await?.into_iter();
             for (columns, access) in &table.keys {
                 let writes = match &access.write {
-                    None if access.is_locked => continue,
+                    None if access.lock != KeyLock::None => continue,
                     None => vec![Write { key: table.stored_key(columns), kind: WriteKind::Lock }],
                     Some(write) => {
                         let [partition, clustering] = &decode_key(columns)?;
@@ -413,8 +460,13 @@ impl RecordTransaction {
         let route = |key: Vec<u8>| Some((catalog.tablet_of_key(&key)?, key));
         let keys: Option<Vec<_>> = written.map(|(columns, _)| route(table.stored_key(columns))).collect();
         let keys = keys.ok_or_else(|| Error::internal("a key belongs to no tablet"))?;
+        let mut view = table.namespace.view(at);
+        if self.inner.has_session() {
+            // A trigger may have written the record, and its index entries with it.
+            view = ReadView { schema: view.schema, ..self.inner.kv().view() };
+        }
         let (kv, memory) = (self.coordinator.shard().kv(), &mut self.memory);
-        kv.get_many(table.namespace.view(at), &keys, |bytes| memory.grow(bytes)).await
+        kv.get_many(view, &keys, |bytes| memory.grow(bytes)).await
     }
 
     fn check_tables(&self, catalog: &Catalog) -> Result<()> {
@@ -426,15 +478,11 @@ impl RecordTransaction {
     }
 
     fn snapshot(&mut self) -> Timestamp {
-        self.inner.view().snapshot
+        self.inner.kv().view().snapshot
     }
 
     fn newer(&self) -> Newer {
         Newer::between(&self.made, &Made::by(&self.kv().router().catalog()))
-    }
-
-    fn locks_at_once(&self) -> bool {
-        self.options.lock_strategy == LockStrategy::TwoPhase
     }
 
     fn accesses(&self, namespace: &Namespace) -> Option<&Accesses> {
@@ -457,6 +505,6 @@ fn check_current(catalog: &Catalog, namespace: &Namespace) -> Result<()> {
     if catalog.table(namespace.table.id).is_some_and(|table| table.version == namespace.table.version) {
         return Ok(());
     }
-    let message = format!("namespace \"{}\" was changed during the transaction", namespace.table.name);
+    let message = format!("{} \"{}\" was changed during the transaction", namespace.noun(), namespace.table.name);
     Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."))
 }

@@ -128,6 +128,11 @@ impl Session {
         }
     }
 
+    /// For the row calls, which share its transaction with records.
+    pub(super) fn connection(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+
     /// The running statement.
     fn execution(&mut self) -> Execution<'_> {
         Execution { connection: &mut self.connection, state: &mut self.state }

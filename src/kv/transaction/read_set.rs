@@ -154,7 +154,7 @@ impl ReadSet {
     }
 
     /// Forgets what was read since a mark; false if more was read before it than is remembered.
-    pub(super) fn go_back(&mut self, mark: Mark) -> bool {
+    pub(crate) fn go_back(&mut self, mark: Mark) -> bool {
         (self.unknown, self.further_bytes) = (mark.unknown, mark.further_bytes as usize);
         self.undoable.retain(|(statement, ..)| *statement <= mark.statement);
         self.lookup_bytes = mark.lookup_bytes;

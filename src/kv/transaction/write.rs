@@ -275,7 +275,7 @@ impl Transaction {
 
     /// Sends a small batch to all its tablets at once, without waiting for locks, which cannot deadlock. Only if a lock is taken does
     /// it start over and wait for one tablet after the other.
-    async fn send_last(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
+    pub(crate) async fn send_last(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
         if batch.is_small_and_spread() {
             let copy = batch.pending.clone();
             self.begin_statement();

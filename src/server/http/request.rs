@@ -149,6 +149,11 @@ impl Request {
         Parameters::new(self.uri.query().unwrap_or_default(), body)
     }
 
+    /// Reserves the memory for parsing the body, or a JSON text that one of its strings holds.
+    pub fn charge_json(&self, json: &[u8]) -> Result<()> {
+        self.memory.borrow_mut().grow_to(2 * json.len() + tree_bytes(json)?)
+    }
+
     /// The body, which must be a JSON object (08P01) that fits `T` (22023). An empty body counts as `{}`. `T` should have
     /// `#[serde(deny_unknown_fields)]`.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
@@ -157,7 +162,7 @@ impl Request {
             json @ [b'{', ..] => json,
             _ => return Err(bad_json("It must begin with {.")),
         };
-        self.memory.borrow_mut().grow_to(2 * json.len() + tree_bytes(json)?)?;
+        self.charge_json(json)?;
         serde_json::from_slice(json).map_err(|cause| match serde_json::from_slice::<IgnoredAny>(json) {
             Ok(_) if cause.is_data() => {
                 let message = format!("a parameter in the body is not valid: {}", shorten(&cause.to_string()));

@@ -88,7 +88,7 @@ pub(super) async fn authorize(
     let check = |wanted| check_use(coordinator, principal, namespace, wanted);
     match call {
         Call::Get(_) | Call::ScanRange(_) | Call::ListByIndex(_) => check(NamespaceUse::Read).await,
-        Call::GetForUpdate(_) => check(NamespaceUse::Lock).await,
+        Call::GetForUpdate(_) | Call::GetForShare(_) => check(NamespaceUse::Lock).await,
         // A map's bounds are keys, but whoever may use a namespace at all needs them to find its nodes.
         Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_) => {
             let may = |wanted| coordinator.access().check_namespace(principal, namespace, wanted).is_ok();
@@ -101,6 +101,8 @@ pub(super) async fn authorize(
         Call::GetBatch(_) | Call::WriteBatch(_) => Err(Error::internal("a batch was taken for a single call")),
         // The session checks each statement.
         Call::Execute(_) | Call::ExecuteDdl(_) => Ok(()),
-        Call::Ping(_) | Call::BeginTransaction(_) | Call::CommitTransaction(_) | Call::AbortTransaction(_) => Ok(()),
+        Call::GetRow(_) | Call::PutRow(_) | Call::DeleteRow(_) | Call::ListRows(_) => Ok(()),
+        Call::BeginTransaction(_) | Call::BeginSharedTransaction(_) => Ok(()),
+        Call::Ping(_) | Call::CommitTransaction(_) | Call::AbortTransaction(_) => Ok(()),
     }
 }

@@ -8,6 +8,7 @@
 mod batch;
 mod guard;
 mod records;
+mod rows;
 mod sql;
 
 use self::{guard::Guard, records::Target};
@@ -85,6 +86,11 @@ impl Server {
             Some(Call::Execute(call) | Call::ExecuteDdl(call)) => {
                 let (rows, session) = Box::pin(sql::execute(coordinator, &principal, &request, call, reply)).await?;
                 (Outcome::Rows(rows), session)
+            }
+            Some(call @ (Call::GetRow(_) | Call::PutRow(_) | Call::DeleteRow(_) | Call::ListRows(_))) => {
+                let target = Target::of(coordinator, &principal, namespace, &request)?;
+                let found = coordinator.count_kv_request(Box::pin(rows::run(&target, call, request.direct))).await?;
+                (Outcome::TableRows(found), target.session())
             }
             Some(call) => {
                 let target = Target::of(coordinator, &principal, namespace, &request)?;

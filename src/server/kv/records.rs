@@ -1,7 +1,7 @@
 //! The calls on records and transactions. With a `tx_id` a call is a step of that transaction; otherwise it is one of its own.
 
 use crate::{
-    base::{modes::Quorum, session::SessionToken, sqlstate::SqlState, text::shorten},
+    base::{locking::KeyLock, modes::Quorum, session::SessionToken, sqlstate::SqlState, text::shorten},
     coordinator::{
         Consistency, Coordinator, Listing, LockStrategy, MergeState, Principal, Record, RecordChange, RecordKey,
         RecordOptions, Sibling, TransactionHandle, TransactionOptions, WriteReceipt,
@@ -15,11 +15,11 @@ use std::{cell::RefCell, time::Duration};
 
 /// What all these calls take.
 pub(super) struct Target<'a> {
-    coordinator: &'a Coordinator,
-    principal: &'a Principal,
+    pub coordinator: &'a Coordinator,
+    pub principal: &'a Principal,
     namespace: &'a str,
-    transaction: Option<TransactionHandle>,
-    options: RecordOptions,
+    pub transaction: Option<TransactionHandle>,
+    pub options: RecordOptions,
     received: SessionToken,
 }
 
@@ -72,11 +72,14 @@ impl<'a> Target<'a> {
     /// What is rare is boxed, or every call would have to have room for it.
     async fn carry_out(&self, call: &Call) -> Result<Outcome> {
         match call {
-            Call::Get(get) | Call::GetForUpdate(get) => self.get(get, matches!(call, Call::GetForUpdate(_))).await,
+            Call::Get(get) => self.get(get, KeyLock::None).await,
+            Call::GetForUpdate(get) => self.get(get, KeyLock::Exclusive).await,
+            Call::GetForShare(get) => self.get(get, KeyLock::Shared).await,
             Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => self.change(call).await,
             Call::ScanRange(range) => Box::pin(self.scan(range)).await,
             Call::ListByIndex(lookup) => Box::pin(self.list_by_index(lookup)).await,
-            Call::BeginTransaction(begin) => Box::pin(self.begin(begin)).await,
+            Call::BeginTransaction(begin) => Box::pin(self.begin(begin, false)).await,
+            Call::BeginSharedTransaction(begin) => Box::pin(self.begin(begin, true)).await,
             Call::CommitTransaction(_) => {
                 let transaction = self.require_transaction()?;
                 Box::pin(transaction.note_leader_use(&self.options)).await;
@@ -91,13 +94,13 @@ impl<'a> Target<'a> {
         }
     }
 
-    async fn get(&self, call: &kv::GetRequest, for_update: bool) -> Result<Outcome> {
+    async fn get(&self, call: &kv::GetRequest, lock: KeyLock) -> Result<Outcome> {
         let key = record_key(call.key.as_ref())?;
-        if for_update {
+        if lock != KeyLock::None {
             self.require_transaction()?;
         }
-        let record = match self.reading_transaction(for_update).await? {
-            Some(transaction) => Box::pin(transaction.get(self.namespace, key, for_update)).await?,
+        let record = match self.reading_transaction(lock != KeyLock::None).await? {
+            Some(transaction) => Box::pin(transaction.get_locked(self.namespace, key, lock)).await?,
             None => self.coordinator.records().get(self.namespace, key, &self.options).await?,
         };
         Ok(Outcome::Lookup(kv::Lookup { record: record.as_ref().map(encode_record) }))
@@ -137,11 +140,12 @@ impl<'a> Target<'a> {
         Ok(Outcome::Keys(kv::KeyList { keys: found.into_iter().map(encode).collect() }))
     }
 
-    async fn begin(&self, call: &kv::BeginRequest) -> Result<Outcome> {
+    async fn begin(&self, call: &kv::BeginRequest, shared_read_locks: bool) -> Result<Outcome> {
         if self.transaction.is_some() {
             return Err(invalid("transactions cannot be nested", "Send BeginTransaction without a tx_id."));
         }
-        let mut options = TransactionOptions::default().with_mixed(call.mixed);
+        let mut options =
+            TransactionOptions::default().with_mixed(call.mixed).with_shared_read_locks(shared_read_locks);
         if call.two_phase_locking {
             options.lock_strategy = LockStrategy::TwoPhase;
         }

@@ -32,6 +32,21 @@ fn write_skew_without_row_locks_is_caught() {
     found(|seed| Plan { adjust, faults: 2, ..bookings(seed) }, &["is booked twice"]);
 }
 
+#[test]
+fn no_room_is_booked_twice_across_rows_and_records() {
+    for (seed, tables) in [(1, Tables::Default), (2, Tables::Range)] {
+        let outcome = run(&Plan { tables, books_rows: true, repartitions: true, ..bookings(seed) });
+        assert!(outcome.violations.is_empty(), "seed {seed}: {}\n{:#?}", outcome.trace.join("\n"), outcome.violations);
+        assert!(outcome.counts["rooms booked"] > 10, "seed {seed}: {:#?}", outcome.counts);
+    }
+}
+
+#[test]
+fn write_skew_across_rows_and_records_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresRowLocks);
+    found(|seed| Plan { adjust, books_rows: true, faults: 2, ..bookings(seed) }, &["is booked twice"]);
+}
+
 /// Runs a call on the first core of a machine.
 async fn on<T: 'static>(machine: &Machine, call: impl AsyncFnOnce(Coordinator) -> T + 'static) -> T {
     let door = machine.door(0).expect("it serves");

@@ -28,6 +28,8 @@ pub struct Plan {
     pub clients: u64,
     /// Further clients, which run key-value transactions.
     pub booking_clients: u64,
+    /// Their transactions also use the rows of a table, and shared locks.
+    pub books_rows: bool,
     /// Further clients, which use multi-leader tables.
     pub multi_clients: u64,
     /// Each node has a further client, which writes to leader-follower tables.
@@ -98,6 +100,7 @@ impl Plan {
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
+            books_rows: false,
             multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
             serializable_clients: if seed >= 1000 && Random::new(seed, 60).one_in(5) { 3 } else { 0 },
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),

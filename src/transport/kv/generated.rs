@@ -28,7 +28,7 @@ pub struct Request {
     /// Ignored by a cluster without credentials. A router passes it on.
     #[prost(message, optional, tag = "25")]
     pub login: ::core::option::Option<Login>,
-    #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 27")]
+    #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 27, 28, 29, 30, 31, 32, 33")]
     pub call: ::core::option::Option<request::Call>,
 }
 /// Nested message and enum types in `Request`.
@@ -71,6 +71,18 @@ pub mod request {
         GetBatch(super::BatchRequest),
         #[prost(message, tag = "27")]
         WriteBatch(super::BatchRequest),
+        #[prost(message, tag = "28")]
+        GetForShare(super::GetRequest),
+        #[prost(message, tag = "29")]
+        BeginSharedTransaction(super::BeginRequest),
+        #[prost(message, tag = "30")]
+        GetRow(super::GetRowRequest),
+        #[prost(message, tag = "31")]
+        PutRow(super::PutRowRequest),
+        #[prost(message, tag = "32")]
+        DeleteRow(super::RowKey),
+        #[prost(message, tag = "33")]
+        ListRows(super::ListRowsRequest),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -92,7 +104,7 @@ pub struct Response {
     /// The version of the node's partition maps. A client whose copy is older fetches it again.
     #[prost(uint64, tag = "2")]
     pub map_version: u64,
-    #[prost(oneof = "response::Result", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "response::Result", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub result: ::core::option::Option<response::Result>,
 }
 /// Nested message and enum types in `Response`.
@@ -119,6 +131,8 @@ pub mod response {
         Map(super::PartitionMap),
         #[prost(message, tag = "12")]
         Batch(super::BatchResults),
+        #[prost(message, tag = "13")]
+        TableRows(super::TableRows),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -216,6 +230,70 @@ pub struct SqlRequest {
     /// Empty, or a JSON array with a string or null for each of $1, $2, …, in PostgreSQL's text form.
     #[prost(string, tag = "2")]
     pub params: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowKey {
+    /// `table` or `schema.table`, spelled as in the catalog.
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    /// Empty: `distdb`.
+    #[prost(string, tag = "2")]
+    pub database: ::prost::alloc::string::String,
+    /// A JSON array with a string for each column of the primary key, in PostgreSQL's text form.
+    #[prost(string, tag = "3")]
+    pub values: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRowRequest {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<RowKey>,
+    /// At most one of these, in a transaction.
+    #[prost(bool, tag = "2")]
+    pub for_update: bool,
+    #[prost(bool, tag = "3")]
+    pub for_share: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutRowRequest {
+    /// Without values, the columns or their defaults give the key.
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<RowKey>,
+    /// A JSON object with a string or null for each column to write.
+    #[prost(string, tag = "2")]
+    pub columns: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRowsRequest {
+    /// Any number of leading key columns.
+    #[prost(message, optional, tag = "1")]
+    pub prefix: ::core::option::Option<RowKey>,
+    /// Empty, or a JSON array with the least and the greatest value of the next key column, each a string or null.
+    #[prost(string, tag = "2")]
+    pub bounds: ::prost::alloc::string::String,
+    /// 1 to 10000.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// TableRows.next of the page before.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TableRows {
+    #[prost(message, repeated, tag = "1")]
+    pub columns: ::prost::alloc::vec::Vec<TableColumn>,
+    #[prost(message, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<Row>,
+    /// Absent if no row follows.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub next: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableColumn {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// As in pg_type.
+    #[prost(uint32, tag = "2")]
+    pub type_oid: u32,
 }
 /// Independent operations on keys that the receiving core leads; a router takes any keys. A batch has no tx_id and no quorums.
 ///
@@ -337,7 +415,7 @@ pub struct Stamp {
     #[prost(uint64, tag = "2")]
     pub timestamp: u64,
 }
-/// Empty for a write within a transaction, and for an abort.
+/// Empty for a write within a transaction, for an abort, and for the commit of a transaction that has used rows.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Receipt {
     #[prost(uint64, tag = "1")]

@@ -10,10 +10,11 @@ pub mod batch;
 
 pub use generated::{
     BatchItem, BatchRequest, BatchResults, BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest,
-    IndexRequest, ItemResult, Key, KeyList, Login, Lookup, Member, Members, MergeState, NotOwner, Page, Partition,
-    PartitionMap, PutRequest, RangeRequest, Receipt, Record, Request, Response, Row, Rows, Seat, Siblings, SqlRequest,
-    Stamp, Tablet, Transaction, Version, crdt_request::Op as CrdtOp, item_result::Effect as ItemEffect,
-    merge_state::Kind as MergeKind, request::Call, response::Result as Outcome,
+    GetRowRequest, IndexRequest, ItemResult, Key, KeyList, ListRowsRequest, Login, Lookup, Member, Members, MergeState,
+    NotOwner, Page, Partition, PartitionMap, PutRequest, PutRowRequest, RangeRequest, Receipt, Record, Request,
+    Response, Row, RowKey, Rows, Seat, Siblings, SqlRequest, Stamp, TableColumn, TableRows, Tablet, Transaction,
+    Version, crdt_request::Op as CrdtOp, item_result::Effect as ItemEffect, merge_state::Kind as MergeKind,
+    request::Call, response::Result as Outcome,
 };
 
 use crate::{
@@ -35,7 +36,7 @@ impl Request {
     /// The key that decides which node should get it.
     pub fn key(&self) -> Option<Key> {
         match self.call.as_ref()? {
-            Call::Get(call) | Call::GetForUpdate(call) => call.key.clone(),
+            Call::Get(call) | Call::GetForUpdate(call) | Call::GetForShare(call) => call.key.clone(),
             Call::Put(call) => call.key.clone(),
             Call::Delete(call) => call.key.clone(),
             Call::ApplyCrdt(call) => call.key.clone(),
@@ -55,8 +56,10 @@ pub fn is_write(call: &Call) -> bool {
         Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) | Call::WriteBatch(_) => true,
         Call::CommitTransaction(_) | Call::Execute(_) | Call::ExecuteDdl(_) => true,
         Call::Get(_) | Call::GetForUpdate(_) | Call::GetBatch(_) | Call::ScanRange(_) | Call::ListByIndex(_) => false,
+        Call::PutRow(_) | Call::DeleteRow(_) => true,
+        Call::GetForShare(_) | Call::GetRow(_) | Call::ListRows(_) => false,
         // A transaction whose id was lost holds nothing, and expires.
-        Call::BeginTransaction(_) | Call::AbortTransaction(_) => false,
+        Call::BeginTransaction(_) | Call::BeginSharedTransaction(_) | Call::AbortTransaction(_) => false,
         Call::Ping(_) | Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_) => false,
     }
 }

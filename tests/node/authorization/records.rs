@@ -28,8 +28,28 @@ fn check_read_only(plan: &Plan, node: &Node) {
         transaction.abort().unwrap();
         assert_eq!(states, [expected; 5], "{holder}");
         assert_eq!(api.call("PUT", "/data/records/x?namespace=docs", json!({ "value": "{}" })).0, status, "{holder}");
+        let row = api.call("PUT", "/data/records/x/y?table=kv.docs", json!({ "value": { "value": "{}" } }));
+        assert_eq!(row.0, status, "{holder}");
         assert!(client.get("x").unwrap().is_some());
     }
+}
+
+/// A refused call takes no lock, and a transaction's id lends no privileges.
+fn check_row_privileges(node: &Node) {
+    let script =
+        "CREATE TABLE owned (id int PRIMARY KEY); GRANT SELECT ON owned TO reader; GRANT ALL ON owned TO writer";
+    connect(node, "distdb", PASSWORD).unwrap().batch_execute(script).unwrap();
+    let (mut reader, mut writer, body) = (Caller::Reader.api(node), Caller::Writer.api(node), json!({ "value": {} }));
+    let ids = [&mut reader, &mut writer]
+        .map(|api| api.call("POST", "/transactions", json!({})).1["tx_id"].as_str().unwrap().to_owned());
+    let [reading, writing] = ids.each_ref().map(|id| format!("/data/records/1?table=owned&tx_id={id}"));
+    assert_eq!(
+        [reader.call("PUT", &reading, body.clone()).0, reader.get(&format!("{reading}&for_share=true")).0],
+        [403; 2]
+    );
+    assert_eq!([writer.call("PUT", &writing, body.clone()).0, reader.call("PUT", &writing, body).0], [200, 400]);
+    assert_eq!(reader.get(&reading).0, 404);
+    assert_eq!(ids.map(|id| writer.call("POST", &format!("/transactions/{id}/abort"), json!({})).0), [200; 2]);
 }
 
 fn check_triggers_are_refused(node: &Node) {
@@ -54,6 +74,7 @@ fn one_node_guards_records() {
     let plan = Plan::new();
     let node = start_single(&plan);
     check_triggers_are_refused(&node);
+    check_row_privileges(&node);
     check_read_only(&plan, &node);
 }
 

@@ -29,6 +29,7 @@ use std::{collections::BTreeSet, path::Path};
 /// Routes that only the administrator may call. They get a parameter that makes most of them do nothing.
 const FOR_ADMINISTRATORS: &[&str] = &[
     "GET /activity",
+    "GET /cluster/events",
     "GET /nodes/{id}/memtable",
     "GET /nodes/{id}/replication",
     "GET /nodes/{id}/sstables",
@@ -85,6 +86,7 @@ const FOR_OTHERS: &[(&str, Caller, &str, &str, u16)] = &[
     ("GET /openapi.json", Reader, "", "", 200),
     ("GET /metrics", Reader, "", "", 200),
     ("GET /cluster", Reader, "", "", 200),
+    ("GET /cluster/history", Reader, "", "", 200),
     ("GET /cluster/metrics", Reader, "", "", 200),
     ("GET /cluster/safe_to_stop", Reader, "", "", 200),
     ("GET /nodes", Reader, "", "", 200),
@@ -173,6 +175,8 @@ fn calls() -> Vec<(&'static str, Caller, Call, &'static str)> {
     let key = || Some(kv::Key { partition_key: "p".into(), ..kv::Key::default() });
     let sql = |sql: &str| kv::SqlRequest { sql: sql.into(), params: String::new() };
     // One item, whose key is empty.
+    let row = || kv::RowKey { table: "kv.docs".into(), database: String::new(), values: r#"["row", ""]"#.into() };
+    let rows = kv::ListRowsRequest { prefix: Some(row()), limit: 1, ..Default::default() };
     let batch = || kv::BatchRequest { items: vec![0].into() };
     let range = kv::RangeRequest { partition_key: "p".into(), limit: 1, ..kv::RangeRequest::default() };
     vec![
@@ -205,6 +209,12 @@ fn calls() -> Vec<(&'static str, Caller, Call, &'static str)> {
         ("GetBatch", Reader, Call::GetBatch(batch()), "ok"),
         // The namespace has an index.
         ("WriteBatch", Writer, Call::WriteBatch(batch()), "0A000"),
+        ("GetForShare", Writer, Call::GetForShare(kv::GetRequest { key: key() }), "22023"),
+        ("BeginSharedTransaction", Reader, Call::BeginSharedTransaction(kv::BeginRequest::default()), "22023"),
+        ("GetRow", Reader, Call::GetRow(kv::GetRowRequest { key: Some(row()), ..Default::default() }), "ok"),
+        ("PutRow", Writer, Call::PutRow(kv::PutRowRequest { key: Some(row()), columns: "{}".into() }), "ok"),
+        ("DeleteRow", Writer, Call::DeleteRow(row()), "ok"),
+        ("ListRows", Reader, Call::ListRows(rows), "ok"),
     ]
 }
 

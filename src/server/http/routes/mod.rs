@@ -13,6 +13,8 @@ mod record_bodies;
 mod records;
 mod replication;
 mod restore;
+mod row_bodies;
+mod rows;
 mod sql;
 mod statistics;
 mod status;

@@ -11,7 +11,8 @@ use base64::{
     alphabet::URL_SAFE,
     engine::{DecodePaddingMode, GeneralPurpose, general_purpose},
 };
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde_json::value::RawValue;
 use std::{borrow::Cow, collections::BTreeMap};
 
 /// Writes padding, and reads with or without it.
@@ -58,6 +59,21 @@ impl Encoding {
 
 fn not_utf8(name: &str) -> Error {
     Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, format!("{name} is not UTF-8")).with_hint("Use encoding=base64.")
+}
+
+/// The `value` of a write: the content of a string, or an object or array as it was written.
+pub(super) struct ValueText<'a>(pub Cow<'a, str>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for ValueText<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        Ok(ValueText(match json.as_bytes().first() {
+            Some(b'{' | b'[') => Cow::Borrowed(json),
+            Some(b'"') if !json.contains('\\') => Cow::Borrowed(&json[1..json.len() - 1]),
+            Some(b'"') => Cow::Owned(serde_json::from_str::<String>(json).map_err(<D::Error as de::Error>::custom)?),
+            _ => return Err(de::Error::custom("value must be a string, an object or an array")),
+        }))
+    }
 }
 
 /// A timestamp as a string, since JSON's numbers lose precision in many readers.

@@ -1,8 +1,13 @@
 //! Records and index lookups. With `tx_id` a request is a step of that transaction; otherwise it is a transaction of its own.
+//!
+//! `rows.rs` serves the requests that name a `table`.
 
-use super::record_bodies::{self, Encoding, RecordBody};
+use super::{
+    record_bodies::{self, Encoding, RecordBody, ValueText},
+    rows,
+};
 use crate::{
-    base::{modes::Quorum, sqlstate::SqlState},
+    base::{locking::KeyLock, modes::Quorum, sqlstate::SqlState},
     coordinator::{
         Consistency, Coordinator, DEFAULT_NAMESPACE, Listing, NamespaceUse, Principal, Record, RecordChange, RecordKey,
         RecordOptions, TransactionHandle,
@@ -23,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{borrow::Cow, cell::RefCell};
 
-const LIMIT_DEFAULT: usize = 100;
+pub(super) const LIMIT_DEFAULT: usize = 100;
 
 pub(super) fn group() -> Group {
     let mut routes = vec![
@@ -71,22 +76,7 @@ impl<'a> Target<'a> {
                 return Err(invalid(format!("encoding cannot be \"{}\"", shorten(other)), "Give utf8 or base64."));
             }
         };
-        // Any replica may answer under `any`, and so may the leader, which alone serves a Raft table.
-        let read_from_any = match parameters.text("read_from")?.as_deref() {
-            None | Some("leader") => false,
-            Some("any") => true,
-            Some(other) => {
-                return Err(invalid(format!("read_from cannot be \"{}\"", shorten(other)), "Give leader or any."));
-            }
-        };
-        let session = parameters.text("session")?.map(|token| token.parse()).transpose()?.unwrap_or_default();
-        let id = parameters.text("tx_id")?;
-        let (write, read) = (quorum(&mut parameters, "w")?, quorum(&mut parameters, "r")?);
-        let consistency = Consistency { write, read, sloppy: parameters.parsed("sloppy", "true or false")? };
-        parameters.finish()?;
-        let coordinator = request.coordinator()?;
-        let transaction = id.map(|id| coordinator.records().transaction(&id)).transpose()?;
-        let options = RecordOptions { consistency, read_from_any, session: RefCell::new(session) };
+        let (coordinator, transaction, options) = finish(request, parameters)?;
         Ok(Target { coordinator, principal: request.principal()?, namespace, transaction, encoding, options })
     }
 
@@ -136,6 +126,40 @@ impl<'a> Target<'a> {
     }
 }
 
+/// Takes the parameters that records and rows have in common, and refuses unknown ones.
+#[inline]
+pub(super) fn finish(
+    request: &Request,
+    mut parameters: Parameters,
+) -> Result<(Coordinator, Option<TransactionHandle>, RecordOptions)> {
+    // Any replica may answer under `any`, and so may the leader, which alone serves a Raft table.
+    let read_from_any = match parameters.text("read_from")?.as_deref() {
+        None | Some("leader") => false,
+        Some("any") => true,
+        Some(other) => {
+            return Err(invalid(format!("read_from cannot be \"{}\"", shorten(other)), "Give leader or any."));
+        }
+    };
+    let session = parameters.text("session")?.map(|token| token.parse()).transpose()?.unwrap_or_default();
+    let id = parameters.text("tx_id")?;
+    let (write, read) = (quorum(&mut parameters, "w")?, quorum(&mut parameters, "r")?);
+    let consistency = Consistency { write, read, sloppy: parameters.parsed("sloppy", "true or false")? };
+    parameters.finish()?;
+    let coordinator = request.coordinator()?;
+    let transaction = id.map(|id| coordinator.records().transaction(&id)).transpose()?;
+    let options = RecordOptions { consistency, read_from_any, session: RefCell::new(session) };
+    Ok((coordinator, transaction, options))
+}
+
+fn lock_of(parameters: &mut Parameters) -> Result<KeyLock> {
+    match (parameters.flag("for_update")?, parameters.flag("for_share")?) {
+        (true, true) => Err(invalid("both for_update and for_share are given", "Give one of them.")),
+        (true, false) => Ok(KeyLock::Exclusive),
+        (false, true) => Ok(KeyLock::Shared),
+        (false, false) => Ok(KeyLock::None),
+    }
+}
+
 fn quorum(parameters: &mut Parameters, name: &'static str) -> Result<Option<Quorum>> {
     let refuse = |text: &str| {
         invalid(format!("{name} cannot be \"{}\"", shorten(text)), "Give one, quorum, all, or a number of replicas.")
@@ -145,18 +169,21 @@ fn quorum(parameters: &mut Parameters, name: &'static str) -> Result<Option<Quor
 
 async fn get(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
-    let for_update = parameters.flag("for_update")?;
+    let lock = lock_of(&mut parameters)?;
+    if let Some(table) = parameters.text("table")? {
+        return Box::pin(rows::get(&request, table, parameters, lock)).await;
+    }
     let target = Target::of(&request, parameters)?;
     let Target { coordinator, namespace, encoding, options, .. } = &target;
     let [partition, clustering] = &encoding.keys_of_path(&request)?;
     let key = RecordKey { partition, clustering };
-    if for_update && target.transaction.is_none() {
-        return Err(invalid("for_update needs a tx_id", "Begin a transaction with POST /transactions."));
+    if lock != KeyLock::None && target.transaction.is_none() {
+        return Err(invalid("a lock needs a tx_id", "Begin a transaction with POST /transactions."));
     }
-    let transaction = target.begin_read(for_update).await?;
+    let transaction = target.begin_read(lock != KeyLock::None).await?;
     bounded::respond(&request, async |memory| {
         let record = match transaction {
-            Some(transaction) => Box::pin(transaction.get(namespace, key, for_update)).await?,
+            Some(transaction) => Box::pin(transaction.get_locked(namespace, key, lock)).await?,
             None => coordinator.records().get(namespace, key, options).await?,
         };
         let record = record.ok_or_else(|| Error::new(SqlState::NO_DATA, "there is no such record"))?;
@@ -167,16 +194,20 @@ async fn get(request: Request) -> Result<Response> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PutBody<'a> {
+pub(super) struct PutBody<'a> {
     #[serde(borrow)]
-    value: Cow<'a, str>,
-    context: Option<String>,
+    pub value: ValueText<'a>,
+    pub context: Option<String>,
 }
 
 async fn put(request: Request) -> Result<Response> {
-    let target = Target::of(&request, request.query()?)?;
+    let mut parameters = request.query()?;
+    if let Some(table) = parameters.text("table")? {
+        return Box::pin(rows::put(&request, table, parameters)).await;
+    }
+    let target = Target::of(&request, parameters)?;
     let PutBody { value, context } = target.body(&request).await?;
-    target.write(&target.encoding.keys_of_path(&request)?, &value, context.as_deref()).await
+    target.write(&target.encoding.keys_of_path(&request)?, &value.0, context.as_deref()).await
 }
 
 #[derive(Deserialize)]
@@ -185,20 +216,27 @@ struct PostBody<'a> {
     partition_key: String,
     clustering_key: Option<String>,
     #[serde(borrow)]
-    value: Cow<'a, str>,
+    value: ValueText<'a>,
     context: Option<String>,
 }
 
 async fn post(request: Request) -> Result<Response> {
-    let target = Target::of(&request, request.query()?)?;
+    let mut parameters = request.query()?;
+    if let Some(table) = parameters.text("table")? {
+        return Box::pin(rows::post(&request, table, parameters)).await;
+    }
+    let target = Target::of(&request, parameters)?;
     let PostBody { partition_key, clustering_key, value, context } = target.body(&request).await?;
     let partition = target.encoding.partition_key(partition_key.into_bytes())?;
     let clustering = target.encoding.decode("clustering_key", clustering_key.unwrap_or_default().into_bytes())?;
-    Ok(target.write(&[partition, clustering], &value, context.as_deref()).await?.with_status(StatusCode::CREATED))
+    Ok(target.write(&[partition, clustering], &value.0, context.as_deref()).await?.with_status(StatusCode::CREATED))
 }
 
 async fn delete(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
+    if let Some(table) = parameters.text("table")? {
+        return Box::pin(rows::delete(&request, table, parameters)).await;
+    }
     let context = parameters.text("context")?;
     let target = Target::of(&request, parameters)?;
     let change = RecordChange::Write { value: None, context: context.as_deref() };
@@ -237,6 +275,9 @@ struct PageBody<'a> {
 
 async fn list(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
+    if let Some(table) = parameters.text("table")? {
+        return Box::pin(rows::list(&request, table, parameters)).await;
+    }
     let (partition_key, from, to) =
         (parameters.bytes("partition_key")?, parameters.bytes("from")?, parameters.bytes("to")?);
     let listing = Listing::new(parameters.parsed("limit", "a number from 1 to 10000")?.unwrap_or(LIMIT_DEFAULT))?;

@@ -39,6 +39,7 @@ async fn begin(request: Request) -> Result<Response> {
     if let Some(millis) = parameters.parsed("lock_timeout_ms", "a whole number of milliseconds")? {
         options.lock_timeout = Duration::from_millis(millis);
     }
+    options.shared_read_locks = parameters.flag("shared_read_locks")?;
     options.mixed = parameters.flag("mixed")?;
     parameters.finish()?;
     let transaction = request.coordinator()?.records().begin(options).await?;

@@ -1,12 +1,16 @@
 //! Key-value transactions that book rooms. Each reads all entries of a room, and writes one of them if none exists.
 //!
 //! Two bookings of a room write different keys, so snapshot isolation lets both commit. Only the locks on the absent keys prevent
-//! this write skew, and no later transaction hides it.
+//! this write skew, and no later transaction hides it. In some runs the entries of two desks are rows of an ordinary table.
 
 use super::{Tables, Told, read};
 use crate::{
-    base::value::Value,
-    coordinator::{Coordinator, LockStrategy, RecordKey, TransactionHandle, TransactionOptions},
+    base::{locking::KeyLock, value::Value},
+    coordinator::{
+        Coordinator, LockStrategy, Principal, RecordKey, RecordOptions, TableName, TransactionHandle,
+        TransactionOptions,
+        rows::{RowCall, RowOperation, RowSet, parse_text},
+    },
     env::{Env, TaskClass, signal::oneshot},
     error::{Effect, Result},
     testing::cluster::{client::Client, trace::Trace},
@@ -14,6 +18,8 @@ use crate::{
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 const NAMESPACE: &str = "bookings";
+/// The namespace, and the ordinary table.
+const TABLES: [&str; 2] = ["kv.bookings", "public.bookings"];
 /// The entries of a room have these partition keys, and the room as their clustering key.
 const DESKS: [&str; 3] = ["east", "north", "west"];
 /// All clients want the same room for so long.
@@ -23,17 +29,24 @@ const ROOM_TIME: Duration = Duration::from_millis(80);
 #[derive(Clone, Default)]
 pub struct Bookings(Rc<RefCell<BTreeMap<i64, Told>>>);
 
-pub fn setup(tables: Tables) -> Vec<String> {
+pub fn setup(tables: Tables, with_rows: bool) -> Vec<String> {
     let placement = match tables {
         Tables::Default => "HASH (partition_key) WITH (partitions = 6)",
         Tables::Range => "RANGE (partition_key) WITH (bounds = '{m,t}')",
         Tables::Ring => "HASH (partition_key) WITH (partitioning = 'ring', partitions_per_node = 2)",
     };
     let columns = "partition_key text, clustering_key text, value text, PRIMARY KEY (partition_key, clustering_key)";
-    vec![
-        format!("CREATE TABLE IF NOT EXISTS kv.bookings ({columns}) PARTITION BY {placement}"),
-        "CREATE INDEX IF NOT EXISTS bookings_by_desk ON kv.bookings (distdb_field(value, 'desk'))".into(),
-    ]
+    let create = |table: &&str| {
+        [
+            format!("CREATE TABLE IF NOT EXISTS {table} ({columns}) PARTITION BY {placement}"),
+            format!("CREATE INDEX IF NOT EXISTS bookings_by_desk ON {table} (distdb_field(value, 'desk'))"),
+        ]
+    };
+    TABLES[..=usize::from(with_rows)].iter().flat_map(create).collect()
+}
+
+fn is_row(desk: usize, with_rows: bool) -> bool {
+    with_rows && desk > 0
 }
 
 struct Attempt {
@@ -41,21 +54,24 @@ struct Attempt {
     room: String,
     desk: usize,
     lock_strategy: LockStrategy,
-    for_update: bool,
+    lock: KeyLock,
+    with_rows: bool,
     /// Between the reads and the commit.
     pause: Duration,
 }
 
 impl Bookings {
-    pub async fn step(&self, ticket: i64, client: &mut Client, trace: &Trace) {
+    pub async fn step(&self, ticket: i64, with_rows: bool, client: &mut Client, trace: &Trace) {
         let Some(door) = client.any_door() else { return };
-        let (lock_strategy, for_update) = match client.random.below(4) {
-            0 => (LockStrategy::TwoPhase, false),
-            other => (LockStrategy::Optimistic, other == 1),
+        let (lock_strategy, lock) = match client.random.below(4) {
+            0 => (LockStrategy::TwoPhase, KeyLock::None),
+            1 => (LockStrategy::Optimistic, KeyLock::Exclusive),
+            2 if with_rows => (LockStrategy::Optimistic, KeyLock::Shared),
+            _ => (LockStrategy::Optimistic, KeyLock::None),
         };
         let room = format!("{:08}", client.env.now().as_millis() / ROOM_TIME.as_millis());
         let (desk, pause) = (client.random.below(3) as usize, Duration::from_millis(client.random.below(40)));
-        let attempt = Attempt { ticket, room, desk, lock_strategy, for_update, pause };
+        let attempt = Attempt { ticket, room, desk, lock_strategy, lock, with_rows, pause };
         let ((done, ended), bookings, trace, env) = (oneshot::<()>(), self.clone(), trace.clone(), door.env.clone());
         let booking = async move {
             let outcome = bookings.book(&door.env, &door.coordinator, &attempt).await;
@@ -92,14 +108,17 @@ impl Bookings {
         committed.map(|_| true)
     }
 
-    pub async fn check(&self, client: &mut Client, trace: &Trace) {
-        let twice = "SELECT clustering_key FROM kv.bookings GROUP BY 1 HAVING count(*) > 1";
-        for room in read(client, twice).await {
+    pub async fn check(&self, with_rows: bool, client: &mut Client, trace: &Trace) {
+        let all =
+            if with_rows { "(SELECT * FROM kv.bookings UNION ALL SELECT * FROM public.bookings) b" } else { TABLES[0] };
+        let twice = format!("SELECT clustering_key FROM {all} GROUP BY 1 HAVING count(*) > 1");
+        for room in read(client, &twice).await {
             trace.violation(format!("{}: room {room:?} is booked twice", client.who()));
         }
         let mut tickets = Vec::new();
-        for desk in DESKS {
-            let select = "SELECT distdb_field(value, 'ticket') FROM kv.bookings";
+        for (number, desk) in DESKS.into_iter().enumerate() {
+            let table = TABLES[usize::from(is_row(number, with_rows))];
+            let select = format!("SELECT distdb_field(value, 'ticket') FROM {table}");
             let by_key = read(client, &format!("{select} WHERE partition_key = '{desk}' ORDER BY 1")).await;
             let by_index =
                 read(client, &format!("{select} WHERE distdb_field(value, 'desk') = '{desk}' ORDER BY 1")).await;
@@ -124,12 +143,26 @@ impl Bookings {
 
 async fn write_if_free(transaction: &TransactionHandle, attempt: &Attempt) -> Result<bool> {
     let key = |desk: usize| RecordKey { partition: DESKS[desk].as_bytes(), clustering: attempt.room.as_bytes() };
+    let row_key = |desk: usize| vec![Some(DESKS[desk].to_owned()), Some(attempt.room.clone())];
     // Each desk begins with itself, so locking reads also deadlock.
     for desk in (0..DESKS.len()).map(|step| (attempt.desk + step) % DESKS.len()) {
-        if transaction.get(NAMESPACE, key(desk), attempt.for_update).await?.is_some() {
+        let is_taken = match is_row(desk, attempt.with_rows) {
+            true => !call_rows(transaction, RowOperation::Get(row_key(desk), attempt.lock)).await?.rows.is_empty(),
+            false => transaction.get_locked(NAMESPACE, key(desk), attempt.lock).await?.is_some(),
+        };
+        if is_taken {
             return Ok(false);
         }
     }
     let value = format!(r#"{{"ticket": {}, "desk": "{}"}}"#, attempt.ticket, DESKS[attempt.desk]);
+    if is_row(attempt.desk, attempt.with_rows) {
+        let (key, columns) = (row_key(attempt.desk), vec![("value".to_owned(), Some(value))]);
+        return call_rows(transaction, RowOperation::Put { key, columns, parser: parse_text }).await.map(|_| true);
+    }
     transaction.write(NAMESPACE, key(attempt.desk), Some(value.into_bytes())).await.map(|()| true)
+}
+
+async fn call_rows(transaction: &TransactionHandle, operation: RowOperation) -> Result<RowSet> {
+    let (principal, table, options) = (Principal::trusted(), TableName::table(TABLES[1]), RecordOptions::default());
+    transaction.call_rows(RowCall { principal, origin: ("simulation", None), table, operation, options }).await
 }

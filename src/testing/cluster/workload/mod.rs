@@ -145,21 +145,21 @@ impl Workload {
     }
 
     /// The same for the namespace of [`Workload::book`].
-    pub fn setup_bookings(tables: Tables) -> Vec<String> {
-        bookings::setup(tables)
+    pub fn setup_bookings(tables: Tables, with_rows: bool) -> Vec<String> {
+        bookings::setup(tables, with_rows)
     }
 
     /// The life of a client that runs key-value transactions.
-    pub async fn book(self: Rc<Self>, mut client: Client) {
+    pub async fn book(self: Rc<Self>, mut client: Client, with_rows: bool) {
         while !self.stopped.get() {
             self.env.sleep(Duration::from_millis(1 + client.random.below(60))).await;
-            self.bookings.step(self.next(), &mut client, &self.trace).await;
+            self.bookings.step(self.next(), with_rows, &mut client, &self.trace).await;
         }
     }
 
     /// Compares the bookings, as one node has them, with what their clients were told.
-    pub async fn check_bookings(&self, client: &mut Client) {
-        self.bookings.check(client, &self.trace).await;
+    pub async fn check_bookings(&self, client: &mut Client, with_rows: bool) {
+        self.bookings.check(with_rows, client, &self.trace).await;
     }
 
     /// The same for the tables of [`Workload::use_families`].

@@ -78,7 +78,8 @@ fn natural_oid(param: &RawValue) -> u32 {
     kind.oid()
 }
 
-fn value(param: &RawValue, data_type: DataType, style: &Style) -> Result<Value> {
+/// Reads a JSON value as a type.
+pub fn value(param: &RawValue, data_type: DataType, style: &Style) -> Result<Value> {
     // A numeric of a few bytes may have a hundred thousand digits.
     fiber::charge(param.get().len() + if data_type.kind == TypeKind::Numeric { 10_000 } else { 100 });
     if data_type.array && param.get().starts_with('[') {
@@ -91,7 +92,7 @@ fn value(param: &RawValue, data_type: DataType, style: &Style) -> Result<Value> 
 }
 
 /// The content of a string, or the JSON text of another value. `None` for null.
-fn scalar_text(param: &RawValue) -> Result<Option<Cow<'_, str>>> {
+pub fn scalar_text(param: &RawValue) -> Result<Option<Cow<'_, str>>> {
     match param.get() {
         "null" => Ok(None),
         json if json.starts_with('"') => {
@@ -121,6 +122,6 @@ fn write_array(array: &RawValue, dimensions: usize, out: &mut String) -> Result<
     Ok(())
 }
 
-fn bad_param(cause: &serde_json::Error) -> Error {
-    invalid(format!("a value in params is not valid: {cause}"), "Strings must be valid Unicode.")
+pub fn bad_param(cause: &serde_json::Error) -> Error {
+    invalid(format!("a JSON value is not valid: {cause}"), "Strings must be valid Unicode.")
 }
