@@ -64,7 +64,7 @@ class Workload:
         if name in DRIVER:
             url = f"distdb://127.0.0.1:{self.port + 2}?certs={self.folder / 'certs'}&name=bench"
             flags = [f"--clients={IN_FLIGHT}", f"--operations={runs * IN_FLIGHT}", f"--seed={seed}"]
-            flags += ["--rows=1000", "--no-verify", "--no-lease"]
+            flags += ["--rows=1000", "--no-verify", "--no-lease", "--no-cpu-time"]
             run(Path(self.binary).with_name("loadtest"), DRIVER[name], url, *flags)
         else:
             script = SCRIPTS[name]

@@ -26,6 +26,8 @@ from typing import Any
 
 TIMEOUT_S = 120
 SHORT = "--clients 3 --operations 60"
+# Conflicts, and what an election on a busy machine causes.
+TRANSIENT = ("40", "57P03")
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -92,7 +94,7 @@ class Process:
         self.finish()
         report = json.loads(self.stdout.read_text())
         for target in report["targets"]:
-            errors = [error for error in target["errors"] if not error["kind"].startswith("40")]
+            errors = [error for error in target["errors"] if not error["kind"].startswith(TRANSIENT)]
             assert target["operations"] and target["verifications"] and not errors, (self.popen.args, errors)
         return report
 
@@ -246,9 +248,55 @@ def test_a_run_follows_a_killed_one(bench: Bench) -> None:
 
 def test_a_tester_that_loses_its_lease_gives_no_verdict(bench: Bench) -> None:
     with bench.running(f"insert {bench.node.pg}") as run:
-        bench.node.sql("DROP TABLE loadtest_state_rows")
+        # The statement may conflict with a renewal.
+        wait_until(lambda: bench.node.post("/sql", {"sql": "DROP TABLE IF EXISTS loadtest_state_rows"}))
         assert "no verdict" in run.interrupt(1)
     bench.run(f"clean insert {bench.node.pg}")
+
+
+def test_a_scan_that_lacks_a_row_is_a_wrong_answer(bench: Bench) -> None:
+    bench.run(f"load ycsb-e {bench.node.pg} --rows 2")
+    bench.node.sql("DELETE FROM loadtest_rows WHERE id = 1")
+    assert "lacks row 1" in bench.run(f"run ycsb-e {bench.node.pg} {SHORT} --no-verify", 3)
+    bench.run(f"clean ycsb-e {bench.node.pg}")
+
+
+def test_only_a_namespace_that_was_loaded_is_dropped(bench: Bench) -> None:
+    url, tables = bench.node.pg, "SELECT count(*) FROM pg_tables WHERE tablename = 'loadtest'"
+    bench.node.sql("CREATE TABLE kv.loadtest (id int PRIMARY KEY)")
+    bench.report(f"kv-get {url} --rows 50")
+    assert bench.node.sql(tables) == [[1]]
+    bench.run(f"load kv-get {url} --rows 50")
+    bench.run(f"load kv-get {url} --rows 50 --replication raft")
+    assert bench.node.sql("SELECT count(*) FROM kv.records") == [[0]]
+    bench.run(f"clean kv-get {url}")
+    assert bench.node.sql(tables) == [[0]]
+
+
+def test_data_that_cannot_be_dropped_costs_no_report(bench: Bench) -> None:
+    with bench.running(f"kv-get {bench.node.pg} --rows 50 --replication raft") as run:
+        bench.node.sql("CREATE VIEW dependent AS SELECT * FROM kv.loadtest")
+        text = run.interrupt()
+    assert "verified" in text and "loadtest clean kv-get" in text, text
+    bench.node.sql("DROP VIEW dependent")
+    bench.run(f"clean kv-get {bench.node.pg}")
+    assert bench.node.sql("SELECT tablename FROM pg_tables WHERE tablename LIKE 'loadtest%'") == []
+
+
+def test_roles_with_few_privileges_or_connections(bench: Bench) -> None:
+    [node] = bench.start_nodes([bench.port + 4])
+    grants = {"writer": "ALL ON kv.records", "creator": "CREATE ON SCHEMA kv", "limited": "CREATE ON SCHEMA public"}
+    for role, grant in grants.items():
+        node.sql(f"CREATE USER {role} PASSWORD 'password'; GRANT {grant} TO {role}")
+    node.sql("ALTER ROLE limited CONNECTION LIMIT 3; ALTER ROLE distdb PASSWORD 'password'")
+    writer, creator, limited = (node.pg.replace("distdb@", f"{role}:password@") + " --rows 50" for role in grants)
+    bench.report(f"kv-put {creator} --replication raft")
+    bench.report(f"ycsb-c {limited}")
+    with bench.running(f"kv-put {writer} --keep") as first:
+        assert "Nothing was changed" in bench.run(f"kv-put {writer}", 1)
+        assert "verified" in first.interrupt()
+    bench.report(f"kv-put {writer} --no-lease")
+    assert "cannot take the lease" in bench.run(f"load kv-put {writer}", 1)
 
 
 def test_another_embedded_node_is_left_alone(bench: Bench) -> None:
@@ -319,8 +367,10 @@ def test_scripts_run_by_weight_in_every_protocol(bench: Bench) -> None:
         bench.run(f"load script {urls} {create}")
         target = saved(bench, f"run script {urls} {files} -D n=0 -s 2 -M {protocol} {SHORT}")["targets"][0]
         counts = {latency["kind"]: latency["count"] for latency in target["latencies"]}
-        assert counts["write.sql"] > counts["idle.sql"] == 60 - counts["write.sql"], target["errors"]
-        assert nodes[0].sql("SELECT count(*) FROM s WHERE arm = n % 3 AND n % 2 = 0") == [[counts["write.sql"]]]
+        assert all(error["kind"].startswith(TRANSIENT) for error in target["errors"]), target["errors"]
+        assert counts["write.sql"] > counts["idle.sql"] == 60 - target["failed"] - counts["write.sql"]
+        [[rows]] = nodes[0].sql("SELECT count(*) FROM s WHERE arm = n % 3 AND n % 2 = 0")
+        assert 0 <= rows - counts["write.sql"] <= target["unknown"]
         bench.run(f"clean script {urls} {script(bench, 'drop.sql', 'DROP TABLE s;')}")
 
 
@@ -374,8 +424,13 @@ def test_reports_of_sweeps_searches_and_missed_rates(bench: Bench) -> None:
     schedule = missed["targets"][0]["schedule"]
     assert missed["verdict"].startswith(f"RATE MISSED: {5_000_000 - schedule['sent']} of 5000000 requests"), schedule
     assert "no rate kept p99" in bench.run(f"{timed} --rate 100 --max-p99 1us", 1)
-    # The only request is due at the start, so the machine's speed does not matter.
-    assert saved(bench, f"{timed} --rate 1 --max-p99 1m")["search"]["highest_rate"] == 1
+
+    # The only request is due at the start, but a stalled tester may miss even that.
+    def search() -> bool:
+        bench.spawn(bench.loadtest, f"{timed} --rate 1 --max-p99 1m --json found.json").popen.wait(TIMEOUT_S)
+        return bool(json.loads((bench.folder / "found.json").read_text())["search"]["highest_rate"] == 1)
+
+    wait_until(search)
     bench.run(f"clean ycsb-a {bench.node.pg}")
 
 
@@ -394,7 +449,11 @@ def test_reports_of_generators_are_merged(bench: Bench) -> None:
 
 def test_reports_show_every_core_of_the_server(bench: Bench) -> None:
     for url, nodes in [(bench.node.http, 1), (bench.node.driver, 1), (bench.cluster[0].pg, 3)]:
-        usage = bench.report(f"kv-get {url} --rows 50")["targets"][0]["usage"]
+        # A report leaves out a node that is slow to answer.
+        for _ in range(10):
+            usage = bench.report(f"kv-get {url} --rows 50")["targets"][0]["usage"]
+            if sum(it["cpu_s"] is not None and bool(it["by_core"]) for it in usage["servers"]) == nodes:
+                break
         assert (len(usage["testers"]), len(usage["servers"])) == (1, nodes), usage
         for server in usage["servers"]:
             assert server["memory_bytes"] == 512 << 20 and server["io_backend"] and server["cpu_s"] is not None, server

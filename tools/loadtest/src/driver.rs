@@ -58,6 +58,7 @@ pub struct Options {
     /// A time without any answer counts as an outage from here on.
     pub outage: Duration,
     pub seed: u64,
+    pub measures_cpu: bool,
 }
 
 /// What came of it.
@@ -164,7 +165,7 @@ pub async fn run(
 ) -> Result<Outcomes, Failure> {
     let slots = connect(plan, cluster, options.clients).await?;
     let begin = Instant::now();
-    let meter = Meter::start(cluster, begin + options.warm_up);
+    let meter = Meter::start(cluster, begin + options.warm_up, options.measures_cpu);
     let shared = Arc::new(Shared {
         plan: plan.clone(),
         cluster: cluster.clone(),

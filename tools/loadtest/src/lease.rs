@@ -99,6 +99,9 @@ impl Lease {
                 next.data.is_unsettled |= next.holders.len() < state.holders.len();
                 let manifest = state.data.manifest.as_ref().filter(|_| intent == Intent::Run).unwrap_or(&wanted);
                 let quorums = (intent != Intent::Load).then(|| manifest.replication(&plan.replication).quorums());
+                next.data
+                    .tables
+                    .extend(matches!(intent, Intent::Load | Intent::LoadAndRun).then(|| plan.written_table().into()));
                 next.admit(&Holder { quorums, ..new.clone() }, intent, &wanted).map(|()| *state = next)
             };
             let (admission, mut state) = lease.update(admit).await?;
@@ -150,7 +153,7 @@ impl Lease {
             }
             let drops = change(&mut state.data) && state.holders.len() == 1;
             if drops {
-                (state.holders[0].task, state.data) = (Task::Drop, Data::default());
+                (state.holders[0].task, state.data) = (Task::Drop, state.data.emptied());
             } else {
                 state.holders.retain(|it| it.token != self.token);
             }
@@ -178,15 +181,14 @@ impl Lease {
                     timed_out(limit / 2)
                 }
             };
-            let is_transient = failure.retry
-                || failure.reconnect
-                || failure.effect == Effect::Unknown
-                || failure.kind.starts_with('5');
-            if !is_transient || begin.elapsed() >= UPDATE_TIMEOUT {
+            if !is_transient(&failure) || begin.elapsed() >= UPDATE_TIMEOUT {
                 return Err(failure);
             }
             self.node.fetch_add(1, Ordering::Relaxed);
-            sleep(POLL_INTERVAL.mul_f64(rand::random())).await;
+            // Frequent logins would disturb the measurement.
+            let pause =
+                if failure.reconnect { begin.elapsed().clamp(POLL_INTERVAL, RENEWAL_INTERVAL) } else { POLL_INTERVAL };
+            sleep(pause.mul_f64(rand::random())).await;
         }
     }
 
@@ -204,6 +206,11 @@ impl Lease {
         }
         Err(Failure { retry: true, ..Failure::new("conflict", format!("other load testers keep changing {name}")) })
     }
+}
+
+/// Whether a later attempt, or another node, may succeed.
+pub fn is_transient(failure: &Failure) -> bool {
+    failure.retry || failure.reconnect || failure.effect == Effect::Unknown || failure.kind.starts_with('5')
 }
 
 fn refusal(other: &Holder, advice: &str) -> Failure {

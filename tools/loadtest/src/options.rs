@@ -165,6 +165,9 @@ pub struct Options {
     /// Time without any answer that counts as an outage
     #[arg(long, help_heading = MEASUREMENT, default_value_t = 0.25, value_parser = units::seconds)]
     outage: f64,
+    /// Do not ask for CPU times, which would disturb a count of the server's instructions
+    #[arg(long, hide = true)]
+    no_cpu_time: bool,
     #[command(flatten, next_help_heading = "Workload")]
     pub flags: Flags,
     #[command(flatten)]
@@ -240,6 +243,7 @@ impl Options {
             // A COPY is one request, however long it takes.
             outage: if whole { Duration::MAX } else { duration(self.outage) },
             seed: self.flags.seed(),
+            measures_cpu: !self.no_cpu_time,
         }
     }
 }

@@ -12,10 +12,10 @@ use crate::{
         self, Lease,
         state::{Data, Holder, Intent, State, Task},
     },
-    operation::Failure,
+    operation::{Answer, Failure, Operation},
     progress::{self, Progress},
     report::TargetReport,
-    target::{Target, UNDEFINED_TABLE, divergent},
+    target::{INSUFFICIENT_PRIVILEGE, Target, UNDEFINED_TABLE, divergent},
     tpcc::checks,
     verify::{self, Verification},
     workload::{Plan, Workload, flags::Flags, manifest::Manifest},
@@ -100,6 +100,15 @@ impl Job<'_> {
         self.progress.say(&format!("{}: {what}", self.cluster.name()));
     }
 
+    fn warn(&self, what: &str) {
+        self.progress.note(&format!("warning: {}: {what}", self.cluster.name()));
+    }
+
+    fn load_progress(&self) -> impl Fn(u64) + Sync {
+        let (progress, name, rows) = (&self.progress, self.cluster.name(), self.rows_to_load());
+        move |done| progress.whisper(format!("{name}: {done} of {rows} loaded"))
+    }
+
     /// The rows that this generator loads.
     fn rows_to_load(&self) -> String {
         let Plan { workload, own, loaded, .. } = &*self.plan;
@@ -131,8 +140,17 @@ impl Job<'_> {
 
     async fn with_lease(&mut self) -> Result<Option<TargetReport>, Failure> {
         let (intent, stop) = (self.intent().await, self.stop);
-        let (lease, holder, state) =
-            self.unless_stopped(Lease::acquire(self.cluster, &self.plan, intent, &|what| self.say(what))).await?;
+        self.progress.whisper(format!("{}: taking the lease", self.cluster.name()));
+        let acquired =
+            self.unless_stopped(Lease::acquire(self.cluster, &self.plan, intent, &|what| self.say(what))).await;
+        let (lease, holder, state) = match acquired {
+            Err(cause) if cause.kind == INSUFFICIENT_PRIVILEGE || lease::is_transient(&cause) => {
+                self.waive_lease(intent, cause).await?;
+                return self.without_lease().await.map(Some);
+            }
+            acquired => acquired?,
+        };
+        self.plan.history.tables.get_or_init(|| state.data.tables.clone());
         let lease = Arc::new(lease);
         let mut renewal = tokio::spawn(lease.clone().renew());
         let result = tokio::select! {
@@ -145,23 +163,56 @@ impl Job<'_> {
         let ended = self.end(&lease, &result).await;
         renewal.abort();
         match (result, ended) {
-            // A lease that cannot be released expires, which must not cost the user the report.
-            (Ok(Some(report)), Err(failure)) if failure.kind != lease::LOST && !self.cleans_after(&report) => {
-                progress::note(&format!("warning: {}: cannot release the lease: {failure}", self.cluster.name()));
+            (Ok(Some(report)), Err(failure)) if failure.kind != lease::LOST => {
+                self.warn_of_leftovers(&report, &failure);
                 Ok(Some(report))
             }
             (result, ended) => result.and_then(|report| ended.map(|()| report)),
         }
     }
 
+    /// Records may be writable without the privilege or the Raft majority that a lease needs. A run on them goes ahead, unless it
+    /// would delete those of another tester.
+    async fn waive_lease(&self, intent: Intent, cause: Failure) -> Result<(), Failure> {
+        let cause = Failure { message: format!("cannot take the lease: {}", cause.message), ..cause };
+        if intent != Intent::LoadAndRun || !self.plan.in_records || !self.plan.is_alone() {
+            return Err(cause);
+        }
+        let first = Operation::Scan { from: 0, rows: 1 };
+        let scan = async |it: &Target| it.connect(&self.plan).await?.execute_within(&first, self.options.timeout).await;
+        match self.unless_stopped(self.cluster.any(scan)).await {
+            Ok(Answer::Rows(rows)) if !rows.is_empty() => {
+                let advice = "The records of another load tester are there. If it has ended, give --no-lease";
+                Err(Failure::new("refused", format!("{}. Nothing was changed. {advice}", cause.message)))
+            }
+            Err(failure) if failure.kind != UNDEFINED_TABLE => Err(failure),
+            _ => {
+                self.warn(&format!("{cause}; running without one, so start no second load tester"));
+                Ok(())
+            }
+        }
+    }
+
     async fn without_lease(&mut self) -> Result<TargetReport, Failure> {
-        self.cluster.any(async |target| target.set_up(&self.plan, &|_| {}).await).await?;
+        self.say(&format!("setting up {}", self.rows_to_load()));
+        let set_up = async |target: &Target| target.set_up(&self.plan, &self.load_progress()).await;
+        self.unless_stopped(self.cluster.any(set_up)).await?;
         self.set_quorums().await?;
         let report = self.run(true).await?;
-        if is_right(&report) {
-            self.cluster.any(async |target| target.clean_up(&self.plan).await).await?;
+        if self.cleans_after(&report)
+            && let Err(failure) = self.cluster.any(async |target| target.clean_up(&self.plan).await).await
+        {
+            self.warn_of_leftovers(&report, &failure);
         }
         Ok(report)
+    }
+
+    /// Neither data that stays nor a lease, which expires, may cost the user the report.
+    fn warn_of_leftovers(&self, report: &TargetReport, failure: &Failure) {
+        self.warn(&match self.cleans_after(report) {
+            true => format!("cannot drop the data: {failure}; run `loadtest clean {} URL`", self.plan.workload.name()),
+            false => format!("cannot release the lease: {failure}"),
+        });
     }
 
     async fn work(&mut self, lease: &Lease, holder: &Holder, state: &State) -> Result<Option<TargetReport>, Failure> {
@@ -193,8 +244,7 @@ impl Job<'_> {
 
     async fn load(&self, lease: &Lease, task: Task) -> Result<(), Failure> {
         let (plan, cluster, rows) = (&self.plan, self.cluster, self.rows_to_load());
-        let (progress, (number, count)) = (&self.progress, plan.part());
-        let loaded = |done: u64| progress.whisper(format!("{}: {done} of {rows} loaded", cluster.name()));
+        let (loaded, (number, count)) = (self.load_progress(), plan.part());
         let is_whole = plan.is_alone() || !plan.workload.loads_in_parts();
         self.say(&format!("setting up {rows}"));
         if is_whole {
@@ -271,12 +321,13 @@ impl Job<'_> {
 
     /// Wrong data stays for inspection.
     fn cleans_after(&self, report: &TargetReport) -> bool {
-        self.phase == Phase::All && !self.flags.keep && is_right(report)
+        self.phase == Phase::All && !self.flags.keep && report.is_right()
     }
 
     /// Releases the lease, and drops the data if that falls to this tester.
     async fn end(&self, lease: &Lease, result: &Result<Option<TargetReport>, Failure>) -> Result<(), Failure> {
         self.cluster.target(0).close().await?;
+        self.progress.whisper(format!("{}: releasing the lease", self.cluster.name()));
         // A verdict counts only if the lease has lasted until now.
         lease.change(|_, _| {}).await?;
         let report = result.as_ref().ok().and_then(Option::as_ref);
@@ -291,8 +342,12 @@ impl Job<'_> {
             data.manifest.is_none() || drops && (self.plan.is_alone() || !data.is_kept)
         };
         if lease.release(conclude).await? {
-            let dropped = self.cluster.any(async |target| target.clean_up(&self.plan).await).await;
-            return dropped.and(lease.remove().await);
+            if let Err(failure) = self.cluster.any(async |target| target.clean_up(&self.plan).await).await {
+                // The state stays, and tells the next `clean` what to drop.
+                lease.release(|_| false).await?;
+                return Err(failure);
+            }
+            return lease.remove().await;
         }
         Ok(())
     }
@@ -309,10 +364,6 @@ impl Job<'_> {
             () = stopped => Err(Failure::new("interrupted", "the data is not ready")),
         }
     }
-}
-
-fn is_right(report: &TargetReport) -> bool {
-    report.wrong_answers == 0 && report.verifications.iter().all(Verification::passed)
 }
 
 fn invalid(message: String) -> Failure {

@@ -48,6 +48,11 @@ impl Progress {
         self.bar.set_message(what);
     }
 
+    /// A line that stays, above the live one.
+    pub fn note(&self, line: &str) {
+        self.bar.suspend(|| note(line));
+    }
+
     /// The figures of the last interval.
     pub fn show(&mut self, interval: &Interval, statistics: &Statistics) {
         let line = self.line(interval, statistics);

@@ -255,9 +255,7 @@ impl Report {
 
     /// Whether every answer and every stored row was right.
     pub fn is_right(&self) -> bool {
-        let right =
-            |target: &TargetReport| target.wrong_answers == 0 && target.verifications.iter().all(Verification::passed);
-        self.targets.iter().all(right)
+        self.targets.iter().all(TargetReport::is_right)
     }
 }
 
@@ -303,6 +301,10 @@ impl TargetReport {
             usage: outcomes.usage,
             series: outcomes.series,
         }
+    }
+
+    pub fn is_right(&self) -> bool {
+        self.wrong_answers == 0 && self.verifications.iter().all(Verification::passed)
     }
 
     fn name_scripts(&mut self, names: &[&str]) {

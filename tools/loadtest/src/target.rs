@@ -26,6 +26,7 @@ use std::{sync::Arc, time::Duration};
 const SET_UP_TRIES: u32 = 20;
 /// SQLSTATE of a table that does not exist.
 pub const UNDEFINED_TABLE: &str = "42P01";
+pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 /// Something to drive.
 pub enum Target {

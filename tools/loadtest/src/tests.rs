@@ -34,7 +34,18 @@ pub fn flags(line: &str) -> Flags {
 pub fn options(rate: Option<f64>, duration: Option<Duration>) -> Options {
     let (warm_up, timeout) = (Duration::from_millis(20), Duration::from_secs(5));
     let outage = Duration::from_secs(1);
-    Options { clients: 4, warm_up, duration, operations: None, rate, tries_max: 3, timeout, outage, seed: 1 }
+    Options {
+        clients: 4,
+        warm_up,
+        duration,
+        operations: None,
+        rate,
+        tries_max: 3,
+        timeout,
+        outage,
+        seed: 1,
+        measures_cpu: true,
+    }
 }
 
 fn plan(workload: Workload) -> Arc<Plan> {

@@ -79,9 +79,13 @@ struct Sample {
 }
 
 impl Meter {
-    pub fn start(cluster: &Arc<Cluster>, from: Instant) -> Meter {
+    /// Without `measures_cpu`, it notes only the time.
+    pub fn start(cluster: &Arc<Cluster>, from: Instant, measures_cpu: bool) -> Meter {
         let (sampled, started) = (cluster.clone(), SystemTime::now() + from.saturating_duration_since(Instant::now()));
         let first = tokio::spawn(async move {
+            if !measures_cpu {
+                return None;
+            }
             tokio::time::sleep_until(from.into()).await;
             // Hashing a password takes milliseconds, which on a client's thread would be measured as latency.
             tokio::task::spawn_blocking(move || Handle::current().block_on(sample(&sampled))).await.ok()

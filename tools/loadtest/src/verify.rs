@@ -33,7 +33,7 @@ const PAGE_BYTES: usize = 2 << 20;
 /// Findings that are described; all are counted.
 const EXAMPLES_MAX: usize = 20;
 /// How long a server may take to come back before verification gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 /// How long replicas may take to converge, and a former leader to report its divergent rows.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(60);
@@ -212,7 +212,7 @@ impl Reader<'_> {
         loop {
             let result = self.try_read(&operation).await;
             match result {
-                Err(failure) if (failure.reconnect || failure.retry) && begin.elapsed() < PATIENCE => {
+                Err(failure) if (failure.reconnect || failure.retry) && begin.elapsed() < RECOVERY_MAX => {
                     self.session = None;
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
@@ -226,7 +226,7 @@ impl Reader<'_> {
             self.session = Some(self.target.connect_with(self.plan, self.quorum).await?);
         }
         match &mut self.session {
-            Some(session) => session.execute_within(operation, PATIENCE).await,
+            Some(session) => session.execute_within(operation, RECOVERY_MAX).await,
             None => Err(Failure::new("connect", "no session")),
         }
     }

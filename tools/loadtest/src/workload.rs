@@ -216,6 +216,8 @@ pub struct History {
     pub added: u64,
     /// This generator's counters before the run. Unset: all are 0.
     pub counts: OnceLock<BTreeMap<u64, u64>>,
+    /// The tables that loads have written to.
+    pub tables: OnceLock<BTreeSet<String>>,
 }
 
 /// Sizes of a plan.
@@ -441,10 +443,15 @@ impl Plan {
             }
             (_, Answer::Row(Some(row))) => self.check_row(row),
             (Operation::ReadBatch { ids }, Answer::Rows(rows)) => self.check_batch(ids, rows),
-            (Operation::Scan { from, .. }, Answer::Rows(rows)) => {
+            (Operation::Scan { from, rows: limit }, Answer::Rows(rows)) => {
                 let ordered = rows.windows(2).all(|pair| pair[0].id < pair[1].id);
                 if !ordered || rows.first().is_some_and(|row| row.id < *from) {
                     return Err(format!("the scan from {from} is out of order"));
+                }
+                // The rows of the next generator may not be loaded yet.
+                let (mut loaded, mut found) = (*from..self.own.end.min(from + u64::from(*limit)), rows.iter());
+                if let Some(id) = loaded.find(|id| found.next().is_none_or(|row| row.id != *id)) {
+                    return Err(format!("the scan from {from} lacks row {id}, which was loaded"));
                 }
                 rows.iter().try_for_each(|row| self.check_row(row))
             }

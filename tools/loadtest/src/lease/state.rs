@@ -16,6 +16,8 @@ pub struct State {
 pub struct Data {
     /// Set once the tables exist.
     pub manifest: Option<Manifest>,
+    /// The tables that loads have written to, whether or not they finished.
+    pub tables: BTreeSet<String>,
     /// The number of generators that load it, and those that have begun and finished.
     pub parts: u32,
     pub begun: BTreeSet<u32>,
@@ -113,7 +115,7 @@ impl State {
             Intent::Load | Intent::LoadAndRun => self.begin_load(new, intent, wanted)?,
             Intent::Run | Intent::Adopt => self.check_loaded(new).map(|()| Task::Run)?,
             Intent::Clean => {
-                self.data = Data::default();
+                self.data = self.data.emptied();
                 Task::Drop
             }
         };
@@ -149,7 +151,7 @@ impl State {
             _ => {}
         }
         self.exclude(|_| true, "Loading again would drop its rows, so wait for it to end")?;
-        self.data = Data { parts: count, begun: [number].into(), ..Data::default() };
+        self.data = Data { parts: count, begun: [number].into(), ..self.data.emptied() };
         Ok(Task::Create)
     }
 
@@ -167,6 +169,11 @@ impl State {
 }
 
 impl Data {
+    /// The description while the data is being dropped.
+    pub fn emptied(&self) -> Data {
+        Data { tables: self.tables.clone(), ..Data::default() }
+    }
+
     fn has_rows_of(&self, (number, count): (u32, u32)) -> bool {
         let is_complete = self.finished.len() == self.parts as usize;
         self.manifest.is_some() && (is_complete || self.parts == count && self.finished.contains(&number))

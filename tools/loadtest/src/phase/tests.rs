@@ -2,7 +2,7 @@
 
 use super::{
     Phase::{self, All, Clean, Load, Run},
-    is_right, perform,
+    perform,
 };
 use crate::{
     cluster::Cluster,
@@ -56,7 +56,7 @@ impl Bench {
     }
 
     async fn passes(&self, line: &str) -> bool {
-        is_right(&self.perform(Run, line).await.unwrap().unwrap())
+        self.perform(Run, line).await.unwrap().unwrap().is_right()
     }
 
     async fn refuses(&self, phase: Phase, line: &str, reason: &str) {

@@ -50,12 +50,12 @@ impl Driver {
         }
         let certs = certs.ok_or_else(usage)?;
         let mut options = DriverOptions::load(addresses, certs, name).map_err(|error| {
-    match std::path::Path::new(certs).join(format!("client-{name}.crt")).exists() {
-        true => error.to_string(),
-        false => format!("{error}\nhint: create the certificate with `distdb cert client --certs-dir {certs} --name {name}`, \
-                     or choose another with &name=CLIENT"),
-    }
-})?;
+            if std::path::Path::new(certs).join(format!("client-{name}.crt")).exists() {
+                return error.to_string();
+            }
+            let command = format!("distdb cert client --certs-dir {certs} --name {name}");
+            format!("{error}\nhint: create the certificate with `{command}`, or choose another with &name=CLIENT")
+        })?;
         if let Some(password) = login.any_password()? {
             options = options.with_password(login.user.as_deref().unwrap_or(DEFAULT_USER), password.as_str());
         }

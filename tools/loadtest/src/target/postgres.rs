@@ -82,12 +82,23 @@ impl Postgres {
         (&self.config, &self.tls)
     }
 
+    /// If the server admits no further connection, the kept one is given up for this one.
     async fn open(&self) -> Result<Client, Failure> {
+        match self.log_in().await {
+            Err(failure) if failure.kind == SqlState::TOO_MANY_CONNECTIONS.code() => {
+                self.kept.lock().await.take().ok_or_else(|| Failure { kind: "connect".into(), ..failure })
+            }
+            result => result,
+        }
+    }
+
+    async fn log_in(&self) -> Result<Client, Failure> {
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.config.connect(self.tls.clone())).await;
         let connected = connecting.map_err(|_| Failure::new("connect", "no answer").reconnect())?;
         let (client, connection) = connected.map_err(|cause| {
             let why = login::explain(cause.source().and_then(|source| source.downcast_ref()), reason(&cause));
-            Failure::new("connect", why).reconnect()
+            let limit = cause.code().filter(|code| **code == SqlState::TOO_MANY_CONNECTIONS);
+            Failure::new(limit.map_or("connect", SqlState::code), why).reconnect()
         })?;
         tokio::spawn(connection); // its error also reaches the client's next request
         Ok(client)
@@ -115,13 +126,13 @@ impl Postgres {
 
     /// For statements that recur during a run, when a login would disturb the measurement or find no free connection.
     pub async fn sql_on_kept_connection(&self, statement: &str) -> Result<Vec<String>, Failure> {
-        let kept = self.kept.lock().await.take();
-        let client = match kept {
+        let mut kept = self.kept.lock().await;
+        let client = match kept.take() {
             Some(client) if !client.is_closed() => client,
-            _ => self.open().await?,
+            _ => self.log_in().await?,
         };
         let rows = text_rows(&client, statement).await?;
-        *self.kept.lock().await = Some(client);
+        *kept = Some(client);
         Ok(rows.concat())
     }
 

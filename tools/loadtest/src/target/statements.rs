@@ -37,7 +37,14 @@ pub fn removals(plan: &Plan) -> Vec<String> {
     let drop = |table: &str| format!("DROP TABLE IF EXISTS {table}");
     match plan.workload.tables() {
         _ if plan.tpcc.is_some() => TABLES.iter().map(|table| drop(table.name)).collect(),
-        _ if plan.in_records => vec![drop("kv.loadtest"), records::DELETE_ALL.into()],
+        _ if plan.in_records => {
+            // A namespace that no load has used may be the user's, or closed to this role.
+            let is_used = |table: &str| {
+                table == plan.written_table() || plan.history.tables.get().is_some_and(|it| it.contains(table))
+            };
+            let all = [("kv.loadtest", drop("kv.loadtest")), ("kv.records", records::DELETE_ALL.into())];
+            all.into_iter().filter_map(|(table, removal)| is_used(table).then_some(removal)).collect()
+        }
         tables => sql::table_names(tables).iter().copied().map(drop).collect(),
     }
 }

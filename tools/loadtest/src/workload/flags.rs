@@ -61,8 +61,8 @@ pub struct Flags {
     /// Keep the data afterwards, as `loadtest run` always does
     #[arg(long)]
     pub keep: bool,
-    /// Take no lease, whose renewals would disturb a count of the server's instructions
-    #[arg(long, hide = true, conflicts_with_all = ["generator", "keep", "reuse"])]
+    /// Replace the data without checking that no other load tester uses it
+    #[arg(long, conflicts_with_all = ["generator", "reuse"])]
     pub no_lease: bool,
 }
 
