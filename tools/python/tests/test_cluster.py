@@ -1,5 +1,9 @@
 """Local clusters and the driver. The program distdb must be on PATH."""
 
+import multiprocessing
+import os
+import signal
+
 import pytest
 from distdb import Client, Driver, Error, NodeCluster, ReplicationManager
 from distdb.errors import wait_until
@@ -67,6 +71,31 @@ def test_a_user_reads_their_writes_while_followers_lag():
         assert cluster.simulate_leader_failure() is not leader
         driver.put("bob", "k", "1", "w")
         assert driver.get("bob", "k", "1") == "w"
+        leader = cluster.leader
+        os.kill(leader.endpoint.call("GET", "/health")["process_id"], signal.SIGKILL)
+        wait_until("the leader has ended", lambda: not leader.is_running)
+        assert cluster.leader is not leader
+
+
+def test_forks_get_their_own_answers_and_do_not_hold_the_directory(tmp_path):
+    context = multiprocessing.get_context("fork")
+    answers, may_end = context.Queue(), context.Event()
+
+    def work(n):
+        rows = Client(cluster.nodes[0]).query("SELECT $1::int n FROM pg_sleep(0.2)", [n])
+        answers.put((n, rows[0]["n"], cluster.get_range("k", "1", "1")))
+        may_end.wait()
+
+    forks = [context.Process(target=work, args=[n], daemon=True) for n in range(4)]
+    with NodeCluster(tmp_path, num_nodes=1) as cluster:
+        cluster.put(0, "k", "1", "v")
+        for fork in forks:
+            fork.start()
+        assert sorted(answers.get(timeout=120) for _ in forks) == [(n, n, [("1", "v")]) for n in range(4)]
+    NodeCluster(tmp_path, num_nodes=1).shutdown()
+    may_end.set()
+    for fork in forks:
+        fork.join()
 
 
 def test_bad_options_start_nothing(tmp_path):

@@ -50,6 +50,9 @@ def test_values_come_back_as_they_were_sent(client):
     times = [datetime.date(2024, 3, 1), datetime.timedelta(microseconds=-1)]
     assert client.execute("SELECT $1::date + $2::interval", times).rows == [["2024-02-29 23:59:59.999999"]]
     assert client.query("SELECT 1 a, 2 a, 3 a_") == [{"a": 1, "a__": 2, "a_": 3}]
+    escaped = client.execute(r"SET bytea_output = escape; SELECT 'abcd'::bytea, '\x5c7800ff'::bytea")
+    assert escaped.rows == [[b"abcd", b"\\x\0\xff"]]
+    assert [it["severity"] for it in client.execute("DROP TABLE IF EXISTS missing").notices] == ["NOTICE"]
 
 
 def test_records_are_paged_and_locked(client):
@@ -84,21 +87,39 @@ def test_rows_by_primary_key(client):
     assert visits.get(key) is None
 
 
+def test_the_bounds_of_a_scan_hold_over_pages(client):
+    client.execute("CREATE SCHEMA s; CREATE TABLE s.t (a bytea, n int, PRIMARY KEY (a, n))")
+    client.execute("INSERT INTO s.t SELECT 'a', generate_series(1, 1100); INSERT INTO s.t VALUES ('b', 7)")
+    table = client.table(("s", "t"))
+    assert [row["n"] for row in table.scan(offset=5, limit=1010)] == list(range(6, 1016))
+    assert [row["n"] for row in table.scan(b"a", start=7, end=8)] == [7, 8]
+    assert [row["n"] for row in table.scan(start=b"b")] == [7]
+
+
+def test_none_is_not_the_key_null(client):
+    client.execute("CREATE TABLE words (w text PRIMARY KEY); INSERT INTO words VALUES ('null')")
+    with pytest.raises(Error, match="22023"):
+        client.table("words").delete(None)
+    assert client.table("words").get("null")
+
+
 def test_credentials_tls_and_a_restart(tmp_path):
     (tmp_path / "secret").write_text("sésame\n")
-    with Node(small(tmp_path, password_file=tmp_path / "secret")) as node:
-        Client(node).execute("CREATE TABLE t AS SELECT 7 a")
+    node = Node(small(tmp_path, password_file=tmp_path / "secret"))
+    with Client(node) as early, node:
+        early.execute("CREATE TABLE t AS SELECT 7 a")
         https, cafile = node.url.replace("http", "https"), str(node.data_dir / "tls/server.crt")
         for url, options, expected in [
             (node.url, {}, "28000"),
             (node.url, {"password": "x"}, "28P01"),
             (https, {}, "cafile"),
+            (f"{https}x", {}, "22023"),
         ]:
             with pytest.raises(Error, match=expected):
                 Client(url, **options).select("t")
         client = Client(https, password="sésame", cafile=cafile)
         assert client.select("t") == [{"a": 7}]
-        node.stop()
+        node.stop(wait=False)
         node.start()
         assert client.select("t") == [{"a": 7}]
     with pytest.raises(Error, match="need TLS"):

@@ -30,9 +30,11 @@ class Client:
             raise invalid(f"{min(options)} applies only with a URL", "Start a Node, and give its `url`.")
         elif isinstance(node, Node):
             self._endpoint = node.endpoint
-        else:
+        elif isinstance(node, Config | None):
             self._own_node = Node(node).start()
             self._endpoint = self._own_node.endpoint
+        else:
+            raise TypeError(f"Client takes a URL, a Config or a Node, such as cluster.nodes[0], not {node!r}")
 
     def execute(self, sql: str, params: Sequence[object] = ()) -> Result:
         """Runs a statement with the parameters $1, $2 and so on, or several statements without any."""
@@ -90,7 +92,7 @@ class Client:
         params = Parameters()
         return self.execute(f"DELETE FROM {identifier(table)}{params.where(where)}", params)
 
-    def table(self, name: str) -> Table:
+    def table(self, name: TableName) -> Table:
         """The rows of a table, by primary key."""
         return Table(self._endpoint, name, self._database)
 

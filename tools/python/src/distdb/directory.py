@@ -65,4 +65,6 @@ class Directory:
             process.run(f"cert {kind}", certs_dir=self.certs, host=host, **flags)
 
     def close(self) -> None:
+        # Forks share the lock, so closing alone would not release it.
+        fcntl.flock(self._descriptor, fcntl.LOCK_UN)
         os.close(self._descriptor)

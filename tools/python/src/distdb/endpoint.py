@@ -4,6 +4,7 @@ import base64
 import http.client
 import ipaddress
 import json
+import os
 import selectors
 import ssl
 import threading
@@ -11,6 +12,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, TypedDict
 from urllib.parse import quote, urlencode, urlsplit
+from weakref import WeakSet
 
 from .errors import CANNOT_CONNECT, CONNECTION_LOST, NO_DATA, Effect, Error, invalid
 
@@ -33,24 +35,27 @@ class ConnectionOptions(TypedDict, total=False):
 
 
 class Endpoint:
-    """It can be shared by threads."""
+    """It can be shared by threads, and used after a fork."""
 
     def __init__(self, url: str, options: ConnectionOptions) -> None:
         check_keywords(options, ConnectionOptions)
-        parts = urlsplit(url)
-        has_more = parts.path.strip("/") or parts.query or "@" in parts.netloc
-        if parts.scheme not in ("http", "https") or not parts.hostname or has_more:
+        if not is_node_url(url):
             hint = "Give one such as http://127.0.0.1:8000, and credentials as user= and password=."
             raise invalid("this is not the URL of a node's HTTP port", hint)
+        parts = urlsplit(url)
         self.url, self._address = url.rstrip("/"), parts.netloc
         self._tls = ssl.create_default_context(cafile=options.get("cafile")) if parts.scheme == "https" else None
         self._timeout = options.get("timeout", ANSWER_SECONDS)
         credentials = authorization(options)
-        if not self._tls and ("cafile" in options or (credentials and not is_loopback(parts.hostname))):
+        if not self._tls and ("cafile" in options or (credentials and not is_loopback(parts.hostname or ""))):
             raise invalid("cafile, and credentials for another machine, need TLS", "Use an https:// URL.")
         self._headers = {"Content-Type": "application/json", "X-Distdb-Command": "1"} | credentials
         self._idle: list[tuple[http.client.HTTPConnection, float]] = []
         self._lock = threading.Lock()
+        ENDPOINTS.add(self)
+
+    def use_token(self, token: str) -> None:
+        self._headers = self._headers | authorization({"token": token})
 
     def call(self, method: str, path: str, body: object = None, /, **query: object) -> Any:
         """Returns the response's JSON. Query parameters that are None are left out."""
@@ -92,6 +97,14 @@ class Endpoint:
             while self._idle:
                 self._idle.pop()[0].close()
 
+    @staticmethod
+    def after_fork() -> None:
+        """Two processes on one connection would read each other's answers."""
+        for endpoint in ENDPOINTS:
+            # A thread of the parent may have held the lock.
+            endpoint._lock = threading.Lock()
+            endpoint.close()
+
     def _take(self) -> http.client.HTTPConnection:
         with self._lock:
             while self._idle:
@@ -119,6 +132,19 @@ class Endpoint:
                 self._idle.append((connection, time.monotonic()))
             else:
                 connection.close()
+
+
+ENDPOINTS: WeakSet[Endpoint] = WeakSet()
+os.register_at_fork(after_in_child=Endpoint.after_fork)
+
+
+def is_node_url(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        has_more = parts.path.strip("/") or parts.query or "@" in parts.netloc
+        return parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0 and not has_more
+    except ValueError:
+        return False
 
 
 def check_keywords(given: Mapping[str, object], known: type) -> None:

@@ -31,7 +31,12 @@ class ReplicationManager(NodeCluster):
     @property
     def leader(self) -> Member:
         """During a failover, it waits for the successor."""
-        return wait_until("the partition has a leader", lambda: self.nodes_by_id.get(self.get_partition_map()[0]))
+
+        def running_leader() -> Member | None:
+            node = self.nodes_by_id.get(self.get_partition_map()[0])
+            return node if node and node.is_running else None
+
+        return wait_until("the partition has a leader", running_leader)
 
     @property
     def followers(self) -> list[Member]:

@@ -75,6 +75,8 @@ class Node:
 
     def start(self, *, wait: bool = True) -> Self:
         """Waits until the node serves, which in a cluster needs other nodes."""
+        if self._process and self._process.is_stopping:
+            self.stop()
         if not self.is_running:
             self._process = Process(command_line("start", self._flags), self._variables, self.log_file)
         try:
@@ -90,8 +92,7 @@ class Node:
             return False
         self._process.require_running(self.node_id)
         if (token := self.data_dir / "control.token").exists():
-            self.endpoint.close()
-            self.endpoint = Endpoint(self.url, {"token": token.read_text()})
+            self.endpoint.use_token(token.read_text())
         try:
             # Another node may have the port.
             is_own = self.endpoint.call("GET", "/health").get("process_id") == self._process.pid

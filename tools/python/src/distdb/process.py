@@ -24,6 +24,11 @@ class PortFinder:
     """It goes round the range, because a port that it has just given out may not be open yet."""
 
     def __init__(self) -> None:
+        self._reset()
+        # Or all forks would choose the same ports.
+        os.register_at_fork(after_in_child=self._reset)
+
+    def _reset(self) -> None:
         self._next, self._lock = RANDOM.choice(PORTS), threading.Lock()
 
     def take(self, count: int = 1) -> int:
@@ -76,7 +81,7 @@ class Process:
     """A server that does not outlive this interpreter, even if that is killed."""
 
     def __init__(self, words: list[str], variables: Mapping[str, str], log: Path) -> None:
-        self._log, self._parent, self._is_stopping = log, os.getpid(), False
+        self._log, self._parent, self.is_stopping = log, os.getpid(), False
         log.parent.mkdir(parents=True, exist_ok=True)
         # In sessions of their own, so that Ctrl-C in an interactive interpreter does not stop them.
         with log.open("ab") as file:
@@ -98,6 +103,9 @@ class Process:
             return file.read().decode(errors="replace").strip()
 
     def is_running(self) -> bool:
+        if os.getpid() != self._parent:
+            # In a fork, `poll` takes the process for ended, because it is not a child.
+            return Path(f"/proc/{self.pid}/exe").exists()
         has_ended = self._child.poll() is not None
         if has_ended and self._watchdog.returncode is None:
             # Another process may now get the id.
@@ -111,8 +119,8 @@ class Process:
 
     def terminate(self) -> None:
         # A second signal would cut the shutdown short.
-        if not self._is_stopping:
-            self._is_stopping = True
+        if not self.is_stopping:
+            self.is_stopping = True
             self._child.terminate()
 
     def stop(self) -> None:

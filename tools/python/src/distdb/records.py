@@ -1,5 +1,6 @@
 """The records of a namespace and key-value transactions, through one node."""
 
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -109,13 +110,16 @@ class RecordClient:
         return answer
 
 
-def pages(endpoint: Endpoint, query: dict[str, object]) -> Iterator[Any]:
-    after = None
-    while True:
-        page = endpoint.call("GET", "/data/records", limit=PAGE_RECORDS, after=after, **query)
+def pages(endpoint: Endpoint, query: dict[str, Any]) -> Iterator[Any]:
+    """`limit` and `offset` apply to the whole list."""
+    left = sys.maxsize if query.get("limit") is None else query["limit"]
+    while left:
+        page = endpoint.call("GET", "/data/records", **(query | {"limit": min(left, PAGE_RECORDS)}))
         yield from page["records"]
-        if (after := page["next"]) is None:
+        if page["next"] is None:
             return
+        left -= len(page["records"])
+        query = query | {"after": page["next"], "offset": None}
 
 
 def value_of(versions: Versions) -> Any:

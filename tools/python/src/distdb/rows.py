@@ -6,8 +6,9 @@ from typing import Any
 from urllib.parse import quote
 
 from .endpoint import Endpoint
+from .errors import invalid
 from .records import pages
-from .sql import encode
+from .sql import TableName, encode
 
 
 class Table:
@@ -16,7 +17,8 @@ class Table:
     Further keywords of its calls, such as `tx_id` and `for_update`, are query parameters.
     """
 
-    def __init__(self, endpoint: Endpoint, name: str, database: str) -> None:
+    def __init__(self, endpoint: Endpoint, name: TableName, database: str) -> None:
+        name = name if isinstance(name, str) else ".".join(name)
         self._endpoint, self._scope = endpoint, {"table": name, "database": database}
 
     def get(self, key: object, **query: object) -> dict[str, Any] | None:
@@ -31,11 +33,30 @@ class Table:
     def delete(self, key: object, **query: object) -> None:
         self._endpoint.call("DELETE", path(key), **self._scope, **query)
 
-    def scan(self, **query: object) -> Iterator[dict[str, Any]]:
-        """All rows in key order. Outside a transaction, each page has its own snapshot."""
-        return (record["value"] for record in pages(self._endpoint, {**query, **self._scope}))
+    def scan(
+        self, prefix: object = (), *, start: object = None, end: object = None, **query: object
+    ) -> Iterator[dict[str, Any]]:
+        """The rows whose key begins with `prefix`, in key order. Outside a transaction, each page has its own snapshot.
+
+        `start` and `end` bound the next key column, and are both included.
+        """
+        bounds = {name: key_text(it) for name, it in [("from", start), ("to", end)] if it is not None}
+        if columns := key_columns(prefix):
+            bounds["prefix"] = json.dumps(columns)
+        return (record["value"] for record in pages(self._endpoint, {**query, **bounds, **self._scope}))
 
 
 def path(key: object) -> str:
-    value = encode(key[0] if isinstance(key, tuple) and len(key) == 1 else key)
-    return "/data/records/" + quote(value if isinstance(value, str) else json.dumps(value), safe="")
+    columns = key_columns(key)
+    return "/data/records/" + quote(columns[0] if len(columns) == 1 else json.dumps(columns), safe="")
+
+
+def key_columns(key: object) -> list[str]:
+    return list(map(key_text, key if isinstance(key, tuple) else [key]))
+
+
+def key_text(value: object) -> str:
+    if value is None:
+        raise invalid("a key column cannot be None", "A primary key has no NULL.")
+    value = encode(value)
+    return value if isinstance(value, str) else json.dumps(value)

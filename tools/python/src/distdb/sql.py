@@ -13,11 +13,20 @@ from .endpoint import Endpoint
 
 # A table's name, or its schema and its name.
 TableName = str | tuple[str, str]
+
+
+def decode_bytea(text: str) -> bytes:
+    """Either format of `bytea_output`."""
+    if text.startswith("\\x"):
+        return bytes.fromhex(text[2:])
+    return text.encode().decode("unicode_escape").encode("latin-1")
+
+
 DECODERS: dict[str, Callable[[Any], object]] = {
     "numeric": Decimal,
     "real": float,
     "double precision": float,
-    "bytea": lambda text: bytes.fromhex(text.removeprefix("\\x")),
+    "bytea": decode_bytea,
 }
 
 
@@ -29,6 +38,7 @@ class Result:
     rows: list[list[Any]]
     command: str
     row_count: int
+    notices: list[dict[str, Any]]
 
 
 def execute(endpoint: Endpoint, sql: str, params: Sequence[object] = (), database: str = "distdb") -> Result:
@@ -37,7 +47,8 @@ def execute(endpoint: Endpoint, sql: str, params: Sequence[object] = (), databas
     answer = endpoint.call("POST", "/sql", {"sql": sql, "params": encode(params), "database": database})
     decoders = [DECODERS.get(column["type"].removesuffix("[]").split("(")[0]) for column in answer["columns"]]
     rows = [list(map(decode, row, decoders)) for row in answer["rows"]]
-    return Result([column["name"] for column in answer["columns"]], rows, answer["command"], answer["row_count"])
+    names = [column["name"] for column in answer["columns"]]
+    return Result(names, rows, answer["command"], answer["row_count"], answer.get("notices", []))
 
 
 def encode(value: object) -> object:
