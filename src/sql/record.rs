@@ -88,23 +88,46 @@ impl RecordReader {
     /// The value of `_versions`.
     fn versions(&self, record: &[u8]) -> Result<Value> {
         let versions = merge::versions(record)?;
-        let versions = versions.iter().map(|version| self.version(version)).collect::<Result<_>>()?;
+        let versions =
+            versions.iter().map(|version| self.version(version, versions.len() > 1)).collect::<Result<_>>()?;
         let mut text = String::new();
         Json::Array(versions).write(&mut text);
         Ok(Value::text(text))
     }
 
-    fn version(&self, version: &Version<'_>) -> Result<Json> {
+    fn version(&self, version: &Version<'_>, has_siblings: bool) -> Result<Json> {
         // A multi-leader table has no user-defined types.
         let columns = json_members(&self.table, version.row, &Types::default())?;
         let stamps = version.vector.stamps().iter();
         let vector =
             stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
-        Ok(Json::object(vec![
+        let mut members = vec![
             ("value".into(), Json::object(columns)),
             ("timestamp".into(), Json::String(version.stamp.0.to_string())),
             ("vector".into(), Json::object(vector.collect())),
-        ]))
+        ];
+        let texts = if has_siblings { self.exact_texts(version.row)? } else { Vec::new() };
+        if !texts.is_empty() {
+            members.push(("text".into(), Json::object(texts)));
+        }
+        Ok(Json::object(members))
+    }
+
+    /// The texts of the values that `jsonb` may change: it has no array bounds, no negative zero, and one null.
+    fn exact_texts(&self, row: &[u8]) -> Result<Vec<(String, Json)>> {
+        use TypeKind as K;
+        let (row, mut members) = (RowReader::new(row)?, Vec::new());
+        for (position, column) in self.table.live_columns() {
+            let data_type = column.data_type;
+            let is_nested = data_type.array || matches!(data_type.kind, K::Json | K::Jsonb);
+            if is_nested || matches!(data_type.kind, K::Float4 | K::Float8) {
+                let value = row.get(position, data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+                let text = (!value.is_null()).then(|| Types::default().text_of(&value, data_type));
+                let text = text.filter(|text| is_nested || text == "-0");
+                members.extend(text.map(|text| (column.name.clone(), Json::String(text))));
+            }
+        }
+        Ok(members)
     }
 }
 

@@ -484,7 +484,8 @@ impl CopyIn {
 
     /// The fields as values of their columns' types.
     fn parse(&mut self) -> Result<()> {
-        if self.fields.len() > self.columns.len() {
+        // An empty line is one field, and also the row of a table without columns.
+        if self.fields.len() > self.columns.len() && self.reader.row().is_none_or(|line| !line.is_empty()) {
             let error = Error::new(SqlState::BAD_COPY_FILE_FORMAT, "extra data after last expected column");
             return Err(self.located(error, None));
         }

@@ -16,11 +16,12 @@ use crate::{
     },
     catalog::{Catalog, Object, Privileges, Table},
     coordinator::state::{
-        connection::Connection,
+        connection::{Connection, Notice},
         replicas::{ReplicaAccess, for_client},
         shared::Core,
     },
     error::{Error, Result},
+    kv::Level,
     shard::Shard,
     sql::{
         access::Need,
@@ -50,14 +51,16 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
     }
     let tables = statement.dependencies.iter().filter_map(|(id, _)| catalog.table(*id));
     let mut tables = tables.filter(|table| table.is_multi());
-    if open.explicit
-        && !connection.settings.consistency().mixed_transactions
-        && let Some(table) = tables.next()
-    {
-        let message = format!("multi-leader table \"{}\" cannot be used in a transaction block", table.name);
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .with_detail("Its reads have no snapshot, and its writes cannot be rolled back.")
-            .with_hint("Use autocommit, or SET distdb.mixed_transactions = on to send its writes after the commit."));
+    if open.explicit && !connection.settings.consistency().mixed_transactions {
+        if let Some(table) = written_multi_table(statement, &catalog) {
+            let message = format!("multi-leader table \"{}\" cannot be changed in a transaction block", table.name);
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_detail("Its writes cannot be rolled back.")
+                .with_hint(
+                    "Use autocommit, or SET distdb.mixed_transactions = on to send its writes after the commit.",
+                ));
+        }
+        tables.clone().try_for_each(|table| admit_read(connection, table))?;
     }
     let Some(changed) = tables.find(|table| !is_committed(connection, table)) else { return Ok(false) };
     if open.explicit || is_nested || !open.kv.participants().is_empty() {
@@ -65,6 +68,23 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
     }
     connection.commit().await.map(|()| true)
+}
+
+/// A transaction block reads the current rows, with a notice. That would break the guarantee of SERIALIZABLE.
+fn admit_read(connection: &Connection, table: &Table) -> Result<()> {
+    let name = &table.name;
+    if connection.settings.level() == Level::Serializable {
+        let message = format!("multi-leader table \"{name}\" cannot be read in a SERIALIZABLE transaction block");
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail("Its reads have no snapshot, and are not checked for conflicts.")
+            .with_hint("Use autocommit or another isolation level, or SET distdb.mixed_transactions = on."));
+    }
+    if connection.settings.wants("NOTICE") {
+        let message = format!("multi-leader table \"{name}\" is read outside the transaction's snapshot");
+        let error = Error::new(SqlState::SUCCESSFUL_COMPLETION, message);
+        connection.notices.push_once(Notice { severity: "NOTICE", error });
+    }
+    Ok(())
 }
 
 fn written_multi_table<'c>(statement: &Statement, catalog: &'c Catalog) -> Option<&'c Arc<Table>> {

@@ -159,6 +159,7 @@ impl Connection {
             connection.core.access.borrow().enter(process_id, role)?;
         }
         connection.show_superuser();
+        super::pg_dump::warn(&mut connection);
         Ok(connection)
     }
 

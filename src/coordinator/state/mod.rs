@@ -23,6 +23,7 @@ pub mod not_null;
 pub(crate) mod notices;
 pub(crate) mod notifications;
 pub(crate) mod open_cursors;
+mod pg_dump;
 pub(crate) mod plan_cache;
 pub mod replicas;
 pub mod report;

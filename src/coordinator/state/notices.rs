@@ -73,6 +73,14 @@ impl Notices {
         self.queue.borrow_mut().push(notice);
     }
 
+    /// The same, unless a notice with this message is waiting already.
+    pub fn push_once(&self, notice: Notice) {
+        let is_waiting = self.queue.borrow().iter().any(|other| other.error.message() == notice.error.message());
+        if !is_waiting {
+            self.push(notice);
+        }
+    }
+
     /// A mark for [`Notices::truncate`].
     pub fn mark(&self) -> usize {
         self.taken.get() + self.queue.borrow().len()

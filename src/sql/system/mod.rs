@@ -13,6 +13,7 @@ pub(crate) mod database;
 pub(crate) mod definitions;
 pub(crate) mod dependencies;
 pub mod describe;
+pub(crate) mod dump;
 mod entries;
 pub mod functions;
 pub(crate) mod information;

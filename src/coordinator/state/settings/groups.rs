@@ -13,7 +13,7 @@ pub struct Consistency {
     pub read_from_any: bool,
     /// If set, Raft tables are read on this node's replicas, at a snapshot of at most this age.
     pub max_staleness: Option<Duration>,
-    /// Multi-leader tables may be used in a transaction block.
+    /// Multi-leader tables may be written in a transaction block, and read in a serializable one.
     pub mixed_transactions: bool,
 }
 

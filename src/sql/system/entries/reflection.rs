@@ -23,7 +23,7 @@ use crate::{
             Viewer, acl, class, constraints,
             database::TABLESPACES,
             definitions::{self, StoredAt},
-            dependencies, describe, functions,
+            dependencies, describe, dump, functions,
             privileges::{Securable, has_privilege},
             routines,
             types::METHODS,
@@ -144,6 +144,10 @@ pub(crate) const ENTRIES: &[Entry] = &[
         Ok(rows_of(EXTENSIONS.map(|(name, version, comment)| record([name, version, comment].map(Value::text))).into()))
     }),
     table("pg_get_keywords", &[], KEYWORD_COLUMNS, keyword_rows),
+    table("distdb_dump", &[BOOL, BOOL], &[("action", TEXT), ("statement", TEXT), ("query", TEXT)], dump_rows)
+        .stable()
+        .reads_catalog()
+        .on_coordinator(),
 ];
 
 const KEYWORD_COLUMNS: &[(&str, Slot)] =
@@ -444,6 +448,15 @@ fn options(_: &Call<'_>, values: &[Value]) -> Result<Rows> {
 
 fn expand_array(_: &Call<'_>, values: &[Value]) -> Result<Rows> {
     Ok(rows_of(elements(values).iter().zip(1..).map(|(value, n)| record([value.clone(), Value::Int4(n)])).collect()))
+}
+
+fn dump_rows(call: &Call<'_>, values: &[Value]) -> Result<Rows> {
+    let is_true = |place: usize| matches!(values.get(place), Some(Value::Bool(true)));
+    let steps = dump::steps(call.context, dump::Contents { rows: is_true(0), owners: is_true(1) })?;
+    let row = |step: dump::Step| {
+        record([Value::text(step.action.name()), Value::text(step.statement), Value::text(step.query)])
+    };
+    Ok(rows_of(steps.into_iter().map(row).collect()))
 }
 
 fn keyword_rows(_: &Call<'_>, _: &[Value]) -> Result<Rows> {

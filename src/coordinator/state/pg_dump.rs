@@ -1,0 +1,40 @@
+//! Tells the user of pg_dump what it will leave out. Without `--verbose` it prints only the warnings that come with the login.
+
+use super::connection::Connection;
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::{Engine, SQL_KEYSPACE, TableKind},
+    error::Error,
+    sql::names::quote,
+};
+
+const NAMES_MAX: usize = 10;
+
+/// Warns a new session of pg_dump if tables of its database have options that PostgreSQL lacks.
+pub fn warn(connection: &mut Connection) {
+    if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dump") {
+        return;
+    }
+    let (catalog, mut names, mut has_multi) = (connection.catalog(), Vec::new(), false);
+    for table in catalog.user_tables().filter(|table| table.kind != TableKind::Temporary) {
+        if let Some(schema) = catalog.schema(table.schema).filter(|schema| schema.database == connection.database)
+            && (table.keyspace != SQL_KEYSPACE || table.partition_columns.is_some() || table.engine != Engine::Lsm)
+        {
+            names.push(format!("{}.{}", quote(&schema.name), quote(&table.name)));
+            has_multi |= table.is_multi();
+        }
+    }
+    if names.is_empty() {
+        return;
+    }
+    let more = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+    names.truncate(NAMES_MAX);
+    let message = format!("pg_dump leaves out the replication, partitioning and engine of {}{more}", names.join(", "));
+    let mut warning =
+        Error::new(SqlState::WARNING, message).with_hint("distdb dump keeps them, and includes kv.records.");
+    if has_multi {
+        warning = warning
+            .with_detail("Multi-leader tables lose their CRDT types and siblings, and are read outside the snapshot.");
+    }
+    connection.warning(warning);
+}

@@ -1,0 +1,212 @@
+//! `distdb dump`, restored by psql; and what pg_dump and other transaction blocks get from multi-leader tables.
+
+use crate::{
+    cluster::{Plan, start_all},
+    harness::{Folder, Node},
+    plans::rows,
+    shell::{Output, distdb, finish, url},
+};
+use std::{
+    io::{Read, Seek, Write},
+    process::{Command, Stdio},
+};
+
+const MODES: &str = include_str!("../dump/modes.sql");
+const SCHEMA: [&str; 4] =
+    ["CREATE ROLE dump_reader;", include_str!("../dump/schema.sql"), MODES, include_str!("../dump/distdb.sql")];
+
+/// What pg_dump does not show.
+const BEYOND_PG_DUMP: &str = r#"
+    SHOW CREATE TABLE words; SHOW CREATE TABLE ring; SHOW CREATE TABLE events; SHOW CREATE TABLE likes;
+    SHOW CREATE TABLE carts; SHOW CREATE TABLE kv.records; SHOW CREATE TABLE kv."Cars"; TABLE kv.records;
+    SELECT id, place, v - 'vector' - 'timestamp' FROM carts, jsonb_array_elements(_versions) WITH ORDINALITY e(v, place);
+"#;
+
+/// Runs a client program of PostgreSQL.
+fn client(program: &str, node: &Node, flags: &[&str], input: &str) -> Output {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(input.as_bytes()).and_then(|()| file.rewind()).unwrap();
+    let mut command = Command::new(program);
+    command.args(["-U", "distdb", "-d", &url(node)]).args(flags).env("LC_ALL", "C");
+    finish(command.stdin(file).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect(program))
+}
+
+fn psql(node: &Node, input: &str) -> Output {
+    client("psql", node, &["-XqAt"], input)
+}
+
+#[track_caller]
+fn done(output: Output) -> String {
+    assert!(output.status == 0 && !output.err.contains("ERROR"), "{}", output.err);
+    output.out
+}
+
+fn dump(node: &Node, flags: &[&str]) -> Output {
+    distdb(&[&["dump", &url(node)], flags].concat(), b"")
+}
+
+/// The database as other tools show it, in lines. Rows have no fixed order.
+fn contents(node: &Node) -> Vec<String> {
+    let text = done(client("pg_dump", node, &["--create"], "")) + &done(psql(node, BEYOND_PG_DUMP));
+    let mut lines = Vec::from_iter(text.lines().filter(|line| !line.contains("restrict ")).map(String::from));
+    lines.sort();
+    lines
+}
+
+#[track_caller]
+fn assert_contents(node: &Node, expected: &[String]) {
+    let found = contents(node);
+    let only = |one: &[String], other: &[String]| Vec::from_iter(one.iter().filter(|it| !other.contains(it)).cloned());
+    assert!(found == expected, "lost: {:#?}\nnew: {:#?}", only(expected, &found), only(&found, expected));
+}
+
+#[test]
+fn every_kind_of_object_is_restored() {
+    let folders = [Folder::new(), Folder::new()];
+    let [source, target] = folders.each_ref().map(Folder::start);
+    done(psql(&source, &SCHEMA.concat()));
+    let dumped = dump(&source, &[]);
+    for warning in ["roles are left out: dump_reader", "materialized view shop.totals", "\"likes\" is read outside"] {
+        assert!(dumped.err.contains(warning), "{warning}: {}", dumped.err);
+    }
+    done(psql(&target, &done(dumped)));
+    assert_contents(&target, &contents(&source));
+    let more = "SHOW CREATE TABLE older; TABLE older; TABLE shop.totals ORDER BY 1;
+        SELECT has_table_privilege('dump_reader', 'kv.records', 'SELECT')";
+    assert_eq!(done(psql(&target, more)), done(psql(&source, more)));
+}
+
+#[test]
+fn all_modes_move_from_one_node_to_three_and_back() {
+    let (folders, plan) = ([Folder::new(), Folder::new()], Plan::new());
+    let first = folders[0].start();
+    done(psql(&first, MODES));
+    let (expected, script) = (contents(&first), done(dump(&first, &[])));
+    drop(first);
+
+    let nodes = start_all(&plan);
+    done(psql(&nodes[0], &format!("DROP TABLE accounts, kept;\n{script}")));
+    assert_contents(&nodes[1], &expected);
+    let script = done(dump(&nodes[2], &[]));
+    drop(nodes);
+
+    let last = folders[1].start();
+    done(psql(&last, &script));
+    assert_contents(&last, &expected);
+    // The control: the comparison notices lost siblings.
+    done(psql(&last, "UPDATE carts SET _context = _context WHERE id = 2"));
+    assert_ne!(contents(&last), expected);
+}
+
+#[test]
+fn an_incomplete_dump_does_not_pass_for_a_complete_one() {
+    let folder = Folder::new();
+    let node = folder.start();
+    done(psql(&node, "CREATE TABLE t (a text); INSERT INTO t VALUES ('whole'); CREATE ROLE guest"));
+    let file = folder.path().join("all.sql").display().to_string();
+    done(dump(&node, &["--output", &file]));
+    let script = std::fs::read_to_string(&file).unwrap();
+    assert!(script.contains("OWNER TO"));
+    let bare = done(dump(&node, &["--schema-only", "--no-owner"]));
+    assert!(bare.contains("CREATE TABLE public.t") && !bare.contains("whole") && !bare.contains("OWNER"), "{bare}");
+
+    let refused = distdb(&["dump", &format!("{}?options=-c%20role%3Dguest", url(&node)), "--output", &file], b"");
+    assert!(refused.status == 1 && refused.err.contains("pg_read_all_data"), "{refused:?}");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), script);
+
+    assert_eq!(psql(&node, &script).status, 3, "the table exists");
+    for cut in ["CREATE TABLE public.t", "COPY public.t", "hole", "-- The dump is complete"] {
+        done(psql(&node, "DROP TABLE IF EXISTS t"));
+        assert_eq!(psql(&node, &script[..script.find(cut).unwrap()]).status, 3, "{cut}");
+    }
+    assert_eq!(done(psql(&node, &format!("DROP TABLE t;\n{script}TABLE public.t"))), "whole\n");
+}
+
+#[test]
+fn a_dump_reads_one_snapshot_and_notices_a_changed_type() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let schema = "CREATE TYPE age AS ENUM ('old'); CREATE TABLE wide AS SELECT repeat('x', 2000000);
+        CREATE TABLE later (note text, age age); INSERT INTO later VALUES ('before', 'old')";
+    done(psql(&node, schema));
+    let dump_during = |change: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
+        let mut child =
+            command.args(["dump", &url(&node)]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        // The full pipe stops it within the first table.
+        child.stdout.as_mut().unwrap().read_exact(&mut [0; 10_000]).unwrap();
+        done(psql(&node, change));
+        finish(child)
+    };
+    assert!(done(dump_during("UPDATE later SET note = 'after'")).contains("before\told"));
+    let failed = dump_during("ALTER TYPE age RENAME VALUE 'old' TO 'new'");
+    assert!(failed.status == 1 && failed.err.contains("a type was changed"), "{}", failed.err);
+    assert!(!failed.out.contains("\\endif"));
+}
+
+#[test]
+fn a_replaced_records_table_takes_the_place_of_an_empty_one_only() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let other = Folder::new();
+    let target = other.start();
+    let schema = "DROP TABLE kv.records; CREATE TABLE kv.records (partition_key bytea, clustering_key bytea, value bytea,
+        PRIMARY KEY (partition_key, clustering_key)) WITH (replication = 'multi'); INSERT INTO kv.records VALUES ('a', '', 'b')";
+    done(psql(&node, schema));
+    let script = done(dump(&node, &[]));
+    done(distdb(&["sql", &url(&target)], script.as_bytes()));
+    assert!(psql(&target, &script).err.contains("kv.records is not empty"));
+    let shown = "SHOW CREATE TABLE kv.records; TABLE kv.records";
+    assert_eq!(done(psql(&target, shown)), done(psql(&node, shown)));
+}
+
+#[test]
+fn a_materialized_view_that_cannot_be_refreshed_does_not_stop_the_restore() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let schema = "CREATE MATERIALIZED VIEW a AS SELECT 1 n; CREATE VIEW b AS TABLE a;
+        CREATE MATERIALIZED VIEW c AS TABLE b; REFRESH MATERIALIZED VIEW a WITH NO DATA; CREATE DATABASE other";
+    done(psql(&node, schema));
+    let dumped = dump(&node, &[]);
+    assert!(dumped.err.contains("public.c are left out; it stays unpopulated"), "{}", dumped.err);
+    done(psql(&node, &format!("\\connect other\n{}", done(dumped))));
+}
+
+#[test]
+fn transaction_blocks_read_multi_leader_tables_and_do_not_write_them() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let schema = "CREATE TABLE m (a int PRIMARY KEY, b int) WITH (replication = 'multi'); INSERT INTO m VALUES (1, 2);
+        CREATE VIEW v AS TABLE m; CREATE TABLE plain (a int);
+        CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT b FROM m); END'";
+    done(psql(&node, schema));
+    let cursor = "DECLARE c CURSOR FOR SELECT b FROM m; FETCH c";
+    for read in ["SELECT b FROM m WHERE a = 1", "SELECT b FROM v", "COPY m (b) TO STDOUT", "SELECT f()", cursor] {
+        let output = psql(&node, &format!("BEGIN; {read}; COMMIT"));
+        assert_eq!(output.err.matches("\"m\" is read outside the transaction's snapshot").count(), 1, "{read}");
+        assert_eq!(done(output), "2\n");
+        let strict = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {read}");
+        assert!(psql(&node, &strict).err.contains("cannot be read in a SERIALIZABLE"), "{read}");
+        assert_eq!(psql(&node, &format!("SET distdb.mixed_transactions = on; {strict}")).err, "");
+    }
+    for write in [
+        "INSERT INTO m VALUES (3, 4)",
+        "UPDATE m SET b = 0",
+        "DELETE FROM v",
+        "EXPLAIN ANALYZE DELETE FROM m",
+        "WITH gone AS (DELETE FROM m RETURNING a) SELECT * FROM gone",
+        "PREPARE p AS DELETE FROM m; EXECUTE p",
+        "COPY m FROM STDIN;\n3\t4\n\\.\n",
+    ] {
+        let refusal = psql(&node, &format!("\\set VERBOSITY sqlstate\nBEGIN; {write}; COMMIT")).err;
+        assert!(refusal.contains("0A000"), "{write}: {refusal}");
+    }
+    assert_eq!(rows(&mut node.connect(), "TABLE m"), ["1|2"]);
+    let dumped = client("pg_dump", &node, &[], "");
+    assert!(
+        dumped.err.contains("partitioning and engine of public.m") && !dumped.err.contains("plain"),
+        "{}",
+        dumped.err
+    );
+    assert!(done(dumped).contains("1\t2\n"));
+}
