@@ -87,11 +87,14 @@ fn render(value: &Value, ready: bool) -> String {
     // The keys are fixed by the first release; the text uses the manual's terms.
     let title = |key: &str| match key {
         "ailing_replicas" => "unhealthy replicas".into(),
+        "tables_without_spare" => "tables that tolerate no failure".into(),
         "troubles" => "problems".into(),
-        key => key.replace('_', " "),
+        key => key.replace("under_", "under-").replace('_', " "),
     };
     let mut rows = Vec::new();
     if let Some(status) = value["status"].as_str() {
+        let is_outage = value["availability"]["unavailable_partitions"].as_u64().is_some_and(|count| count > 0);
+        let status = if is_outage { "unavailable" } else { status };
         let first_problem = value["troubles"][0]["problem"].as_str();
         rows.push(vec!["status".into(), first_problem.map_or(status.into(), |problem| format!("{status}: {problem}"))]);
     }
@@ -107,6 +110,9 @@ fn render(value: &Value, ready: bool) -> String {
         match value {
             Value::Array(items) if items.first().is_some_and(Value::is_object) => {
                 tables.push_str(&format!("\n{}\n{}", title(key), table::render(&objects(items), true)));
+            }
+            Value::Object(inner) if key == "availability" => {
+                rows.extend(inner.iter().map(|(name, value)| vec![title(name), plain(value)]));
             }
             Value::Object(inner) => {
                 rows.extend(

@@ -289,6 +289,20 @@ impl Tablet {
         self.wanted.iter().chain(&self.going)
     }
 
+    /// Whether the tablet can serve reads and writes with the replicas that work. Multi-leader tables may ask for more.
+    pub fn is_available(&self, works: impl Fn(&Place) -> bool) -> bool {
+        let established = self.established();
+        let working = established.iter().filter(|place| works(place)).count();
+        match &self.leadership {
+            Some(state) => {
+                let all = || self.places().filter(|place| works(place));
+                all().any(|place| place.id() == state.leader) && all().count() > self.sync_followers()
+            }
+            None if self.mode == Mode::Multi => working > 0,
+            None => working > established.len() / 2,
+        }
+    }
+
     /// The replicas without those that a move is still filling, which have the latest incarnations.
     pub fn established(&self) -> Vec<Place> {
         let mut places: Vec<Place> = self.places().copied().collect();

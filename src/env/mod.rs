@@ -41,6 +41,7 @@ pub(crate) mod terminal;
 pub(crate) mod tests;
 pub mod threads;
 mod timeout;
+pub(crate) mod usage;
 pub(crate) mod wait;
 pub(crate) mod wakers;
 
@@ -181,6 +182,14 @@ impl Env {
         match self {
             Env::Glommio(handle) => handle.backend().name(),
             Env::Sim(_) => "simulator",
+        }
+    }
+
+    /// Where this core's time has gone. Work takes no time in the simulator.
+    pub(crate) fn usage(&self) -> usage::CoreUsage {
+        match self {
+            Env::Glommio(handle) => handle.usage(),
+            Env::Sim(_) => usage::CoreUsage::default(),
         }
     }
 

@@ -220,8 +220,8 @@ impl CertificateWatch {
             env.spawn(TaskClass::Background, self.clone().run(env.clone())).detach();
         }
         let (watch, env, inner) = (self.clone(), env.clone(), answers.health);
-        let health = Box::new(move || -> LocalFuture<Value> {
-            let (watch, now, health) = (watch.clone(), seconds(&env), inner());
+        let health = Box::new(move |role| -> LocalFuture<Value> {
+            let (watch, now, health) = (watch.clone(), seconds(&env), inner(role));
             Box::pin(async move {
                 let mut health = health.await;
                 watch.report(&mut health, now);

@@ -3,9 +3,12 @@
 //! It is alive as long as it can say anything; whether it serves statements is another question, and how far it has come answers
 //! it. So who restarts nodes that do not answer leaves one alone that reads its log, or waits for others.
 
-use super::{backup::Holds, call, manage, metrics};
+use super::{availability::Availability, backup::Holds, call, manage, metrics, replication_health::ReplicationHealth};
 use crate::{
-    base::{ids::ShardId, sqlstate::SqlState},
+    base::{
+        ids::{RoleId, ShardId},
+        sqlstate::SqlState,
+    },
     config::NodeConfig,
     coordinator::{Coordinator, time_zones},
     env::{
@@ -62,6 +65,7 @@ impl Stage {
         if let Some(shard) = self.shard() {
             super::repair::update_metrics(registry, shard, &statuses).await;
             metrics::show_clock(registry, shard);
+            metrics::show_usage(registry, shard, &statuses).await;
         }
         metrics::text(registry, &statuses)
     }
@@ -104,7 +108,7 @@ fn check_room(statuses: &[Status]) -> Result<(), String> {
 }
 
 /// What keeps the node's cores from working as they should, and what to do about it.
-fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
+pub fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let told = statuses.iter().flat_map(|status| {
         let of_core =
             |trouble: &Error| json!({ "core": status.shard, "problem": trouble.message(), "remedy": trouble.hint() });
@@ -116,7 +120,28 @@ fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let told = told.chain(super::backup::unfinished_restore(shard));
     let of_node = |trouble: Error| json!({ "core": null, "problem": trouble.message(), "remedy": trouble.hint() });
     let told = told.chain(time_zones::troubles(shard).into_iter().map(of_node));
-    manage::unreachable_nodes(shard, statuses).into_iter().chain(told).chain(silent).collect()
+    told.chain(silent).collect()
+}
+
+/// Adds the state of the node and of its cluster to the answer of `/health`. An outage is the first problem.
+async fn add_health(facts: &mut Value, shard: &Shard, statuses: &[Status], role: Option<RoleId>) {
+    let replication = ReplicationHealth::collect(shard).await;
+    super::repair::add_health(facts, shard, statuses).await;
+    let availability = Availability::of(shard, statuses);
+    let remedy = "Start the nodes that are down. system.replicas shows the replicas of each partition.";
+    let outage = availability.outage(&shard.catalog(), role);
+    let mut all = Vec::from_iter(outage.map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })));
+    all.extend(manage::unreachable_nodes(shard, &availability));
+    all.extend(troubles(shard, statuses));
+    all.extend(replication.troubles(&shard.control().topology()));
+    let is_well = all.is_empty() && statuses.iter().all(|status| status.ailing.is_empty());
+    facts["status"] = if is_well { "ok" } else { "degraded" }.into();
+    facts["troubles"] = all.into();
+    facts["divergent_rows"] = replication.divergent_rows.into();
+    if let (Value::Object(facts), Value::Object(more)) = (facts, manage::summary(shard, statuses, &availability, role))
+    {
+        facts.extend(more);
+    }
 }
 
 /// The answers of a node that is at this stage when it is asked. `certificate_until` is the last day of its certificate, if it
@@ -158,20 +183,11 @@ pub fn answers(
                 Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving yet").with_detail(why))
             }),
         }),
-        health: Box::new(move || -> LocalFuture<Value> {
+        health: Box::new(move |role| -> LocalFuture<Value> {
             let (stage, mut facts) = (of_health(), facts());
             Box::pin(async move {
                 if let Some(shard) = stage.shard().filter(|_| !matches!(stage, Stage::Stopping(_))) {
-                    let statuses = stage.statuses().await;
-                    let is_well = statuses.iter().all(|status| status.ailing.is_empty());
-                    let troubles = troubles(shard, &statuses);
-                    facts["status"] = if is_well && troubles.is_empty() { "ok" } else { "degraded" }.into();
-                    facts["troubles"] = troubles.into();
-                    super::repair::add_health(&mut facts, shard, &statuses).await;
-                    if let (Value::Object(facts), Value::Object(more)) = (&mut facts, manage::summary(shard, &statuses))
-                    {
-                        facts.extend(more);
-                    }
+                    add_health(&mut facts, shard, &stage.statuses().await, role).await;
                 }
                 facts
             })

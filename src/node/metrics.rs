@@ -3,8 +3,11 @@
 //! They are collected when they are asked for, from every core over its mailbox, so that counting costs the hot paths nothing
 //! but a cell of their own.
 
+use super::availability::Availability;
 use crate::{
     base::{ids::ShardId, join::join_all, sqlstate::SqlState},
+    cluster::proto::{CoreMetrics, NodeMetrics},
+    env::TaskClass,
     error::{Error, Result},
     observe::metrics::{Registry, ShardRegistry},
     rpc::{Status, calls},
@@ -77,6 +80,15 @@ const FIGURES: &[Figure] = &[
     ("replicas_ailing", "Unhealthy replicas known to this core", |status| status.ailing.len() as u64),
 ];
 
+/// The gauges that are taken from [`CoreMetrics`]: their name here, their meaning, and their name there.
+const CORE_GAUGES: &[(&str, &str, &str)] = &[
+    ("distdb_queued_tasks", "Tasks that are ready to run", "queued_tasks"),
+    ("distdb_replication_lag_operations", "The most writes of this core that another replica lacks", "replication_lag"),
+    ("distdb_replication_paused", "1 while an operator has paused replication", "replication_paused"),
+    ("distdb_op_log_operations", "Multi-leader operations kept for other replicas", "op_log"),
+    ("distdb_hints", "Sloppy writes that wait for their replica", "hints"),
+];
+
 async fn ask(shard: &Shard, core: ShardId) -> Result<Status> {
     match shard.env().timeout(ANSWER_MAX, shard.router().call_core(core, calls::GetStatus)).await {
         Some(Ok(status)) => Ok(*status),
@@ -117,11 +129,58 @@ pub fn text(registry: &Registry, all: &[Status]) -> String {
 pub fn show_clock(registry: &Registry, shard: &Shard) {
     let (clocks, first) = (shard.tablets().multi().peer_clocks(), registry.shard(0));
     let help = "How far the node's clock is ahead of the clocks of most nodes that it reaches";
-    first
-        .gauge("distdb_clock_offset_seconds", help, &[])
-        .set(clocks.offset_micros(shard.env()).unwrap_or(0) / 1_000_000);
+    first.duration_gauge("distdb_clock_offset_seconds", help, &[]).set(clocks.offset_micros(shard.env()).unwrap_or(0));
     let help = "1 while the node refuses multi-leader writes because of its clock";
     first.gauge("distdb_clock_skewed", help, &[]).set(i64::from(clocks.skew_micros(shard.env()).is_some()));
+}
+
+/// The metrics of the cores that have given these statuses.
+pub async fn collect_usage(shard: &Shard, statuses: &[Status]) -> Vec<(ShardId, CoreMetrics)> {
+    let ask = |status: &Status| {
+        let core = status.shard;
+        let reply = shard.env().timeout(ANSWER_MAX, shard.router().call_core(core, calls::GetMetrics));
+        Box::pin(async move { Some((core, reply.await?.ok()?.0)) })
+    };
+    join_all(statuses.iter().map(ask).collect()).await.into_iter().flatten().collect()
+}
+
+/// Updates the metrics of busy time, the process, the disks, replication and availability.
+pub async fn show_usage(registry: &Registry, shard: &Shard, statuses: &[Status]) {
+    for (core, metrics) in collect_usage(shard, statuses).await {
+        let (shown, value) = (registry.shard(core.0), |name: &str| metrics.value(name).unwrap_or(0));
+        for class in TaskClass::ALL.map(TaskClass::name) {
+            let help = "Time in which the core was not waiting for work";
+            let counter = shown.duration_counter("distdb_busy_seconds", help, &[("class", class)]);
+            // Scrapes may overtake each other, and Prometheus takes a lower value for a restart.
+            counter.set(metrics.busy_micros(class).unwrap_or(0).max(counter.get()));
+        }
+        shown.counter("distdb_stalls", "Turns of the event loop that took 50 ms or more", &[]).set(value("stalls"));
+        for (name, help, source) in CORE_GAUGES {
+            shown.gauge(name, help, &[]).set(value(source) as i64);
+        }
+        metrics.node.iter().for_each(|node| show_node(&shown, node));
+    }
+    let (first, availability) = (registry.shard(0), Availability::of(shard, statuses));
+    let help = "Partitions of which this node reaches too few replicas to serve them";
+    first.gauge("distdb_partitions_unavailable", help, &[]).set(availability.unavailable.len() as i64);
+    let help = "Available partitions with a replica that is unreachable or unfit";
+    first.gauge("distdb_partitions_under_replicated", help, &[]).set(availability.under_replicated.len() as i64);
+}
+
+fn show_node(first: &ShardRegistry, node: &NodeMetrics) {
+    if let Some((micros, bytes)) = node.cpu_us.zip(node.resident_bytes) {
+        let counter = first.duration_counter("process_cpu_seconds", "User and system time of the process", &[]);
+        counter.set(micros.max(counter.get()));
+        first.gauge("process_resident_memory_bytes", "Resident memory of the process", &[]).set(bytes as i64);
+    }
+    first.gauge("distdb_memory_limit_bytes", "The node's memory budget", &[]).set(node.memory_bytes as i64);
+    for (directory, disk) in [("data", &node.data_disk), ("wal", &node.wal_disk)] {
+        let (Some(disk), labels) = (disk, [("directory", directory)]) else { continue };
+        first.gauge("distdb_disk_free_bytes", "Free space of the file system", &labels).set(disk.free_bytes as i64);
+        first.gauge("distdb_disk_size_bytes", "Size of the file system", &labels).set(disk.size_bytes as i64);
+    }
+    let rows: u64 = node.divergent.iter().map(|counted| counted.rows).sum();
+    first.gauge("distdb_divergent_rows", "Rows of system.divergent_ops in the node's replicas", &[]).set(rows as i64);
 }
 
 fn show_levels(shard: &ShardRegistry, status: &Status) {

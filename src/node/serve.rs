@@ -9,7 +9,9 @@ use super::{
     cores::Resizer,
     door::{self, Stage},
     drivers::DriverListener,
-    folder, ports, security,
+    folder, ports,
+    recorder::{self, DivergentRows},
+    security,
 };
 use crate::{
     base::{ids::ShardId, limits},
@@ -63,6 +65,8 @@ pub struct Start {
     pub at_work: AtWork,
     pub transactions: TransactionRegistry,
     pub access: NodeAccess,
+    /// `None` in the simulator, which runs no recorder because that reads the real process and disks.
+    pub divergent: Option<DivergentRows>,
     /// Its part of the clients that come by the Unix socket.
     pub local: Option<LocalPart>,
 }
@@ -149,8 +153,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         _ => return core.shard.close().await,
     }
     core.shard.tablets().own().lsm().memory().load_resident().await;
-    core.coordinator.keep_figures();
-    core.coordinator.reshape();
+    core.start_jobs(start.divergent);
     if id == ShardId(0) {
         core.resize(cores, start.is_resizing);
     }
@@ -171,10 +174,12 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     core.close(pg, drivers, at_work).await
 }
 
-/// Registers the metrics of a core's router, and returns those of its coordinator.
+/// Registers the metrics of a core's router and log, and returns those of its coordinator.
 fn register_metrics(shard: &Shard, registry: &Registry) -> Metrics {
     let registry = registry.shard(shard.id().0);
     shard.router().traffic().expose(&registry);
+    let syncs = shard.tablets().log().sync_latency().clone();
+    registry.histogram("distdb_log_sync_seconds", "Time of a synchronous write to the log", &[], syncs);
     Metrics::new(&registry)
 }
 
@@ -372,6 +377,14 @@ impl Core {
                 // A core that failed has reported it; its queue is closed.
                 let _ = other.send(Command::ListenHttp).await;
             }
+        }
+    }
+
+    fn start_jobs(&self, divergent: Option<DivergentRows>) {
+        self.coordinator.keep_figures();
+        self.coordinator.reshape();
+        if let Some(divergent) = divergent {
+            recorder::start(&self.coordinator, &self.config, divergent);
         }
     }
 

@@ -48,6 +48,8 @@ enum Series {
     /// Counts microseconds.
     Duration(Arc<AtomicU64>),
     Gauge(Arc<AtomicI64>),
+    /// Holds microseconds.
+    DurationGauge(Arc<AtomicI64>),
     Histogram(Arc<HistogramCells>),
 }
 
@@ -147,6 +149,7 @@ impl Series {
                 encoder.encode_counter::<Labels, _, u64>(&seconds, None)
             }
             Series::Gauge(value) => encoder.encode_gauge(&value.load(Relaxed)),
+            Series::DurationGauge(micros) => encoder.encode_gauge(&(micros.load(Relaxed) as f64 / 1_000_000.0)),
             Series::Histogram(cells) => {
                 let (buckets, count) = cells.shown_buckets();
                 let sum = cells.sum.load(Relaxed) as f64 * cells.scale;
@@ -209,15 +212,25 @@ impl ShardRegistry {
     fn counting(&self, name: &str, help: &str, labels: &[(&str, &str)], new: Series) -> Counter {
         match self.registry.register(name, help, MetricType::Counter, self.labels(labels), new) {
             Series::Counter(cell) | Series::Duration(cell) => Counter { cell, one_thread: PhantomData },
-            Series::Gauge(_) | Series::Histogram(_) => Counter { cell: Arc::default(), one_thread: PhantomData },
+            Series::Gauge(_) | Series::DurationGauge(_) | Series::Histogram(_) => {
+                Counter { cell: Arc::default(), one_thread: PhantomData }
+            }
         }
     }
 
     /// A number that goes up and down.
     pub fn gauge(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Gauge {
-        let new = Series::Gauge(Arc::default());
+        self.register_gauge(name, help, labels, Series::Gauge(Arc::default()))
+    }
+
+    /// Time that goes up and down: takes microseconds, and shows seconds.
+    pub fn duration_gauge(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Gauge {
+        self.register_gauge(name, help, labels, Series::DurationGauge(Arc::default()))
+    }
+
+    fn register_gauge(&self, name: &str, help: &str, labels: &[(&str, &str)], new: Series) -> Gauge {
         match self.registry.register(name, help, MetricType::Gauge, self.labels(labels), new) {
-            Series::Gauge(cell) => Gauge { cell, one_thread: PhantomData },
+            Series::Gauge(cell) | Series::DurationGauge(cell) => Gauge { cell, one_thread: PhantomData },
             Series::Counter(_) | Series::Duration(_) | Series::Histogram(_) => {
                 Gauge { cell: Arc::default(), one_thread: PhantomData }
             }
@@ -234,28 +247,20 @@ impl ShardRegistry {
 
     /// How long things take, shown in seconds: from a microsecond to a minute, by powers of two.
     pub fn duration_histogram(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Histogram {
-        self.histogram(name, help, labels, 0.000_001, 0..DURATION_BUCKETS)
+        self.histogram(name, help, labels, Histogram::of_durations())
     }
 
     /// How many or how large things are, by powers of two up to 2^32.
     pub fn size_histogram(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Histogram {
-        self.histogram(name, help, labels, 1.0, 0..33)
+        self.histogram(name, help, labels, Histogram::new(1.0, 0..33))
     }
 
-    fn histogram(
-        &self,
-        name: &str,
-        help: &str,
-        labels: &[(&str, &str)],
-        scale: f64,
-        shown: std::ops::Range<usize>,
-    ) -> Histogram {
-        let buckets = std::array::from_fn(|_| AtomicU64::new(0));
-        let cells = Arc::new(HistogramCells { buckets, sum: AtomicU64::new(0), scale, shown });
-        let new = Series::Histogram(cells.clone());
+    /// Shows a histogram, or returns the one that has its name and labels already.
+    pub fn histogram(&self, name: &str, help: &str, labels: &[(&str, &str)], histogram: Histogram) -> Histogram {
+        let new = Series::Histogram(histogram.cells.clone());
         match self.registry.register(name, help, MetricType::Histogram, self.labels(labels), new) {
             Series::Histogram(cells) => Histogram { cells, one_thread: PhantomData },
-            Series::Counter(_) | Series::Duration(_) | Series::Gauge(_) => Histogram { cells, one_thread: PhantomData },
+            Series::Counter(_) | Series::Duration(_) | Series::Gauge(_) | Series::DurationGauge(_) => histogram,
         }
     }
 }
@@ -323,6 +328,17 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    fn new(scale: f64, shown: std::ops::Range<usize>) -> Histogram {
+        let buckets = std::array::from_fn(|_| AtomicU64::new(0));
+        let cells = Arc::new(HistogramCells { buckets, sum: AtomicU64::new(0), scale, shown });
+        Histogram { cells, one_thread: PhantomData }
+    }
+
+    /// A duration histogram that is in no registry yet.
+    pub fn of_durations() -> Histogram {
+        Histogram::new(0.000_001, 0..DURATION_BUCKETS)
+    }
+
     /// Counts a value (microseconds in a duration histogram).
     pub fn observe(&self, value: u64) {
         // The first power of two that is not less.

@@ -29,9 +29,10 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys,
-            LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LogListing, LogReport, LogReportRequest,
-            MemtableListing, NodeLinks, OpsFilter, Proto, RepairStatus, RowCounts, SnapshotReports, SstableListing,
+            CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint, HintCounts, History,
+            HistoryRequest, HotKeys, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LogListing,
+            LogReport, LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Proto, RepairStatus, RowCounts,
+            SnapshotReports, SstableListing,
         },
     },
     env::queue::{Receiver, Sender},
@@ -286,7 +287,9 @@ family! {
     /// The state of the core's connections to all members. Only the first core pings them.
     150 GetNodeLinks -> Proto<NodeLinks>, idempotent;
     /// The core's counters and gauges for the dashboard.
-    151 GetMetrics -> Proto<CoreMetrics>, idempotent;
+    151 GetMetrics -> Box<Proto<CoreMetrics>>, idempotent;
+    /// The samples and events of a node, from its first core.
+    110 GetHistory { request: Proto<HistoryRequest> } -> Proto<History>, idempotent;
     /// The newest records of the core's log.
     152 ListLog { limit: usize } -> Proto<LogListing>, idempotent;
     /// The newest versions in the core's memtables.

@@ -1,6 +1,6 @@
 //! Takes requests and replies from the core's mailbox, hands each to the part that it is for, and executes the core calls.
 
-use super::{Parts, Shard, monitor};
+use super::{NodeReporter, Parts, Shard, monitor};
 use crate::{
     base::ids::{ShardId, StorageId, TabletId},
     cluster::{
@@ -46,6 +46,7 @@ pub(super) struct Dispatch {
     on_cancel: RefCell<Option<CancelHandler>>,
     on_activity: RefCell<Option<ActivityHandler>>,
     on_metrics: RefCell<Option<MetricsHandler>>,
+    node_reporter: RefCell<Option<Rc<dyn NodeReporter>>>,
     on_row_counts: RefCell<Option<RowCountsHandler>>,
 }
 
@@ -90,6 +91,15 @@ impl Shard {
     /// Sets the source of the client metrics in [`calls::GetMetrics`].
     pub fn on_metrics(&self, handler: MetricsHandler) {
         *self.0.dispatch.on_metrics.borrow_mut() = Some(handler);
+    }
+
+    /// Sets the handler of [`calls::GetHistory`], and the source of the node's part of [`calls::GetMetrics`].
+    pub(crate) fn set_node_reporter(&self, reporter: Rc<dyn NodeReporter>) {
+        *self.0.dispatch.node_reporter.borrow_mut() = Some(reporter);
+    }
+
+    pub(super) fn node_reporter(&self) -> Option<Rc<dyn NodeReporter>> {
+        self.0.dispatch.node_reporter.borrow().clone()
     }
 
     /// Sets the handler of [`calls::AddRowCounts`].
@@ -304,7 +314,7 @@ impl Shard {
             }
             CoreRequest::GetMetrics(_) => {
                 let of_clients = self.0.dispatch.on_metrics.borrow().as_ref().and_then(|handler| handler());
-                monitor::metrics(&self, of_clients).map(|metrics| CoreReply::GetMetrics(Proto(metrics)))
+                monitor::metrics(&self, of_clients).map(|metrics| CoreReply::GetMetrics(Box::new(Proto(metrics))))
             }
             CoreRequest::StoreHint(call) => {
                 Box::pin(self.kv().hints().store(call.hint.0)).await.map(CoreReply::StoreHint)
@@ -337,12 +347,16 @@ impl Shard {
         self.tablets().clock().shared().temporary_storages()
     }
 
-    /// The core calls that concern its sessions.
+    /// The core calls that concern its sessions and their monitoring.
     async fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
         Ok(match request {
             CoreRequest::GetActivity(call) => {
                 let handler = self.0.dispatch.on_activity.borrow().clone();
                 CoreReply::GetActivity(Proto(handler.map(|handler| handler(call.request.0)).unwrap_or_default()))
+            }
+            CoreRequest::GetHistory(call) => {
+                let history = self.node_reporter().map(|reporter| reporter.history(&call.request.0));
+                CoreReply::GetHistory(Proto(history.unwrap_or_default()))
             }
             CoreRequest::VoidSequenceBlock(call) => {
                 self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch);

@@ -22,7 +22,7 @@ pub(crate) mod tests;
 
 pub use dispatch::RowCountsHandler;
 pub use listeners::{Inbox, Listeners};
-pub(crate) use monitor::node_links;
+pub(crate) use monitor::{NodeReporter, node_links};
 pub use server::Server;
 
 // The former paths of items that have moved to lower layers.

@@ -3,9 +3,16 @@
 use super::Shard;
 use crate::{
     base::sqlstate::SqlState,
-    cluster::proto::{CoreMetrics, Metric, NodeLink, NodeLinks},
+    cluster::proto::{CoreMetrics, History, HistoryRequest, Latency, Metric, NodeLink, NodeLinks, NodeMetrics},
+    env::TaskClass,
     error::{Error, Result},
 };
+
+/// What the first core reports of its whole node.
+pub(crate) trait NodeReporter {
+    fn metrics(&self, shard: &Shard) -> NodeMetrics;
+    fn history(&self, request: &HistoryRequest) -> History;
+}
 
 /// The state of this core's connections to all members.
 pub fn node_links(shard: &Shard) -> NodeLinks {
@@ -30,6 +37,8 @@ pub(super) fn metrics(shard: &Shard, of_clients: Option<CoreMetrics>) -> Result<
     let (transactions, lsm, scratch) = (&status.transactions, &status.lsm, &status.scratch);
     let buffered: usize = shard.tablets().led().iter().map(|it| it.transactions.statistics().buffered_bytes).sum();
     let memory = lsm.memtable_bytes + lsm.cache_bytes + scratch.memory_bytes + buffered as u64;
+    let (tablets, usage) = (shard.tablets(), shard.env().usage());
+    let busy = usage.busy.map(|time| time.as_micros() as u64);
     let values = [
         ("replicas", replicas.len() as u64),
         ("leaders", replicas.iter().filter(|replica| replica.is_leader).count() as u64),
@@ -50,8 +59,20 @@ pub(super) fn metrics(shard: &Shard, of_clients: Option<CoreMetrics>) -> Result<
         ("statement_bytes", scratch.memory_bytes),
         ("sstable_bytes", lsm.levels.iter().map(|(_, bytes)| bytes).sum()),
         ("sstables", lsm.levels.iter().map(|(tables, _)| tables).sum()),
+        ("busy_us", busy.iter().sum()),
+        ("queued_tasks", usage.queued_tasks as u64),
+        ("stalls", usage.stalls),
+        ("replication_lag", tablets.replication_lag()),
+        ("replication_paused", tablets.multi().is_paused().into()),
+        ("op_log", tablets.multi().logged_operations()),
+        ("hints", shard.kv().hints().counts().counts.iter().map(|count| count.ops).sum()),
     ];
     metrics.values.extend(values.map(|(name, value)| Metric { name: name.into(), value }));
+    let of_class = |class: TaskClass| Metric { name: format!("busy_{}_us", class.name()), value: busy[class.index()] };
+    metrics.values.extend(TaskClass::ALL.map(of_class));
+    let syncs = tablets.log().sync_latency();
+    metrics.latencies.push(Latency { name: "sync_latency".into(), counts: syncs.counts(), sum_us: syncs.sum() });
+    metrics.node = shard.node_reporter().map(|reporter| reporter.metrics(shard));
     metrics.troubles = status.troubles.iter().map(|trouble| trouble.message().to_owned()).collect();
     Ok(metrics)
 }

@@ -2,11 +2,20 @@
 
 use super::{Tablet, TabletSet};
 use crate::{
-    base::{ids::TableId, position::Intervals},
-    cluster::proto::{Median, MedianRequest, Proto, ReplicaReport},
+    base::{
+        ids::{IndexId, PartitionId, TableId},
+        key,
+        position::Intervals,
+        time::Timestamp,
+    },
+    catalog::{Catalog, Table},
+    cluster::proto::{Median, MedianRequest, Proto, ReplicaReport, TabletRows},
+    env::Env,
     error::Result,
+    storage::lsm::{Direction, View},
     txn::median,
 };
+use std::ops::Bound;
 
 /// Samples from which the median of a partition is taken.
 const MEDIAN_SAMPLES: usize = 256;
@@ -39,6 +48,46 @@ impl TabletSet {
         let out =
             out.map(|tablet| ReplicaReport { tablet: tablet.0, is_out_of_service: true, ..ReplicaReport::default() });
         local.into_iter().chain(replicas).chain(out).collect()
+    }
+
+    /// The most log entries or operations that another replica lacks of a tablet that takes writes here.
+    pub fn replication_lag(&self) -> u64 {
+        let mut most = self.multi().lag();
+        for replica in self.raft().into_iter().flat_map(|replicas| replicas.all()) {
+            let group = replica.group.borrow();
+            // The position of a follower that has never answered this leader is unknown.
+            let slowest = group.followers().map(|follower| follower.matched.0).filter(|matched| *matched > 0).min();
+            most = most.max(slowest.map_or(0, |matched| group.status().commit.0.saturating_sub(matched)));
+        }
+        most
+    }
+
+    /// The rows of some tables in each replica that has any. It reads followers too, and sends no message.
+    pub async fn count_rows(&self, env: &Env, catalog: &Catalog, tables: &[&Table]) -> Result<Vec<TabletRows>> {
+        let replicas = self.raft().into_iter().flat_map(|replicas| replicas.all());
+        let mut stored = Vec::from_iter(replicas.map(|replica| (replica.tablet, Some(replica))));
+        stored.extend(self.local_id().map(|tablet| (tablet, None)));
+        let mut counts = Vec::new();
+        for (tablet, replica) in stored {
+            let mut rows = 0;
+            for table in tables {
+                let prefix = |bucket| key::prefix(table.storage, IndexId::PRIMARY, PartitionId(bucket));
+                let end = key::prefix_end(&prefix(u16::MAX)).map_or(Bound::Unbounded, Bound::Excluded);
+                let range = (Bound::Included(prefix(0).to_vec()), end);
+                // Only the cursor is kept: a tree that is replaced meanwhile must be able to stop.
+                let tree = replica.as_ref().map_or_else(|| Some(self.own().lsm().clone()), |replica| replica.lsm());
+                let cursor = tree.map(|tree| tree.cursor(View::at(Timestamp::MAX), range, Direction::Forward));
+                let Some(mut cursor) = cursor else { continue };
+                while cursor.next().await? {
+                    // During a move, two tablets have the row.
+                    rows += u64::from(catalog.tablet_of_key(cursor.key()) == Some(tablet));
+                    env.yield_if_needed().await;
+                }
+                env.yield_if_needed().await;
+            }
+            counts.extend((rows > 0).then_some(TabletRows { tablet: tablet.0, rows }));
+        }
+        Ok(counts)
     }
 }
 

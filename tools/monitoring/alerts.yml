@@ -126,3 +126,128 @@ groups:
         annotations:
           summary: "More than 5 % of the statements on {{ $labels.instance }} fail"
           runbook: docs/runbook.md#distdbstatementsfailing
+
+      - alert: DistdbPartitionsUnavailable
+        expr: max by (job, instance) (distdb_partitions_unavailable) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve {{ $value }} partitions"
+          runbook: docs/runbook.md#distdbpartitionsunavailable
+
+      - alert: DistdbPartitionsUnderReplicated
+        expr: max by (job, cluster) (distdb_partitions_under_replicated) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partitions lack a replica"
+          runbook: docs/runbook.md#distdbpartitionsunderreplicated
+
+      - alert: DistdbDivergentRows
+        expr: max by (job, cluster) (distdb_divergent_rows) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Acknowledged writes were lost: {{ $value }} divergent rows"
+          runbook: docs/runbook.md#distdbdivergentrows
+
+      - alert: DistdbReplicationPaused
+        expr: max by (job, instance) (distdb_replication_paused) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replication is paused on {{ $labels.instance }}"
+          runbook: docs/runbook.md#distdbreplicationpaused
+
+      - alert: DistdbReplicationLag
+        expr: max by (job, instance) (distdb_replication_lag_operations) > 10000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica lacks {{ $value }} writes of {{ $labels.instance }}"
+          runbook: docs/runbook.md#distdbreplicationlag
+
+      - alert: DistdbOpLogLarge
+        expr: sum by (job, instance) (distdb_op_log_operations) > 1000000
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value }} operations for other replicas"
+          runbook: docs/runbook.md#distdboploglarge
+
+      - alert: DistdbHintsPending
+        expr: sum by (job, instance) (distdb_hints) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} holds writes for a replica that it cannot reach"
+          runbook: docs/runbook.md#distdbhintspending
+
+      - alert: DistdbCoreSaturated
+        expr: sum by (job, instance, shard) (rate(distdb_busy_seconds_total[5m])) > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Core {{ $labels.shard }} of {{ $labels.instance }} is over 90 % busy"
+          runbook: docs/runbook.md#distdbcoresaturated
+
+      - alert: DistdbTasksQueued
+        expr: min_over_time(distdb_queued_tasks[5m]) > 100
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tasks queue on core {{ $labels.shard }} of {{ $labels.instance }}"
+          runbook: docs/runbook.md#distdbtasksqueued
+
+      - alert: DistdbCoreStalls
+        expr: rate(distdb_stalls_total[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Core {{ $labels.shard }} of {{ $labels.instance }} keeps stalling"
+          runbook: docs/runbook.md#distdbcorestalls
+
+      - alert: DistdbSlowSyncs
+        expr: rate(distdb_log_sync_seconds_sum[5m]) > 0.05 * rate(distdb_log_sync_seconds_count[5m])
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Log syncs on {{ $labels.instance }} take over 50 ms on average"
+          runbook: docs/runbook.md#distdbslowsyncs
+
+      - alert: DistdbMemoryHigh
+        expr: process_resident_memory_bytes > 1.25 * distdb_memory_limit_bytes + 128 * 2 ^ 20
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses much more memory than its budget"
+          runbook: docs/runbook.md#distdbmemoryhigh
+
+      - alert: DistdbDiskSpaceLow
+        expr: distdb_disk_free_bytes < 0.1 * distdb_disk_size_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.directory }} disk of {{ $labels.instance }} is over 90 % full"
+          runbook: docs/runbook.md#distdbdiskspacelow
+
+      - alert: DistdbClockOffset
+        expr: abs(distdb_clock_offset_seconds) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s"
+          runbook: docs/runbook.md#distdbclockoffset

@@ -18,8 +18,26 @@ tests:
       - { series: 'distdb_write_throttled_seconds_total{instance="a"}', values: 0+1x20 50+30x99 }
       - { series: 'distdb_statement_seconds_count{instance="a"}', values: 0+60000x120 }
       - { series: 'distdb_statement_errors_total{instance="a"}', values: 0+600x20 20000+6000x99 }
+      - { series: 'distdb_partitions_unavailable{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_partitions_under_replicated{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_divergent_rows{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_replication_paused{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_hints{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_replication_lag_operations{instance="a"}', values: 300x20 50000x99 }
+      - { series: 'distdb_op_log_operations{instance="a"}', values: 9000x20 2000000x99 }
+      - { series: 'distdb_busy_seconds_total{instance="a",class="query"}', values: 0+30x20 640+40x99 }
+      - { series: 'distdb_busy_seconds_total{instance="a",class="log"}', values: 0+18x120 }
+      - { series: 'distdb_queued_tasks{instance="a"}', values: 8x20 400x99 }
+      - { series: 'distdb_stalls_total{instance="a"}', values: 0+1x20 50+30x99 }
+      - { series: 'distdb_log_sync_seconds_count{instance="a"}', values: 0+600x120 }
+      - { series: 'distdb_log_sync_seconds_sum{instance="a"}', values: 0+1x20 70+50x99 }
+      - { series: 'distdb_memory_limit_bytes{instance="a"}', values: 1000000000x120 }
+      - { series: 'process_resident_memory_bytes{instance="a"}', values: 1100000000x20 2000000000x99 }
+      - { series: 'distdb_disk_size_bytes{instance="a"}', values: 1000x120 }
+      - { series: 'distdb_disk_free_bytes{instance="a"}', values: 200x20 50x99 }
+      - { series: 'distdb_clock_offset_seconds{instance="a"}', values: 0.01x20 -2x99 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 100m
-        exp_samples: [{ labels: "{}", value: 14 }]
+        exp_samples: [{ labels: "{}", value: 28 }]

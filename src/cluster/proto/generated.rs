@@ -136,6 +136,96 @@ pub struct CoreMetrics {
     pub latencies: ::prost::alloc::vec::Vec<Latency>,
     #[prost(string, repeated, tag = "3")]
     pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only from the first core.
+    #[prost(message, optional, tag = "4")]
+    pub node: ::core::option::Option<NodeMetrics>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeMetrics {
+    #[prost(string, tag = "1")]
+    pub io_backend: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub process_id: u32,
+    /// The node's budget.
+    #[prost(uint64, tag = "3")]
+    pub memory_bytes: u64,
+    /// Of the process; absent without /proc.
+    #[prost(uint64, optional, tag = "4")]
+    pub cpu_us: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub resident_bytes: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "6")]
+    pub data_disk: ::core::option::Option<DiskSpace>,
+    #[prost(message, optional, tag = "7")]
+    pub wal_disk: ::core::option::Option<DiskSpace>,
+    #[prost(sint64, optional, tag = "8")]
+    pub clock_offset_us: ::core::option::Option<i64>,
+    #[prost(bool, tag = "9")]
+    pub is_paused: bool,
+    /// The rows of system.divergent_ops in the node's replicas.
+    #[prost(message, repeated, tag = "10")]
+    pub divergent: ::prost::alloc::vec::Vec<TabletRows>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskSpace {
+    #[prost(uint64, tag = "1")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TabletRows {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint64, tag = "2")]
+    pub rows: u64,
+}
+/// Asks the first core of a node for what it has recorded (src/node/recorder).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRequest {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    /// The samples of each such interval are merged into one; 0 asks for none.
+    #[prost(uint64, tag = "2")]
+    pub step_ms: u64,
+    /// How many of the newest events to return.
+    #[prost(uint32, tag = "3")]
+    pub events: u32,
+    /// Leaves out the events that every node sees for itself.
+    #[prost(bool, tag = "4")]
+    pub only_local_events: bool,
+}
+/// Samples and events are oldest first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct History {
+    /// The names of each sample's values.
+    #[prost(string, repeated, tag = "1")]
+    pub series: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "2")]
+    pub samples: ::prost::alloc::vec::Vec<Sample>,
+    #[prost(message, repeated, tag = "3")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sample {
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// NaN stands for no value.
+    #[prost(float, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<f32>,
+    #[prost(float, repeated, tag = "3")]
+    pub core_busy: ::prost::alloc::vec::Vec<f32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Event {
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub severity: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Metric {

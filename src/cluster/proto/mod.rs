@@ -8,17 +8,30 @@
 mod generated;
 
 pub use generated::{
-    AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint,
-    HintCount, HintCounts, HotKey, HotKeys, Latency, LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer,
-    LoadReport, LockedKey, LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry,
-    MemtableListing, Metric, NodeLink, NodeLinks, OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad,
-    RepairStatus, ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion,
-    SstableEntry, SstableListing, StorageRowCounts, WrittenTable,
+    AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, DiskSpace,
+    Event, Hint, HintCount, HintCounts, History, HistoryRequest, HotKey, HotKeys, Latency, LeaderState,
+    LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LockedKey, LogEntry, LogListing, LogReport,
+    LogReportRequest, Median, MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, NodeMetrics,
+    OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad, RepairStatus, ReplicaReport, RowCounts,
+    Sample, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing,
+    StorageRowCounts, TabletRows, WrittenTable,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Proto<T>(pub T);
+
+impl CoreMetrics {
+    /// A counter or gauge; `None` if the core's release does not have it.
+    pub fn value(&self, name: &str) -> Option<u64> {
+        self.values.iter().find(|metric| metric.name == name).map(|metric| metric.value)
+    }
+
+    /// The microseconds that the core has spent on a task class.
+    pub fn busy_micros(&self, class: &str) -> Option<u64> {
+        self.value(&format!("busy_{class}_us"))
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -20,6 +20,7 @@ pub mod multi;
 mod multi_views;
 pub mod nested;
 mod nested_retry;
+mod node_views;
 pub(crate) mod outcomes;
 pub(crate) mod pinned;
 pub(crate) mod pipelined;

@@ -1,6 +1,6 @@
 //! Scans of system relations, and the rows of the views of schema `system`, whose columns are in `sql/system/placement.rs`.
 
-use super::{multi_views, statistics_views};
+use super::{multi_views, node_views, statistics_views};
 use crate::{
     base::{
         batch::Batch,
@@ -108,6 +108,8 @@ async fn rows(
             let (report, of_multi) = zip(ClusterReport::collect(core), multi_views::replica_rows(core)).await;
             Ok([replica_rows(&report), of_multi].concat())
         }
+        "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
+        "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
         "links" => Ok(multi_views::link_rows(core).await),
         "hints" => Ok(multi_views::hint_rows(core).await),
         // The table that takes its place comes with the first leader-follower table.
@@ -160,7 +162,7 @@ fn replica_rows(report: &ClusterReport) -> Vec<Row> {
     let places = report.topology.tablets.iter().flat_map(|(id, tablet)| tablet.places().map(move |at| (*id, at.seat)));
     let rows = places.filter(|(tablet, _)| !report.topology.is_multi(*tablet)).map(|(tablet, seat)| {
         let (own, leader) = (report.replicas.get(&(tablet, seat)), report.leader(tablet));
-        let leadership = report.topology.leadership(tablet);
+        let (leadership, is_available) = (report.topology.leadership(tablet), report.is_available(tablet));
         let reached = own.map(|own| if leadership.is_some() { own.commit_index } else { own.last_index });
         let lag = reached.zip(leader).map(|(reached, (_, leader))| leader.commit_index.saturating_sub(reached));
         let is_out_of_sync = leadership.is_some_and(|state| {
@@ -169,9 +171,12 @@ fn replica_rows(report: &ClusterReport) -> Vec<Row> {
         let state = match own {
             None => "unreachable",
             Some(own) if own.is_out_of_service => "needs_sync",
+            Some(_) if !is_available => "unavailable",
             Some(_) if is_out_of_sync || lag.is_some_and(|lag| lag > LAG_MAX) => "behind",
             Some(_) => "ok",
         };
+        // A Raft leader that has lost its majority may not have noticed yet. An appointed one keeps its role.
+        let leader = leader.filter(|_| is_available || leadership.is_some());
         let number = |number: Option<u64>| number.map_or(Value::Null, int8);
         vec![
             int8(tablet.0.into()),
@@ -190,7 +195,7 @@ fn replica_rows(report: &ClusterReport) -> Vec<Row> {
     rows.collect()
 }
 
-fn int4(number: usize) -> Value {
+pub fn int4(number: usize) -> Value {
     Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
 }
 

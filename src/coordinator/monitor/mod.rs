@@ -2,6 +2,7 @@
 //! ANALYZE finds out about tables. The values are those of the HTTP API.
 
 mod activity;
+mod history;
 mod statistics;
 mod stop;
 mod storage;
@@ -13,7 +14,10 @@ pub use storage::StorageListing;
 use super::state::{report::ask_all_cores, shared::Core};
 use crate::{
     base::ids::{NodeId, ShardId},
-    cluster::proto::{CoreMetrics, NodeLink, NodeLinks},
+    cluster::{
+        Job,
+        proto::{CoreMetrics, NodeLink, NodeLinks, NodeMetrics},
+    },
     error::Result,
     observe::metrics::DURATION_BUCKETS,
     rpc::calls,
@@ -96,6 +100,7 @@ impl Monitor {
         let replies = ask_all_cores(&self.0, &topology, METRICS_TIMEOUT, || calls::GetMetrics).await;
         let nodes = topology.members.iter().map(|(node, member)| {
             let own = replies.iter().filter(|(seat, _)| seat.node == *node);
+            let whole = own.clone().find_map(|(_, reply)| reply.as_ref()?.0.node.as_ref());
             let cores: Vec<Value> = own.map(|(seat, it)| core_json(seat.core, it.as_ref().map(|it| &it.0))).collect();
             let all_are = |state: &str| cores.iter().all(|core| core["state"] == state);
             let state = match member.is_leaving {
@@ -104,7 +109,11 @@ impl Monitor {
                 false if all_are("up") => "up",
                 false => "degraded",
             };
-            json!({ "node": member.name, "state": state, "cores": cores })
+            let mut shown = whole.map_or_else(|| json!({}), node_json);
+            shown["node"] = member.name.as_str().into();
+            shown["state"] = state.into();
+            shown["cores"] = cores.into();
+            shown
         });
         json!({
             "node": topology.name_of(shard.router().node()),
@@ -112,6 +121,21 @@ impl Monitor {
             "latency_bounds_us": Vec::from_iter((0..DURATION_BUCKETS).map(|power| 1u64 << power)),
             "nodes": Vec::from_iter(nodes),
         })
+    }
+
+    /// The samples of all nodes from the last `minutes`, merged into about `points` for each node.
+    pub async fn history(&self, minutes: u64, points: u64) -> Value {
+        history::samples(&self.0, minutes, points).await
+    }
+
+    /// The newest events: what this node has seen of the cluster, and what each node reports of itself.
+    pub async fn events(&self, limit: u32) -> Value {
+        history::events(&self.0, limit).await
+    }
+
+    /// The moves of replicas and rows that this core knows of.
+    pub(crate) fn jobs(&self) -> Vec<Job> {
+        super::partitions::jobs(&self.0.shard.catalog(), &self.0.shard.control().topology(), None)
     }
 
     /// Whether every partition stays available if this node stops now, and if not, why.
@@ -125,8 +149,20 @@ impl Monitor {
     }
 }
 
+fn node_json(node: &NodeMetrics) -> Value {
+    json!({
+        "io_backend": node.io_backend,
+        "cpu_us": node.cpu_us,
+        "memory_bytes": node.memory_bytes,
+        "resident_bytes": node.resident_bytes,
+        "disk_free_bytes": node.data_disk.as_ref().map(|disk| disk.free_bytes),
+        "disk_bytes": node.data_disk.as_ref().map(|disk| disk.size_bytes),
+        "clock_offset_ms": node.clock_offset_us.map(|micros| micros / 1000),
+    })
+}
+
 fn core_json(core: ShardId, metrics: Option<&CoreMetrics>) -> Value {
-    let Some(CoreMetrics { values, latencies, troubles }) = metrics else {
+    let Some(CoreMetrics { values, latencies, troubles, .. }) = metrics else {
         return json!({ "core": core, "state": "unreachable" });
     };
     let state = if troubles.is_empty() { "up" } else { "degraded" };

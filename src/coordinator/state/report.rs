@@ -2,7 +2,7 @@
 
 use crate::{
     base::{
-        ids::{Seat, ShardId, TableId, TabletId},
+        ids::{NodeId, Seat, ShardId, TableId, TabletId},
         join::join_all,
     },
     catalog::{Keyspace, Table},
@@ -13,7 +13,11 @@ use crate::{
     tablet::Call,
 };
 use serde::Serialize;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long a core usually gets to reply.
 pub const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -38,6 +42,22 @@ pub async fn ask_all_cores<C: Call<Family = CoreRequest>>(
     join_all(asking).await
 }
 
+/// The same for the first core of some nodes.
+pub async fn ask_nodes<C: Call<Family = CoreRequest>>(
+    core: &Core,
+    nodes: impl IntoIterator<Item = NodeId>,
+    timeout: Duration,
+    call: impl Fn(NodeId) -> C,
+) -> Vec<(NodeId, Option<C::Reply>)> {
+    let (shard, mut asking) = (&core.shard, Vec::new());
+    for node in nodes {
+        let timeout = if shard.control().misses(node) { MISSED_ANSWER_MAX } else { timeout };
+        let reply = shard.env().timeout(timeout, shard.router().call_seat(Seat { node, core: ShardId(0) }, call(node)));
+        asking.push(Box::pin(async move { (node, reply.await.and_then(Result::ok)) }));
+    }
+    join_all(asking).await
+}
+
 /// A partition of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PartitionInfo {
@@ -47,7 +67,8 @@ pub struct PartitionInfo {
     pub lower: Option<String>,
     pub upper: Option<String>,
     pub tablet: TabletId,
-    /// The node that leads the tablet, or should if none says that it does.
+    /// The node that leads the tablet, or should if none says that it does. `None` if that node answers, but lacks the replicas
+    /// to serve the tablet.
     pub owner: Option<String>,
     pub replicas: Vec<String>,
     /// Reads and writes by key since the nodes started or the counts were reset.
@@ -58,6 +79,7 @@ pub struct PartitionInfo {
 pub struct ClusterReport {
     pub topology: Arc<Topology>,
     pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
+    answered: BTreeSet<Seat>,
     /// By table and by the lower bound that the partition had on the reporting core.
     ops: BTreeMap<(TableId, Vec<u8>), u64>,
 }
@@ -66,7 +88,8 @@ impl ClusterReport {
     pub async fn collect(core: &Core) -> ClusterReport {
         let topology = core.shard.control().topology();
         let replies = ask_all_cores(core, &topology, ANSWER_MAX, || calls::GetReport).await;
-        let mut all = ClusterReport { topology, replicas: BTreeMap::new(), ops: BTreeMap::new() };
+        let answered = replies.iter().filter(|(_, reply)| reply.is_some()).map(|(seat, _)| *seat).collect();
+        let mut all = ClusterReport { topology, answered, replicas: BTreeMap::new(), ops: BTreeMap::new() };
         for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply?.0))) {
             all.replicas.extend(report.replicas.into_iter().map(|replica| ((TabletId(replica.tablet), seat), replica)));
             for counted in report.ops {
@@ -83,6 +106,14 @@ impl ClusterReport {
         reports.filter(|(_, report)| report.is_leader).max_by_key(|(_, report)| report.term)
     }
 
+    /// Whether enough replicas of a tablet have answered for it to serve.
+    pub fn is_available(&self, id: TabletId) -> bool {
+        let works = |seat: Seat| {
+            self.answered.contains(&seat) && self.replicas.get(&(id, seat)).is_none_or(|it| !it.is_out_of_service)
+        };
+        self.topology.tablets.get(&id).is_some_and(|tablet| tablet.is_available(|place| works(place.seat)))
+    }
+
     pub fn partitions(&self, keyspace: &Keyspace, table: &Table) -> impl Iterator<Item = PartitionInfo> {
         (0..keyspace.partitions().len()).map(move |pid| self.partition(keyspace, table, pid))
     }
@@ -95,7 +126,9 @@ impl ClusterReport {
         };
         let wanted = self.topology.tablets.get(&partition.tablet).into_iter().flat_map(|tablet| &tablet.wanted);
         let replicas: Vec<String> = wanted.map(|place| self.topology.name_of(place.seat.node)).collect();
-        let leader = self.leader(partition.tablet).map(|(seat, _)| self.topology.name_of(seat.node));
+        let first = self.topology.places(partition.tablet).next().map(|place| place.seat);
+        let owner = self.leader(partition.tablet).map(|(seat, _)| seat).or(first);
+        let owner = owner.filter(|seat| !self.answered.contains(seat) || self.is_available(partition.tablet));
         let counted = self.ops.range((table.id, partition.start.clone())..);
         let own = counted.take_while(|((id, start), _)| *id == table.id && next.is_none_or(|next| *start < next.start));
         PartitionInfo {
@@ -103,7 +136,7 @@ impl ClusterReport {
             lower: (pid > 0).then(|| show(&partition.start)),
             upper: next.map(|next| show(&next.start)),
             tablet: partition.tablet,
-            owner: leader.or_else(|| replicas.first().cloned()),
+            owner: owner.map(|seat| self.topology.name_of(seat.node)),
             replicas,
             ops: own.map(|(_, ops)| ops).sum(),
         }

@@ -89,7 +89,7 @@ impl Metrics {
             latencies: latencies
                 .map(|(name, it)| Latency { name: name.into(), counts: it.counts(), sum_us: it.sum() })
                 .into(),
-            troubles: Vec::new(),
+            ..CoreMetrics::default()
         }
     }
 }

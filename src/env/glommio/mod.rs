@@ -23,6 +23,7 @@ mod file;
 mod helper;
 mod kick;
 mod local;
+mod meter;
 mod network;
 mod outbox;
 mod polling;
@@ -90,6 +91,10 @@ impl Handle {
     pub(super) fn wall_micros(&self) -> i64 {
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn usage(&self) -> super::usage::CoreUsage {
+        self.0.network.runnable.usage()
     }
 
     pub(super) fn turn(&self) -> u64 {

@@ -115,7 +115,7 @@ pub(super) struct Network {
     pub(super) helper: Helper,
     /// `None` on a core that always sleeps at once.
     pub(super) polling: Option<RefCell<Polling>>,
-    pub(super) clock: Clock,
+    pub(super) clock: Rc<Clock>,
     pub(super) timers: Rc<Timers>,
     pub(super) alone: RefCell<Alone>,
     pub(super) runnable: Rc<Runnable>,
@@ -162,7 +162,8 @@ impl Network {
         for ring in glommio_rings {
             registry.register(&mut SourceFd(ring), GLOMMIO, Interest::READABLE)?;
         }
-        let runnable = Runnable::new(Scheduler::new(choice.uses_glommio), &doorbell);
+        let clock = Rc::new(Clock::new());
+        let runnable = Runnable::new(Scheduler::new(choice.uses_glommio), &doorbell, &clock);
         Ok(Rc::new(Network {
             poll: RefCell::new(poll),
             registry,
@@ -182,7 +183,7 @@ impl Network {
             // A shard is unpinned under a CPU quota, which polling would use up. The portable back end's threads need the idle time.
             polling: (is_pinned && choice.backend != IoBackend::Portable).then(RefCell::default),
             helper: Helper::start("helper")?,
-            clock: Clock::new(),
+            clock,
             timers: Rc::default(),
             alone: RefCell::default(),
             rung: RefCell::default(),
@@ -256,8 +257,11 @@ impl Network {
 
     /// Has the thread wait until something is ready or a timer is due. [`Network::wake_ready`] tells those who wait.
     pub(super) fn wait(&self) {
-        let Some(polling) = &self.polling else { return self.sleep() };
         let began = Instant::now();
+        let Some(polling) = &self.polling else {
+            self.sleep();
+            return self.runnable.meter.note_wait(began.elapsed());
+        };
         if self.doorbell.is_rung() || self.timers.is_due(began) {
             return self.take_events(Some(Duration::ZERO));
         }
@@ -273,7 +277,9 @@ impl Network {
         if !polling.poll(began, has_work, yield_cpu) {
             self.sleep();
         }
-        polling.note_wait(began.elapsed());
+        let waited = began.elapsed();
+        polling.note_wait(waited);
+        self.runnable.meter.note_wait(waited);
     }
 
     #[inline]

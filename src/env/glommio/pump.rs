@@ -46,6 +46,7 @@ impl Network {
                 dma.round().await;
             }
             let began = self.clock.read();
+            self.runnable.meter.begin_turn(self.clock.last());
             self.timers.fire(began);
             if self.idle_deadline.get().is_some_and(|deadline| !self.runnable.any_urgent() || began >= deadline) {
                 self.idle_deadline.set(None);

@@ -9,8 +9,8 @@
 //! Invariants: a task is queued once, from its start or a wake until it is polled. A class with a worker has a queued task, so the
 //! pump never sleeps beside a worker. Only the core's thread uses a mark's flags; they are atomics because wakers must be `Sync`.
 
-use super::{doorbell::Doorbell, scheduler::Scheduler};
-use crate::env::TaskClass;
+use super::{clock::Clock, doorbell::Doorbell, meter::Meter, scheduler::Scheduler};
+use crate::env::{TaskClass, usage::CoreUsage};
 use futures_lite::future::{self, BoxedLocal};
 use slab::Slab;
 use std::{
@@ -73,6 +73,8 @@ fn is_ready(classes: Classes) -> bool {
 /// The tasks of one core.
 pub(super) struct Runnable {
     pub(super) scheduler: Scheduler,
+    pub(super) meter: Meter,
+    clock: Rc<Clock>,
     doorbell: Arc<Doorbell>,
     tasks: RefCell<Slab<Slot>>,
     /// All tasks are cancelled, also those that are spawned from now on.
@@ -154,9 +156,11 @@ impl Drop for CancelOnDrop {
 }
 
 impl Runnable {
-    pub(super) fn new(scheduler: Scheduler, doorbell: &Arc<Doorbell>) -> Rc<Runnable> {
+    pub(super) fn new(scheduler: Scheduler, doorbell: &Arc<Doorbell>, clock: &Rc<Clock>) -> Rc<Runnable> {
         Rc::new(Runnable {
             scheduler,
+            meter: Meter::starting_at(clock.last()),
+            clock: clock.clone(),
             doorbell: doorbell.clone(),
             tasks: RefCell::default(),
             is_ending: Cell::new(false),
@@ -226,6 +230,18 @@ impl Runnable {
     /// How often a task has been polled.
     pub(super) fn steps(&self) -> u64 {
         self.steps.get()
+    }
+
+    /// Adds the work since the last call to the class that ran last.
+    #[inline(never)]
+    fn charge(&self) {
+        self.clock.read();
+        self.meter.charge(self.class.get(), self.clock.last());
+    }
+
+    pub(super) fn usage(&self) -> CoreUsage {
+        self.charge();
+        self.meter.usage(TaskClass::ALL.into_iter().filter_map(|class| with_queue(class, |queue| queue.len())).sum())
     }
 
     /// For a task: lets others run if it has worked for a slice.
@@ -337,7 +353,10 @@ impl Runnable {
         };
         let Some((mut future, waker)) = task else { return };
         self.steps.update(|steps| steps + 1);
-        self.class.set(class);
+        if self.class.get() != class {
+            self.charge();
+            self.class.set(class);
+        }
         self.slice_began.set(None);
         if !is_cancelled && future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
             self.tasks.borrow_mut()[key].task = Some((future, waker));

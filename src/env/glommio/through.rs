@@ -87,7 +87,10 @@ impl Network {
             self.outbox.send();
             let begun = Instant::now();
             let result = file.write_at(&memory.as_bytes()[done..], offset);
-            if self.look() || begun.elapsed() > SLOW {
+            let waited = begun.elapsed();
+            // The core blocks only because it has nothing else to do.
+            self.runnable.meter.note_wait(waited);
+            if self.look() || waited > SLOW {
                 self.alone.borrow_mut().note_others();
             }
             // A single writer waits for the device, and gains nothing from a core that polls.

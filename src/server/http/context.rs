@@ -2,6 +2,7 @@
 
 use super::{budget::Budget, command::Command, table::Table};
 use crate::{
+    base::ids::RoleId,
     coordinator::Coordinator,
     env::{Env, signal::Signal},
     error::Result,
@@ -20,8 +21,8 @@ pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// What the node reports about itself. It may have to ask its other cores.
 pub struct Answers {
-    /// Facts for `/health`, a JSON object.
-    pub health: Box<dyn Fn() -> LocalFuture<Value>>,
+    /// Facts for `/health`, a JSON object. It names only tables that the role may read.
+    pub health: Box<dyn Fn(Option<RoleId>) -> LocalFuture<Value>>,
     /// Whether statements are served, or why not.
     pub ready: Box<dyn Fn() -> LocalFuture<std::result::Result<(), String>>>,
     /// The metrics as OpenMetrics text.

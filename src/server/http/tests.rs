@@ -8,7 +8,7 @@ use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
 async fn open(env: &Env, ready: Rc<Cell<bool>>, idle_time_max: Duration) -> Server {
     let answers = Answers {
-        health: Box::new(|| Box::pin(async { json!({ "node_id": "n1" }) })),
+        health: Box::new(|_| Box::pin(async { json!({ "node_id": "n1" }) })),
         ready: Box::new(move || {
             let answer = if ready.get() { Ok(()) } else { Err("the log is being read".to_string()) };
             Box::pin(async { answer })

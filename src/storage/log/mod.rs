@@ -81,6 +81,7 @@ use crate::{
     base::{limits, sqlstate::SqlState},
     env::{Env, Task, TaskClass, signal::Signal},
     error::{Error, Result},
+    observe::metrics::Histogram,
 };
 use append::{Appender, Tail};
 pub use backward::{BackwardReader, StoredRecord};
@@ -234,6 +235,7 @@ struct Inner {
     /// A spare is there, or cannot be made.
     prepared: Signal,
     statistics: Cell<Statistics>,
+    sync_latency: Histogram,
 }
 
 impl Log {
@@ -286,6 +288,7 @@ impl Log {
             prepare_wanted: Signal::new(),
             prepared: Signal::new(),
             statistics: Cell::new(Statistics::default()),
+            sync_latency: Histogram::of_durations(),
             options,
         });
         inner.ensure_first_segment().await?;
@@ -430,6 +433,11 @@ impl Log {
             task.await;
         }
         Ok(())
+    }
+
+    /// How long the synchronous writes have taken.
+    pub fn sync_latency(&self) -> &Histogram {
+        &self.0.inner.sync_latency
     }
 
     /// Counters.

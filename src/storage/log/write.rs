@@ -50,7 +50,7 @@ impl Inner {
     async fn write(&self, segment: &Segment, batch: Batch) {
         let (start, end) = (batch.start, batch.end());
         let buffer = batch.writer.finish();
-        let bytes = buffer.len() as u64;
+        let (bytes, began) = (buffer.len() as u64, self.env.recently());
         // The segment is open for synchronous writes: when this returns, the bytes are on the device.
         let mut writing = pin!(segment.file.write_at(start - segment.base, buffer));
         let written = match future::poll_once(&mut writing).await {
@@ -69,6 +69,7 @@ impl Inner {
                 self.env.halt(&Error::io(doing, error).to_string()).await;
             }
         }
+        self.sync_latency.observe_duration(self.env.now().saturating_sub(began));
         self.count(|statistics| {
             statistics.writes += 1;
             statistics.written_bytes += bytes;

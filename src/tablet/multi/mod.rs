@@ -417,6 +417,23 @@ impl Multi {
         troubles
     }
 
+    /// The most operations that a peer lacks, going by its last summary.
+    pub fn lag(&self) -> u64 {
+        let mut most: u64 = 0;
+        for replica in self.all() {
+            let layout = replica.layout();
+            for peer in layout.peers.iter().filter(|peer| peer.is_ready()) {
+                most = most.max(replica.state.borrow().applied.difference(&peer.applied.borrow()).len());
+            }
+        }
+        most
+    }
+
+    /// The operations in the op logs of all replicas.
+    pub fn logged_operations(&self) -> u64 {
+        self.all().iter().map(|replica| replica.state.borrow().logged.len()).sum()
+    }
+
     /// The state of the open replicas.
     pub fn status(&self) -> CoreStatus {
         CoreStatus {

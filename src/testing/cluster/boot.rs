@@ -144,6 +144,7 @@ impl Boot {
                 receiver,
                 reports: reports.clone(),
                 at_work,
+                divergent: None,
                 local: None,
             };
             let mut options = serve::shard_options(&config, start.id, &sequencer, cluster.as_deref(), mailbox);

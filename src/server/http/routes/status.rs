@@ -33,8 +33,9 @@ pub(super) fn group() -> Group {
 
 async fn health(request: Request) -> Result<Response> {
     let mut facts = json!({ "status": "ok" });
-    if let (Value::Object(facts), Value::Object(more)) = (&mut facts, (request.answers().health)().await) {
-        let shows_details = request.principal().is_ok();
+    let role = request.principal().ok().map(|principal| principal.role());
+    if let (Value::Object(facts), Value::Object(more)) = (&mut facts, (request.answers().health)(role).await) {
+        let shows_details = role.is_some();
         facts.extend(more.into_iter().filter(|(name, _)| shows_details || name == "status"));
     }
     Response::json(&facts)

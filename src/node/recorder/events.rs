@@ -1,0 +1,159 @@
+//! The event log. Events are the differences between two observations of the node and its cluster.
+
+use crate::{
+    base::ids::NodeId,
+    cluster::{Topology, proto::Event},
+    observe::{EVENTS_MAX, HISTORY_MILLIS},
+};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+const MESSAGE_BYTES_MAX: usize = 1024;
+/// The kinds of events that only the node itself sees.
+const LOCAL_KINDS: [&str; 3] = ["node_started", "problem_began", "problem_ended"];
+
+#[derive(Clone, Default)]
+pub(super) struct Observation {
+    pub topology: Arc<Topology>,
+    pub unreachable: BTreeSet<NodeId>,
+    /// The state of each job, by its name.
+    pub jobs: BTreeMap<String, String>,
+    pub outage: Option<String>,
+    /// Those of this node.
+    pub problems: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Events {
+    /// Oldest first.
+    kept: VecDeque<Event>,
+    now_ms: u64,
+}
+
+impl Events {
+    /// Sets the time of the next events, and drops those that are older than a day.
+    pub fn advance(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        while self.kept.front().is_some_and(|oldest| oldest.time_ms + HISTORY_MILLIS < now_ms) {
+            self.kept.pop_front();
+        }
+    }
+
+    pub fn add(&mut self, kind: &str, severity: &str, mut message: String) {
+        if self.kept.len() >= EVENTS_MAX as usize {
+            // A large rebalancing must not displace the failure that caused it.
+            let older_job = self.kept.iter().take(self.kept.len() / 2).position(|event| event.kind.starts_with("job_"));
+            self.kept.remove(older_job.unwrap_or(0));
+        }
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        self.kept.push_back(Event { time_ms: self.now_ms, kind: kind.into(), severity: severity.into(), message });
+    }
+
+    /// Oldest first.
+    pub fn newest(&self, limit: usize, only_local: bool) -> Vec<Event> {
+        let wanted = self.kept.iter().rev().filter(|event| !only_local || LOCAL_KINDS.contains(&event.kind.as_str()));
+        let mut events = Vec::from_iter(wanted.take(limit).cloned());
+        events.reverse();
+        events
+    }
+
+    /// Adds what has changed. `own` is the name of this node.
+    pub fn compare(&mut self, own: &str, old: &Observation, new: &Observation) {
+        for node in new.unreachable.difference(&old.unreachable) {
+            self.add("node_down", "warning", format!("{} is unreachable", new.topology.name_of(*node)));
+        }
+        for member in old.unreachable.difference(&new.unreachable).filter_map(|node| new.topology.members.get(node)) {
+            self.add("node_up", "info", format!("{} is reachable again", member.name));
+        }
+        if !Arc::ptr_eq(&old.topology, &new.topology) {
+            self.compare_topologies(&old.topology, &new.topology);
+        }
+        match &new.outage {
+            outage if *outage == old.outage => {}
+            Some(outage) => self.add("outage_began", "critical", outage.clone()),
+            None => self.add("outage_ended", "info", "all partitions are available again".into()),
+        }
+        for (job, state) in new.jobs.iter().filter(|(job, _)| !old.jobs.contains_key(*job)) {
+            self.add("job_started", "info", format!("started: {job} ({state})"));
+        }
+        for job in old.jobs.keys().filter(|job| !new.jobs.contains_key(*job)) {
+            self.add("job_finished", "info", format!("ended: {job}"));
+        }
+        for problem in new.problems.iter().filter(|problem| !has_problem(old, problem)) {
+            self.add("problem_began", "warning", format!("{own}: {problem}"));
+        }
+        for problem in old.problems.iter().filter(|problem| !has_problem(new, problem)) {
+            self.add("problem_ended", "info", format!("resolved on {own}: {problem}"));
+        }
+    }
+
+    fn compare_topologies(&mut self, old: &Topology, new: &Topology) {
+        for (_, member) in new.members.iter().filter(|(node, _)| !old.members.contains_key(*node)) {
+            self.add("node_joined", "info", format!("{} joined the cluster", member.name));
+        }
+        for (_, member) in old.members.iter().filter(|(node, _)| !new.members.contains_key(*node)) {
+            self.add("node_removed", "info", format!("{} was removed from the cluster", member.name));
+        }
+        let mut failovers: BTreeMap<(NodeId, NodeId), Vec<String>> = BTreeMap::new();
+        for &id in new.tablets.keys() {
+            let leaders = old.leadership(id).zip(new.leadership(id)).map(|(old, new)| (old.leader.0, new.leader.0));
+            if let Some(leaders) = leaders.filter(|(from, to)| from != to) {
+                failovers.entry(leaders).or_default().push(id.to_string());
+            }
+        }
+        for ((from, to), tablets) in failovers {
+            let (from, to, plural) = (old.name_of(from), new.name_of(to), if tablets.len() == 1 { "" } else { "s" });
+            self.add(
+                "failover",
+                "warning",
+                format!("{to} took over from {from}: partition{plural} {}", tablets.join(", ")),
+            );
+        }
+        let (before, after) = (json!(old.settings), json!(new.settings));
+        let names =
+            BTreeSet::from_iter([&before, &after].into_iter().filter_map(Value::as_object).flat_map(|it| it.keys()));
+        for name in names.into_iter().filter(|name| before[name.as_str()] != after[name.as_str()]) {
+            let value = Some(&after[name.as_str()]).filter(|value| !value.is_null());
+            let change = value.map_or("reset".into(), |value| format!("set to {value}"));
+            self.add("setting_changed", "info", format!("{} was {change}", name.replace('_', "-")));
+        }
+    }
+}
+
+/// A problem stays the same while only its figures change.
+fn has_problem(observation: &Observation, problem: &str) -> bool {
+    let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    observation.problems.iter().any(|other| other == problem || words(other) == words(problem))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_bounded_by_count_and_age_and_jobs_go_first() {
+        let mut events = Events::default();
+        events.add("node_down", "warning", "é".repeat(1000));
+        (0..3000).for_each(|number| events.add("job_started", "info", format!("{number}")));
+        events.advance(HISTORY_MILLIS);
+        let kept = events.newest(usize::MAX, false);
+        assert_eq!((kept.len(), kept[0].message.len(), kept[999].message.as_str()), (1000, 1024, "2999"));
+        assert!(events.newest(10, true).is_empty());
+        events.advance(HISTORY_MILLIS + 1);
+        assert!(events.newest(10, false).is_empty());
+    }
+
+    #[test]
+    fn a_problem_whose_figures_change_is_one_event() {
+        let with = |problem: &str| Observation { problems: [problem.to_owned()].into(), ..Observation::default() };
+        let mut events = Events::default();
+        for pair in [Observation::default(), with("9 s ahead"), with("10 s ahead"), with("disk full")].windows(2) {
+            events.compare("a", &pair[0], &pair[1]);
+        }
+        let messages = Vec::from_iter(events.newest(10, true).into_iter().map(|event| event.message));
+        assert_eq!(messages, ["a: 9 s ahead", "a: disk full", "resolved on a: 10 s ahead"]);
+    }
+}
