@@ -28,11 +28,17 @@ export interface Activity {
   sessions: SqlSession[];
   session_count: number;
   statements: StatementTimes[];
+  statement_count: number;
+  /** Of all statements, whatever the search. */
+  total_ms: number;
   missing_nodes: string[];
 }
 
-export function loadActivity(signal: AbortSignal): Promise<Activity> {
-  return request("GET", "/activity", { signal });
+export const ORDERS = ["total_ms", "calls", "mean_ms", "max_ms", "rows"] as const;
+export type Order = (typeof ORDERS)[number];
+
+export function loadActivity(order: Order, search: string | undefined, signal: AbortSignal): Promise<Activity> {
+  return request("GET", "/activity", { query: { order, search }, signal });
 }
 
 export async function stopSession(action: "cancel_statement" | "terminate_session", pid: number): Promise<void> {

@@ -17,6 +17,7 @@ export interface TableColumn {
 
 export interface Table extends TableName {
   oid: number;
+  kind: "table" | "view" | "materialized view";
   /** From the last ANALYZE; negative if there was none. */
   rows: number;
   columns: TableColumn[];
@@ -31,12 +32,29 @@ export interface Index {
   definition: string;
 }
 
+/** A check or foreign key of a table, or a foreign key that refers to it. */
+export interface Constraint {
+  name: string;
+  kind: "check" | "foreign key" | "referenced by";
+  definition: string;
+  /** The table at the other end of a foreign key. */
+  other_schema: string | null;
+  other_name: string | null;
+}
+
+/** Estimates of the uncompressed rows of one replica; null if the table is gone. */
+export interface Size {
+  row_bytes: number | null;
+  index_bytes: number | null;
+}
+
 /** A row of `system.tables`. An option that does not apply to the table's replication mode is null. */
 export type Placement = Record<string, string | number | boolean | null>;
 
-const USER_TABLES = "c.relkind = 'r' AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'system')";
+const USER_TABLES = "c.relkind IN ('r', 'v', 'm') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'system')";
 const TABLES = `
-  SELECT c.oid::bigint AS oid, n.nspname AS schema, c.relname AS name, c.reltuples::bigint AS rows
+  SELECT c.oid::bigint AS oid, n.nspname AS schema, c.relname AS name, c.reltuples::bigint AS rows,
+    CASE c.relkind WHEN 'v' THEN 'view' WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
   WHERE ${USER_TABLES} ORDER BY n.nspname <> 'public', 2, 3`;
 const COLUMNS = `
@@ -51,6 +69,14 @@ const INDEXES = `
     i.indkey::text AS numbers, pg_get_indexdef(i.indexrelid) AS definition
   FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_am m ON m.oid = c.relam
   WHERE i.indrelid::bigint = $1 ORDER BY 2 DESC, 1`;
+const CONSTRAINTS = `
+  SELECT k.conname AS name,
+    CASE WHEN k.contype = 'c' THEN 'check' WHEN k.conrelid::bigint = $1 THEN 'foreign key' ELSE 'referenced by' END AS kind,
+    pg_get_constraintdef(k.oid, true) AS definition, n.nspname AS other_schema, c.relname AS other_name
+  FROM pg_catalog.pg_constraint k
+    LEFT JOIN pg_catalog.pg_class c ON c.oid = CASE WHEN k.conrelid::bigint = $1 THEN k.confrelid ELSE k.conrelid END
+    LEFT JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE k.contype IN ('c', 'f') AND $1 IN (k.conrelid::bigint, k.confrelid::bigint) ORDER BY 2, 1`;
 
 export async function loadDatabases(signal: AbortSignal): Promise<string[]> {
   const sql = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY 1";
@@ -79,6 +105,15 @@ export async function loadIndexes(table: Table, signal: AbortSignal): Promise<In
   return rows.map(({ numbers, ...index }) => ({ ...index, columns: numbers.split(" ").map(nameOf) }));
 }
 
+export function loadConstraints(table: Table, signal: AbortSignal): Promise<Constraint[]> {
+  return select(table.database, { sql: CONSTRAINTS, params: [table.oid] }, signal);
+}
+
+export async function loadSize(table: Table, signal: AbortSignal): Promise<Size | undefined> {
+  const sql = "SELECT pg_table_size($1::oid) AS row_bytes, pg_indexes_size($1::oid) AS index_bytes";
+  return (await select<Size>(table.database, { sql, params: [table.oid] }, signal))[0];
+}
+
 /** The names of the primary key's columns; none if the table has no primary key. */
 export function primaryKey(indexes: Index[]): string[] {
   return indexes.find((index) => index.primary)?.columns ?? [];
@@ -89,8 +124,13 @@ export async function loadPlacement(table: TableName, signal: AbortSignal): Prom
   return (await select<Placement>(table.database, { sql, params: [table.schema, table.name] }, signal))[0] ?? {};
 }
 
-export async function loadDefinition(table: TableName, signal: AbortSignal): Promise<string> {
-  const { rows } = await execute(table.database, { sql: `SHOW CREATE TABLE ${quoteTable(table)}` }, signal);
+/** The CREATE TABLE of a table, or the query of a view. */
+export async function loadDefinition(table: Table, signal: AbortSignal): Promise<string> {
+  const statement =
+    table.kind === "table"
+      ? { sql: `SHOW CREATE TABLE ${quoteTable(table)}` }
+      : { sql: "SELECT pg_get_viewdef($1::oid, true)", params: [table.oid] };
+  const { rows } = await execute(table.database, statement, signal);
   return rows.map((row) => row.at(-1) as string).join("\n");
 }
 

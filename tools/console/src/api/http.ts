@@ -1,6 +1,13 @@
 import { parseJson, printJson } from "../lib/json";
 import { currentToken, endSession } from "./session";
 
+export interface SqlNotice {
+  severity: string;
+  message: string;
+  detail: string | null;
+  hint: string | null;
+}
+
 interface ErrorBody {
   message: string;
   code?: string;
@@ -10,6 +17,7 @@ interface ErrorBody {
   effect?: string;
   /** The character of the SQL text that the error is about, from 1. */
   position?: number | null;
+  notices?: SqlNotice[];
 }
 
 export class ApiError extends Error {

@@ -1,6 +1,6 @@
 import type { Rows } from "../lib/cells";
 import type { Json } from "../lib/json";
-import { request } from "./http";
+import { type SqlNotice, request } from "./http";
 
 export const DEFAULT_DATABASE = "distdb";
 
@@ -12,6 +12,7 @@ export interface Statement {
 export interface SqlResult extends Rows {
   command: string;
   row_count: number | null;
+  notices?: SqlNotice[];
 }
 
 /** Aborting `signal` cancels the statement on the server. */

@@ -1,5 +1,7 @@
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+import { isUnavailable } from "../api/cluster";
 import { asError } from "../api/http";
+import { count, plural } from "../lib/format";
 import { useStore } from "../lib/store";
 import { DialogHost } from "../ui/Dialog";
 import { Empty, ErrorNotice } from "../ui/States";
@@ -26,6 +28,7 @@ export function Shell() {
       </button>
       <Sidebar current={view} />
       <div class="content">
+        <OutageBanner />
         <ConnectionBanner />
         <main ref={main} tabIndex={-1} key={route.view}>
           {view ? (
@@ -62,6 +65,26 @@ function ConnectionBanner() {
     <div class="connection-banner" role="alert">
       <strong>Lost the connection to {health?.node_id ?? "the node"}.</strong> What you see may be out of date. The
       console keeps trying; any other node serves it too.
+    </div>
+  );
+}
+
+function OutageBanner() {
+  const { health, healthError } = useStore(monitor);
+  if (healthError || !health?.availability || !isUnavailable(health)) return null;
+  const {
+    partitions,
+    unavailable_partitions: lost,
+    unavailable_tables: tables,
+    catalog_available: hasCatalog,
+  } = health.availability;
+  return (
+    <div class="outage-banner" role="alert" aria-label="Outage">
+      <strong>
+        Unavailable: {count(lost)} of {plural(partitions, "partition")}.
+      </strong>
+      {tables.length > 0 && ` Tables: ${tables.join(", ")}.`}
+      {!hasCatalog && " The schema cannot be changed."}
     </div>
   );
 }

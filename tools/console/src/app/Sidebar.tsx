@@ -1,9 +1,10 @@
+import { isUnavailable } from "../api/cluster";
 import { signOut } from "../api/login";
 import { session } from "../api/session";
 import { groupBy } from "../lib/numbers";
 import { useStore } from "../lib/store";
 import { Icon } from "../ui/Icon";
-import { monitor } from "./monitor";
+import { type Monitor, monitor } from "./monitor";
 import { address } from "./router";
 import { showShortcuts } from "./shortcuts";
 import { theme, toggleTheme } from "./theme";
@@ -70,15 +71,17 @@ function Account() {
   );
 }
 
+function verdict({ health, healthError }: Monitor): [tone: string, text: string] {
+  if (healthError) return ["bad", "Disconnected"];
+  if (!health) return ["neutral", "Connecting"];
+  if (isUnavailable(health)) return ["bad", "Unavailable"];
+  return health.status === "ok" ? ["good", "Healthy"] : ["warn", "Degraded"];
+}
+
 function ServingNode() {
-  const { health, healthError } = useStore(monitor);
-  const [tone, text] = healthError
-    ? ["bad", "Disconnected"]
-    : !health
-      ? ["neutral", "Connecting"]
-      : health.status === "ok"
-        ? ["good", "Healthy"]
-        : ["warn", "Degraded"];
+  const state = useStore(monitor);
+  const { health } = state;
+  const [tone, text] = verdict(state);
   return (
     <a class="serving-node" href={address("cluster")} title={text}>
       <i class={`dot ${tone}`} />

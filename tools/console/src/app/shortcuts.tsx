@@ -35,7 +35,7 @@ export function useShortcuts(): void {
 export function showShortcuts(): void {
   const shortcuts: [string, string][] = [
     ...VIEWS.map((view): [string, string] => [`Go to ${view.title}`, `g ${view.key}`]),
-    ["Filter the list of tables", "/"],
+    ["Search tables, statements or events", "/"],
     ["Run the selection, or all SQL", "Ctrl Enter"],
     ["Explain the statement", "Ctrl Shift Enter"],
     ["Complete a name", "Ctrl Space"],

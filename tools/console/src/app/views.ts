@@ -4,6 +4,7 @@ import { ActivityView } from "../views/activity/ActivityView";
 import { ClusterView } from "../views/cluster/ClusterView";
 import { MetricsView } from "../views/cluster/MetricsView";
 import { DataView } from "../views/data/DataView";
+import { EventsView } from "../views/events/EventsView";
 import { PartitionsView } from "../views/partitions/PartitionsView";
 import { ReplicationView } from "../views/replication/ReplicationView";
 import { SchemaView } from "../views/schema/SchemaView";
@@ -23,6 +24,7 @@ export interface View {
 export const VIEWS: View[] = [
   { id: "cluster", title: "Overview", group: "Cluster", key: "o", Component: ClusterView },
   { id: "metrics", title: "Metrics", group: "Cluster", key: "m", Component: MetricsView },
+  { id: "events", title: "Events", group: "Cluster", key: "e", Component: EventsView },
   { id: "partitions", title: "Partitions", group: "Cluster", key: "p", Component: PartitionsView },
   { id: "replication", title: "Replication", group: "Cluster", key: "r", Component: ReplicationView },
   { id: "storage", title: "Storage", group: "Cluster", key: "t", Component: StorageView },

@@ -58,7 +58,7 @@ function multiGuarantee(mode: Mode, replicas: number, nodes: number): string {
   return `${conflicts}; a write is lost if ${holders} before it spreads${reads}.`;
 }
 
-/** The wall-clock time in a timestamp of a multi-leader table, in milliseconds since 1970. */
+/** The wall-clock time in a write's timestamp, in milliseconds since 1970. */
 export function stampMillis(timestamp: string): number {
   return Number(BigInt(timestamp) >> 22n);
 }

@@ -1,42 +1,49 @@
 // Turns the cumulative counters of two successive `/cluster/metrics` responses into rates and latencies.
-import { COUNTERS, type Counter, GAUGES, type Gauge, type LiveCore, type Metrics, isLive } from "../api/cluster";
+import { COUNTERS, type Counter, type LiveCore, type Metrics, TASK_CLASSES, isLive } from "../api/cluster";
 import { sum } from "./numbers";
 
-/** Counters as rates per second, gauges as they are, and the requests of the interval by latency bucket. */
-export interface Load extends Record<Counter | Gauge, number> {
+/** Counters as rates per second, and the statements of the interval by latency bucket. */
+export interface Load extends Record<Counter, number> {
   statementLatency: number[];
-  kvLatency: number[];
+}
+
+export interface CoreLoad extends Load {
+  syncLatency: number[];
+  /** The share of the interval for each of `TASK_CLASSES`, if the core reports it. */
+  busy?: number[];
 }
 
 export interface Sample {
-  seconds: number;
   /** A node is missing if none of its cores answered both times. */
   nodes: Map<string, Load>;
 }
 
-export function coreLoad(before: LiveCore, now: LiveCore): Load | undefined {
+export function coreLoad(before: LiveCore, now: LiveCore): CoreLoad | undefined {
   const seconds = (now.uptime_ms - before.uptime_ms) / 1000;
   // After a restart the counters begin again at zero, and a difference means nothing.
   if (seconds <= 0 || COUNTERS.some((name) => now[name] < before[name])) return undefined;
-  const added = (name: "statement_latency" | "kv_latency") =>
-    now[name].counts.map((count, at) => count - (before[name].counts[at] ?? 0));
+  const added = (name: "statement_latency" | "sync_latency") =>
+    now[name]?.counts.map((count, at) => count - (before[name]?.counts[at] ?? 0)) ?? [];
   const rates = COUNTERS.map((name) => [name, (now[name] - before[name]) / seconds]);
-  const numbers = Object.fromEntries([...rates, ...GAUGES.map((name) => [name, now[name]])]) as Record<
-    Counter | Gauge,
-    number
-  >;
-  return { ...numbers, statementLatency: added("statement_latency"), kvLatency: added("kv_latency") };
+  const busy = TASK_CLASSES.map(
+    (name) => ((now[`busy_${name}_us`] ?? NaN) - (before[`busy_${name}_us`] ?? NaN)) / 1e6 / seconds,
+  );
+  return {
+    ...(Object.fromEntries(rates) as Record<Counter, number>),
+    statementLatency: added("statement_latency"),
+    syncLatency: added("sync_latency"),
+    busy: busy.every((share) => share >= 0) ? busy : undefined,
+  };
 }
 
-export function combine(loads: Load[]): Load | undefined {
+function combine(loads: Load[]): Load | undefined {
   const [first] = loads;
   if (!first) return undefined;
-  const total = { ...first };
-  for (const name of [...COUNTERS, ...GAUGES]) total[name] = sum(loads, (load) => load[name]);
-  for (const name of ["statementLatency", "kvLatency"] as const) {
-    total[name] = first[name].map((_, at) => sum(loads, (load) => load[name][at] ?? 0));
-  }
-  return total;
+  const rates = COUNTERS.map((name) => [name, sum(loads, (load) => load[name])]);
+  return {
+    ...(Object.fromEntries(rates) as Record<Counter, number>),
+    statementLatency: first.statementLatency.map((_, at) => sum(loads, (load) => load.statementLatency[at] ?? 0)),
+  };
 }
 
 export function findCore(metrics: Metrics | undefined, node: string, core: number): LiveCore | undefined {
@@ -56,7 +63,7 @@ export function sampleBetween(before: Metrics, now: Metrics): Sample {
     const load = combine(loads);
     if (load) nodes.set(node, load);
   }
-  return { seconds: now.time_ms / 1000, nodes };
+  return { nodes };
 }
 
 /** The load of one node, or of all if none is named. */

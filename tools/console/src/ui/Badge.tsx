@@ -9,7 +9,7 @@ export function Badge({ tone = "neutral", children }: { tone?: Tone; children: C
 /** The colour of a node's, core's or replica's state. */
 export function toneOf(state: string): Tone {
   if (["up", "ok", "running"].includes(state)) return "good";
-  return ["unreachable", "not reached", "needs_sync"].includes(state) ? "bad" : "warn";
+  return ["unreachable", "unavailable", "not reached", "needs_sync"].includes(state) ? "bad" : "warn";
 }
 
 export function StateBadge({ state }: { state: string }) {

@@ -18,7 +18,7 @@ interface Props {
 }
 
 const HEIGHT = 170;
-const COLOURS = 6;
+const COLOURS = 7;
 const WINDOW_SECONDS_MIN = 60;
 const clock = (seconds: number) => new Date(seconds * 1000).toLocaleTimeString("en-GB");
 
@@ -36,12 +36,13 @@ function plotOptions(element: HTMLElement, labels: string[], format: Props["form
     const stroke = colour(`series-${at % COLOURS}`);
     // The legend shows the newest value unless the pointer is on the chart.
     const value = (plot: uPlot, hovered: number | null, series: number, index: number | null) =>
-      format(index === null ? (plot.data[series]?.[plot.data[0].length - 1] ?? null) : hovered);
+      format(index === null ? newest(plot.data[series] ?? []) : hovered);
     return {
       label,
       stroke,
       fill: labels.length === 1 ? `${stroke}18` : undefined,
       width: 1.75,
+      dash: at >= COLOURS ? [5, 3] : undefined,
       value,
       points: { show: false, size: 4, fill: stroke, filter: isolatedPoints },
     };
@@ -70,6 +71,11 @@ function plotOptions(element: HTMLElement, labels: string[], format: Props["form
       ...labels.map(line),
     ],
   };
+}
+
+/** Nodes take their samples at different moments, so one may still lack the last step. */
+function newest(values: ArrayLike<number | null | undefined>): number | null {
+  return values[values.length - 1] ?? values[values.length - 2] ?? null;
 }
 
 function timeRange(seconds: ArrayLike<number>): [number, number] {

@@ -2,6 +2,7 @@
 const PATHS = {
   cluster: "M3 3.5h14v5H3zM3 11.5h14v5H3zM6 6h.01M6 14h.01",
   metrics: "M2.5 10.5h3l2.5-6.5 4 12 2.5-5.5h3",
+  events: "M3.5 5h.01M3.5 10h.01M3.5 15h.01M7 5h10M7 10h10M7 15h7",
   partitions: "M3 3h5.5v5.5H3zM11.5 3H17v5.5h-5.5zM3 11.5h5.5V17H3zM11.5 11.5H17V17h-5.5z",
   replication: "M8 2.5h4v4H8zM2.5 13.5h4v4h-4zM13.5 13.5h4v4h-4zM8.7 6.5l-3.5 7M11.3 6.5l3.5 7M6.5 15.5h7",
   storage: "M10 3l7.5 3.7L10 10.4 2.5 6.7zM2.5 10.2l7.5 3.7 7.5-3.7M2.5 13.6l7.5 3.7 7.5-3.7",

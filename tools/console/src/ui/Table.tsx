@@ -1,11 +1,14 @@
 import type { ComponentChildren } from "preact";
 import { preview } from "../lib/cells";
+import { Icon } from "./Icon";
 
 export interface TableColumn<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
   /** `number` aligns right; `prose` wraps; `actions` also hides the title and stays in view. */
   kind?: "number" | "code" | "prose" | "actions";
+  /** The address that orders the rows by this column, descending. */
+  sort?: { href: string; isCurrent: boolean };
 }
 
 /** A table of up to some hundred rows. `Grid` is for more. */
@@ -15,9 +18,10 @@ export function Table<T>({ label, columns, rows }: { label: string; columns: Tab
       <table class="table" aria-label={label}>
         <thead>
           <tr>
-            {columns.map(({ title, kind }, at) => (
-              <th key={at} scope="col" class={kind}>
-                <span>{title}</span>
+            {columns.map(({ title, kind, sort }, at) => (
+              <th key={at} scope="col" class={kind} aria-sort={sort?.isCurrent ? "descending" : undefined}>
+                {sort ? <a href={sort.href}>{title}</a> : <span>{title}</span>}
+                {sort?.isCurrent && <Icon name="down" />}
               </th>
             ))}
           </tr>

@@ -9,6 +9,31 @@ test("the dashboard charts the statements that run", async ({ page, cluster }) =
   }).toPass({ intervals: [200] });
 });
 
+test("cores show their busy time, and the charts have the time before the page was opened", async ({ page }) => {
+  await page.goto("/");
+  await expect(rowsOf(page, "Cores")).toContainText(Array<RegExp>(3).fill(/up\d+%/));
+  await expect(rowsOf(page, "Nodes").first()).toContainText(/[\d.]+ [MG]iB[\d.]+ [MGT]iB/);
+  await link(page, "Metrics").click();
+  await expect(card(page, "Busy time by core")).toContainText(/node3\/0[\d.]+%/);
+  await page.getByLabel("Range").selectOption("24 hours");
+  await page.reload();
+  await expect(page.getByText("A point covers 4 min")).toBeVisible();
+  // Without waiting: these are from the first response.
+  expect(await card(page, "Busy time by task class").textContent()).toMatch(/query[\d.]+%/);
+  for (const title of ["Stalls", "Resident memory", "Free disk space", "Replication lag"])
+    expect(await card(page, title).textContent()).toMatch(/node3\d/);
+});
+
+test("paused replication is not shown as healthy", async ({ page, cluster }) => {
+  await page.goto("/");
+  await cluster.call("POST", "/nodes/node3/replication", { paused: true });
+  await expect(rowsOf(page, "Nodes").last()).toContainText("paused");
+  await expect(page.locator(".serving-node")).toContainText("Degraded");
+  await expect(page.locator(".notice.warn")).toContainText("paused");
+  await cluster.call("POST", "/nodes/node3/replication", { paused: false });
+  await expect(page.locator(".serving-node")).toContainText("Healthy");
+});
+
 test("the map shows load as heat, with hot keys; partitions are split and merged", async ({ page, cluster }) => {
   const lowers = async () =>
     (await cluster.sql("SELECT lower FROM system.partitions WHERE table_name = 'words' ORDER BY pid")).flat();
@@ -64,6 +89,10 @@ test("a replica is moved to another node", async ({ page, cluster }) => {
   await confirm(page, "Move");
   await expect.poll(replicas).toEqual([destination]);
   await expect.poll(() => cluster.sql("SHOW JOBS")).toEqual([]);
+  await link(page, "Finished jobs").click();
+  await expect(rowsOf(page, "Events").first()).toContainText("job finished");
+  await link(page, "Overview").click();
+  await expect(page.getByRole("group", { name: "Live nodes" })).toContainText("Tolerates no node failure: lone");
   await cluster.sql("DROP TABLE lone");
 });
 

@@ -19,6 +19,9 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
   await expect(rowsOf(page, "Nodes")).toContainText(["node1up", "node2up", "node3unreachable"]);
   await expect(rowsOf(page, "Cores").last()).toContainText("node3/0unreachable");
   await expect(page.getByText("node3 is unreachable")).toBeVisible();
+  await expect(page.locator(".notice.warn")).toContainText(/partitions under-replicated\. Tables: /);
+  await expect(page.locator(".serving-node")).toContainText("Degraded");
+  await expect(page.getByRole("alert", { name: "Outage" })).toHaveCount(0);
 
   await page.goto("/#/partitions?table=places");
   await expect(rowsOf(page, "Replicas").last()).toContainText("unreachable");
@@ -36,8 +39,26 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
   }).toPass();
 });
 
-test("on the last node of three, a multi-leader table is still shown and edited", async ({ page, cluster }) => {
+test("an outage is red, names its tables, has no leaders on the map and is logged", async ({ page, cluster }) => {
   await cluster.kill(2);
+  await page.goto("/");
+  const banner = page.getByRole("alert", { name: "Outage" });
+  await expect(banner).toContainText(/Unavailable: [1-9]\d* of \d+ partitions\. Tables: .*places/);
+  await expect(banner).not.toContainText("visits");
+  await expect(page.locator(".serving-node:has(.dot.bad)")).toContainText("Unavailable");
+  await expect(page.locator(".notice.bad")).toContainText("node2");
+
+  await page.goto("/#/partitions?table=places");
+  await expect(rowsOf(page, "Replicas")).toContainText(["unavailable", "unreachable", "unreachable"]);
+  await expect(page.getByRole("listbox").locator(".leader")).toHaveCount(0);
+
+  await page.goto("/#/events?tab=problems&search=outage");
+  await expect(rowsOf(page, "Events").first()).toContainText("criticaloutage began");
+  await link(page, "Metrics").click();
+  await expect(page.getByText("No history from node2, node3.")).toBeVisible();
+});
+
+test("on the last node of three, a multi-leader table is still shown and edited", async ({ page }) => {
   await page.goto("/#/data?table=visits");
   await button(page, "Edit").click();
   await page.getByLabel("Amount for total").fill("2");

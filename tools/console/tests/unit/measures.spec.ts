@@ -1,13 +1,14 @@
 import { expect, test } from "@playwright/test";
-import { COUNTERS, type Core, GAUGES, type LiveCore, type Metrics } from "../../src/api/cluster";
+import { COUNTERS, type Core, type LiveCore, type Metrics, TASK_CLASSES } from "../../src/api/cluster";
 import type { ColumnStatistics } from "../../src/api/statistics";
 import { sum } from "../../src/lib/numbers";
-import { loadOf, quantile, sampleBetween } from "../../src/lib/samples";
+import { coreLoad, loadOf, quantile, sampleBetween } from "../../src/lib/samples";
+import { eachCore, timelineOf, together } from "../../src/views/cluster/timeline";
 import { byNode, misestimate, readPlan } from "../../src/views/plan/plan";
 import { equalWidthBins } from "../../src/views/schema/bins";
 
 function core(uptime: number, statements: number): LiveCore {
-  const zeros = Object.fromEntries([...COUNTERS, ...GAUGES].map((name) => [name, 0]));
+  const zeros = Object.fromEntries(COUNTERS.map((name) => [name, 0]));
   const latency = { counts: [statements, 0] };
   return {
     ...zeros,
@@ -16,7 +17,6 @@ function core(uptime: number, statements: number): LiveCore {
     uptime_ms: uptime,
     statements,
     statement_latency: latency,
-    kv_latency: latency,
   } as LiveCore;
 }
 
@@ -33,6 +33,27 @@ test("rates leave out a node that restarted or did not answer", () => {
   expect([...sample.nodes.keys()]).toEqual(["n0", "n1"]);
   expect(loadOf(sample, "n0")?.statements).toBe(10);
   expect(loadOf(sample)).toMatchObject({ statements: 12, statementLatency: [28, 0] });
+});
+
+test("busy time is a share of the interval, and unknown on a node that does not report it", () => {
+  const idle = Object.fromEntries(TASK_CLASSES.map((name) => [`busy_${name}_us`, 0]));
+  const now = { ...core(3000, 0), ...idle, busy_log_us: 500_000 };
+  expect(coreLoad({ ...core(1000, 0), ...idle }, now)?.busy).toEqual([0, 0.25, 0, 0, 0, 0, 0]);
+  expect(coreLoad(core(1000, 0), core(3000, 2))).toMatchObject({ statements: 1, busy: undefined });
+});
+
+test("the history of nodes lines up, keeps its gaps, and shows the busiest cores", () => {
+  const node = (name: string, seconds: number[], busy: number[]) => ({
+    node: name,
+    samples: seconds.map((second) => ({ time_ms: second * 1000, stalls: 1, core_busy: busy })),
+  });
+  const nodes = [node("a", [10, 20, 90], Array<number>(16).fill(0.1)), node("b", [20], [0, 0.9])];
+  const history = { time_ms: 0, step_ms: 10_000, missing_nodes: [], nodes };
+  const timeline = timelineOf(history);
+  expect(timeline.seconds).toEqual([10, 20, 30, 90]);
+  expect(together(sum, { stalls: (point) => point.stalls })(timeline)[0]?.values).toEqual([1, 2, null, 1]);
+  expect(eachCore(timeline).slice(11)).toEqual([{ label: "b/1", values: [null, 0.9, null, null] }]);
+  expect(timelineOf(history, "b").seconds).toEqual([20]);
 });
 
 test("quantiles are interpolated within their bucket", () => {

@@ -1,6 +1,8 @@
-import { type SqlSession, type StatementTimes, loadActivity, stopSession } from "../../api/activity";
+import { useRef } from "preact/hooks";
+import { type Activity, ORDERS, type SqlSession, loadActivity, stopSession } from "../../api/activity";
 import { restrictedUser, session } from "../../api/session";
 import { POLL_MS } from "../../app/monitor";
+import { useRoute } from "../../app/router";
 import { count, millis } from "../../lib/format";
 import { useResource } from "../../lib/resource";
 import { useStore } from "../../lib/store";
@@ -10,6 +12,7 @@ import { Card, PageHeader } from "../../ui/Layout";
 import { Empty, Loaded, Notice } from "../../ui/States";
 import { Table, type TableColumn } from "../../ui/Table";
 import { type Action, confirm } from "../../ui/confirm";
+import { Statements } from "./Statements";
 
 const QUERY_CHARACTERS = 70;
 
@@ -30,26 +33,27 @@ export function ActivityView() {
 }
 
 function AllActivity() {
-  const activity = useResource([], loadActivity, POLL_MS);
+  const { query } = useRoute();
+  const order = ORDERS.find((known) => known === query.order) ?? "total_ms";
+  const activity = useResource([order, query.search], (signal) => loadActivity(order, query.search, signal), POLL_MS);
+  // The last rows stay while another search loads, so that its field keeps the focus.
+  const last = useRef<Activity>(undefined);
+  last.current = activity.data ?? last.current;
   return (
-    <Loaded resource={activity}>
-      {({ sessions, session_count: total, statements, missing_nodes: missing }) => (
+    <Loaded resource={{ ...activity, data: last.current }}>
+      {({ sessions, session_count: total, missing_nodes: missing, ...statistics }) => (
         <>
           {missing.length > 0 && <Notice tone="warn">Not included: {missing.join(", ")}.</Notice>}
           <Card title="Sessions" note={`${count(sessions.length)} of ${count(total)}, the longest running first`} flush>
             {sessions.length === 0 ? (
               <Empty title="No session is open" />
             ) : (
-              <Table label="Sessions" rows={sessions} columns={sessionColumns(activity.reload)} />
+              <div class="limited">
+                <Table label="Sessions" rows={sessions} columns={sessionColumns(activity.reload)} />
+              </div>
             )}
           </Card>
-          <Card title="Slowest statements" note="By mean time, since the last reset or restart" flush>
-            {statements.length === 0 ? (
-              <Empty title="No statement has run yet" />
-            ) : (
-              <Table label="Slowest statements" rows={statements} columns={STATEMENT_COLUMNS} />
-            )}
-          </Card>
+          <Statements {...statistics} order={order} />
         </>
       )}
     </Loaded>
@@ -93,17 +97,6 @@ function sessionColumns(reload: () => void): TableColumn<SqlSession>[] {
     },
   ];
 }
-
-const STATEMENT_COLUMNS: TableColumn<StatementTimes>[] = [
-  { title: "Statement", cell: (row) => <Query text={row.query} />, kind: "code" },
-  { title: "User", cell: (row) => row.user },
-  { title: "Database", cell: (row) => row.database },
-  { title: "Calls", cell: (row) => count(row.calls), kind: "number" },
-  { title: "Mean", cell: (row) => millis(row.mean_ms), kind: "number" },
-  { title: "Longest", cell: (row) => millis(row.max_ms), kind: "number" },
-  { title: "Total", cell: (row) => millis(row.total_ms), kind: "number" },
-  { title: "Rows", cell: (row) => count(row.rows), kind: "number" },
-];
 
 function cancelAction({ pid }: SqlSession): Action {
   return {

@@ -1,4 +1,4 @@
-import { type Health, type Metrics, isLive } from "../../api/cluster";
+import { type Health, type Metrics, isLive, isUnavailable } from "../../api/cluster";
 import { type Monitor, monitor } from "../../app/monitor";
 import { NONE, bytes, compact, count, millis, plural } from "../../lib/format";
 import { sum } from "../../lib/numbers";
@@ -6,11 +6,12 @@ import { loadOf, quantile } from "../../lib/samples";
 import { useStore } from "../../lib/store";
 import { Button } from "../../ui/Button";
 import { Card, PageHeader, Stat } from "../../ui/Layout";
-import { Advice, ErrorNotice, Loading, Notice } from "../../ui/States";
+import { Advice, ErrorNotice, Loaded, Loading, Notice } from "../../ui/States";
 import { confirm } from "../../ui/confirm";
 import { compactAction, rebalanceAction, resetMetricsAction } from "../actions";
+import { BusyLegend } from "./BusyBar";
 import { Jobs } from "./Jobs";
-import { MetricChart } from "./MetricChart";
+import { MetricChart, RECENT_MINUTES, useHistory } from "./MetricChart";
 import { CoreTable, NodeTable } from "./NodeTables";
 import { LATENCY, THROUGHPUT } from "./charts";
 
@@ -33,30 +34,39 @@ export function ClusterView() {
       {metrics && (
         <>
           <Summary state={state} metrics={metrics} />
-          <div class="columns">
-            <MetricChart chart={THROUGHPUT} />
-            <MetricChart chart={LATENCY} />
-          </div>
+          <RecentLoad />
           <Card title="Nodes" flush>
             <NodeTable state={state} metrics={metrics} />
           </Card>
-          <div class="columns">
-            <Card title="Cores" flush>
-              <CoreTable state={state} metrics={metrics} />
-            </Card>
-            <Jobs />
-          </div>
+          <Card title="Cores" actions={<BusyLegend />} flush>
+            <CoreTable state={state} metrics={metrics} />
+          </Card>
+          <Jobs />
         </>
       )}
     </div>
   );
 }
 
-function Troubles({ health }: { health: Health }) {
-  const { troubles, ailing_replicas: unhealthy = [] } = health;
-  if (troubles.length + unhealthy.length === 0) return null;
+function RecentLoad() {
   return (
-    <Notice tone="warn">
+    <Loaded resource={useHistory(RECENT_MINUTES)}>
+      {(history) => (
+        <div class="columns">
+          <MetricChart chart={THROUGHPUT} history={history} />
+          <MetricChart chart={LATENCY} history={history} />
+        </div>
+      )}
+    </Loaded>
+  );
+}
+
+function Troubles({ health }: { health: Health }) {
+  const { troubles, ailing_replicas: unhealthy = [], availability } = health;
+  const { under_replicated_partitions: weakened = 0, under_replicated_tables: tables = [] } = availability ?? {};
+  if (troubles.length + unhealthy.length + weakened === 0) return null;
+  return (
+    <Notice tone={isUnavailable(health) ? "bad" : "warn"}>
       {troubles.map(({ core, problem, remedy }, at) => (
         <p key={at}>
           <strong>
@@ -66,6 +76,12 @@ function Troubles({ health }: { health: Health }) {
           <Advice text={remedy ?? ""} />
         </p>
       ))}
+      {weakened > 0 && (
+        <p>
+          <strong>{plural(weakened, "partition")} under-replicated.</strong>{" "}
+          {tables.length > 0 && `Tables: ${tables.join(", ")}.`}
+        </p>
+      )}
       {unhealthy.map(({ node, state, partitions }) => (
         <p key={node + state}>
           <strong>
@@ -78,17 +94,18 @@ function Troubles({ health }: { health: Health }) {
   );
 }
 
+function tolerance({ tolerated_node_failures: tolerated, availability }: Health): string {
+  if (tolerated === undefined) return "Single node";
+  if (tolerated > 0) return `Tolerates ${plural(tolerated, "node failure")}`;
+  const tables = availability?.tables_without_spare ?? [];
+  return `Tolerates no node failure${tables.length > 0 ? `: ${tables.join(", ")}` : ""}`;
+}
+
 function Summary({ state, metrics }: { state: Monitor; metrics: Metrics }) {
-  const load = loadOf(state.samples.at(-1));
+  const load = loadOf(state.sample);
   const cores = metrics.nodes.flatMap((node) => node.cores).filter(isLive);
   const live = metrics.nodes.filter((node) => node.state !== "unreachable").length;
-  const tolerated = state.health?.tolerated_node_failures;
-  const tolerance =
-    tolerated === undefined
-      ? "Single node"
-      : tolerated === 0
-        ? "Tolerates no node failure"
-        : `Tolerates ${plural(tolerated, "node failure")}`;
+  const availability = state.health?.availability;
   const latency = (fraction: number) =>
     millis(load && quantile(load.statementLatency, metrics.latency_bounds_us, fraction));
   return (
@@ -100,8 +117,19 @@ function Summary({ state, metrics }: { state: Monitor; metrics: Metrics }) {
             {live} of {metrics.nodes.length}
           </span>
         }
-        note={tolerance}
+        note={state.health && tolerance(state.health)}
       />
+      {availability && (
+        <Stat
+          label="Unavailable partitions"
+          value={
+            <span class={availability.unavailable_partitions > 0 ? "text-bad" : ""}>
+              {count(availability.unavailable_partitions)} of {count(availability.partitions)}
+            </span>
+          }
+          note={`${count(availability.under_replicated_partitions)} under-replicated`}
+        />
+      )}
       <Stat
         label="SQL statements"
         value={load ? `${compact(load.statements)}/s` : NONE}

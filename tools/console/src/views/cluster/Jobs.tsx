@@ -1,6 +1,7 @@
 import { loadJobs } from "../../api/cluster";
 import { restrictedUser, session } from "../../api/session";
 import { POLL_MS } from "../../app/monitor";
+import { address } from "../../app/router";
 import { useResource } from "../../lib/resource";
 import { Card } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
@@ -18,7 +19,12 @@ export function Jobs() {
 function AllJobs() {
   const jobs = useResource([], loadJobs, POLL_MS);
   return (
-    <Card title="Jobs" note={jobs.data?.length ? `${jobs.data.length} in progress` : undefined} flush>
+    <Card
+      title="Jobs"
+      note={jobs.data?.length ? `${jobs.data.length} in progress` : undefined}
+      actions={<a href={address("events", { tab: "jobs" })}>Finished jobs</a>}
+      flush
+    >
       <Loaded resource={jobs}>
         {(rows) =>
           rows.length === 0 ? (

@@ -1,35 +1,28 @@
-import { monitor } from "../../app/monitor";
+import { useMemo } from "preact/hooks";
+import { type History, loadHistory } from "../../api/history";
 import { bytes } from "../../lib/format";
-import { loadOf } from "../../lib/samples";
-import { useStore } from "../../lib/store";
+import { type Resource, useResource } from "../../lib/resource";
 import { Chart } from "../../ui/Chart";
 import { Card } from "../../ui/Layout";
 import type { ChartDefinition } from "./charts";
+import { timelineOf } from "./timeline";
+
+export const RECENT_MINUTES = 10;
+
+/** A longer range has longer steps and a larger response, so it is loaded less often. */
+export function useHistory(minutes: number): Resource<History> {
+  return useResource([minutes], (signal) => loadHistory(minutes, signal), minutes > RECENT_MINUTES ? 30_000 : 5000);
+}
 
 /** Shows one node, or all if none is given. */
-export function MetricChart({ chart, node }: { chart: ChartDefinition; node?: string }) {
-  const { samples, metrics } = useStore(monitor);
-  const { lines } = chart;
-  const nodes = node ? [node] : (metrics?.nodes.map((member) => member.node) ?? []);
-  const sources =
-    typeof lines === "function"
-      ? nodes.map((name) => ({ label: name, of: name, measure: lines }))
-      : Object.entries(lines).map(([label, measure]) => ({ label, of: node, measure }));
-  const series = sources.map(({ label, of, measure }) => ({
-    label,
-    values: samples.map((sample) => {
-      const load = loadOf(sample, of);
-      return load ? measure(load, metrics?.latency_bounds_us ?? []) : null;
-    }),
-  }));
+export function MetricChart({ chart, history, node }: { chart: ChartDefinition; history: History; node?: string }) {
+  const data = useMemo(() => {
+    const timeline = timelineOf(history, node);
+    return { seconds: timeline.seconds, series: chart.lines(timeline) };
+  }, [chart, history, node]);
   return (
     <Card title={chart.title} note={chart.unit}>
-      <Chart
-        seconds={samples.map((sample) => sample.seconds)}
-        series={series}
-        format={chart.format}
-        binary={chart.format === bytes}
-      />
+      <Chart {...data} format={chart.format} binary={chart.format === bytes} />
     </Card>
   );
 }

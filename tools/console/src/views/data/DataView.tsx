@@ -41,6 +41,7 @@ export function DataView() {
       group: other.schema,
       name: other.name,
       href: tableAddress("data", other),
+      note: other.kind === "table" ? undefined : other.kind,
       isCurrent: other === table,
     })),
     ...namespaces.map(({ name }) => ({

@@ -4,7 +4,8 @@ import { DEFAULT_DATABASE } from "../../api/sql";
 import { type Route, address, navigate, useRoute } from "../../app/router";
 import { cellText } from "../../lib/cells";
 import { crdtKind } from "../../lib/crdt";
-import { NONE } from "../../lib/format";
+import { NONE, dateTime } from "../../lib/format";
+import { stampMillis } from "../../lib/modes";
 import { useResource } from "../../lib/resource";
 import { Button } from "../../ui/Button";
 import { Options, Select } from "../../ui/Fields";
@@ -124,7 +125,14 @@ function recordColumns(scope: Scope, namespace: Namespace, reload: () => void): 
         </>
       ),
     },
-    { title: "Timestamp", kind: "number", cell: ({ timestamp }) => <span class="muted">{timestamp}</span> },
+    {
+      title: "Written",
+      cell: ({ timestamp }) => (
+        <span class="muted" title={`Timestamp ${timestamp}`}>
+          {dateTime(stampMillis(timestamp))}
+        </span>
+      ),
+    },
     {
       title: "Actions",
       kind: "actions",

@@ -20,6 +20,7 @@ import { type Cursor, type Filter, OPERATORS, type Row, SIBLINGS_FILTER, selectP
 import { SiblingsBadge } from "./siblings";
 
 async function describe(table: CatalogTable, signal: AbortSignal): Promise<KeyedTable> {
+  if (table.kind !== "table") return { ...table, key: [], keepsSiblings: false };
   const [indexes, mode] = await Promise.all([loadIndexes(table, signal), loadMode(table, signal)]);
   const columns = await loadMergeColumns(table, mode, signal);
   return { ...table, columns, key: primaryKey(indexes), mode, keepsSiblings: mode.conflict === "vector" };
@@ -47,11 +48,17 @@ async function loadPage(
   return { rows: found.slice(0, PAGE_ROWS), next: last && { last, offset: (cursor?.offset ?? 0) + PAGE_ROWS } };
 }
 
+function noteOn({ kind, key }: KeyedTable): string {
+  if (kind !== "table") return `The rows of a ${kind} cannot be edited here.`;
+  return key.length > 0
+    ? `In order of ${key.join(", ")}.`
+    : "Without a primary key, single rows cannot be edited or deleted.";
+}
+
 function Rows({ table }: { table: KeyedTable }) {
   const filter = readFilter(useRoute().query);
   const paging = usePaging<Cursor>(filter ?? null);
   const page = useResource([filter, paging.cursor], (signal) => loadPage(table, filter, paging.cursor, signal));
-  const hasKey = table.key.length > 0;
   const filterable = [
     ...table.columns.map(({ name }) => name),
     ...(table.keepsSiblings ? [SIBLINGS_FILTER.column] : []),
@@ -66,23 +73,17 @@ function Rows({ table }: { table: KeyedTable }) {
       <a class="button" href={tableAddress("schema", table)}>
         Structure
       </a>
-      <Button kind="primary" icon="plus" onClick={() => confirm(addRowAction(table), page.reload)}>
-        Add row
-      </Button>
+      {table.kind === "table" && (
+        <Button kind="primary" icon="plus" onClick={() => confirm(addRowAction(table), page.reload)}>
+          Add row
+        </Button>
+      )}
     </>
   );
   return (
     <>
-      <PageHeader
-        title={dottedName(table)}
-        note={
-          hasKey
-            ? `In order of ${table.key.join(", ")}.`
-            : "Without a primary key, single rows cannot be edited or deleted."
-        }
-        actions={actions}
-      />
-      <Guarantee mode={table.mode} table={table} />
+      <PageHeader title={dottedName(table)} note={noteOn(table)} actions={actions} />
+      {table.mode && <Guarantee mode={table.mode} table={table} />}
       <section class="card filling browser">
         <FilterForm names={["column", "op", "value"]}>
           <select name="column" aria-label="Column">
@@ -99,7 +100,9 @@ function Rows({ table }: { table: KeyedTable }) {
               <Table label="Rows" rows={rows} columns={rowColumns(table, page.reload)} />
             ) : (
               <Empty
-                title={filter ? "No row matches the filter" : paging.cursor ? "No more rows" : "This table is empty"}
+                title={
+                  filter ? "No row matches the filter" : paging.cursor ? "No more rows" : `This ${table.kind} is empty`
+                }
               />
             )
           }

@@ -12,7 +12,8 @@ import { CrdtField, readUpdate } from "./crdt";
 import { type Assignments, type Changes, type Row, deleteRow, insertRow, keyOf, siblingsOf, updateRow } from "./rowSql";
 import { RESOLVE_NOTE, SiblingChoice, chosenVersion } from "./siblings";
 
-export type KeyedTable = Table & { key: string[]; mode: Mode; keepsSiblings: boolean };
+/** A view has no `mode`. */
+export type KeyedTable = Table & { key: string[]; mode?: Mode; keepsSiblings: boolean };
 
 async function changeOneRow(table: Table, statement: Statement, message: string): Promise<string> {
   const { row_count: changed } = await execute(table.database, statement);
@@ -43,7 +44,8 @@ export const addRowAction = (table: KeyedTable): Action => ({
 });
 
 /** A multi-leader table refuses updates of its key. */
-const isWritable = (table: KeyedTable, name: string) => table.mode.replication !== "multi" || !table.key.includes(name);
+const isWritable = (table: KeyedTable, name: string) =>
+  table.mode?.replication !== "multi" || !table.key.includes(name);
 
 function RowKey({ table, row }: { table: KeyedTable; row: Row }) {
   return (
@@ -86,7 +88,7 @@ export const editRowAction = (table: KeyedTable, row: Row): Action => ({
   description: "Only the columns that you change are written.",
   fields: (
     <>
-      {table.mode.replication === "multi" && <RowKey table={table} row={row} />}
+      {table.mode?.replication === "multi" && <RowKey table={table} row={row} />}
       <RowFields table={table} row={row} />
     </>
   ),

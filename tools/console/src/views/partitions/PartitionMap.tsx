@@ -124,7 +124,9 @@ function Pages({ first, total, onSelect }: { first: number; total: number; onSel
 
 function cellKind(partition: Partition, node: string, { byTablet, hasLeaders }: TableLayout): string {
   if (!partition.replicas.includes(node)) return "absent";
-  const tone = toneOf(byTablet.get(partition.tablet)?.find((replica) => replica.node === node)?.state ?? "ok");
+  const state = byTablet.get(partition.tablet)?.find((replica) => replica.node === node)?.state ?? "ok";
+  if (state === "unavailable") return state;
+  const tone = toneOf(state);
   if (tone !== "good") return tone === "bad" ? "down" : "behind";
   if (!hasLeaders) return "peer";
   return partition.owner === node ? "leader" : "follower";
@@ -135,6 +137,7 @@ function Legend({ hasLeaders }: { hasLeaders: boolean }) {
     ...(hasLeaders ? { leader: "Leader", follower: "Follower" } : { peer: "Replica" }),
     behind: "Behind",
     down: "Unreachable or damaged",
+    unavailable: "Without a quorum",
     absent: "No replica",
   };
   return (

@@ -10,9 +10,10 @@ const MEASURES: TableColumn<Pick<Fragment, "estimatedRows" | "rows" | "timeMs">>
 ];
 
 export function OperatorDetails({ operator }: { operator: Operator }) {
-  const { title, details, fragments, cost, loops } = operator;
+  const { title, details, fragments, cost, loops, startupMs } = operator;
   const sent = fragments.flatMap((fragment) => fragment.bytes ?? []);
   const facts: [string, string][] = [...details, ["Estimated cost", count(cost)]];
+  if (startupMs !== undefined) facts.push(["Start-up time", millis(startupMs)]);
   if (loops !== undefined) facts.push(["Loops", count(loops)]);
   if (sent.length > 0) facts.push(["Received", bytes(sent.reduce((total, size) => total + size))]);
   return (

@@ -16,7 +16,7 @@ export function PlanView({ plan }: { plan: Plan }) {
           {plural(operators.length, "operator")}.{" "}
           {executionMs === undefined
             ? "These are estimates; the statement was not run."
-            : `Executed in ${millis(executionMs)}. Rows are summed over all loops. Times include the inputs; below a Gather they are the slowest fragment's.`}
+            : `Executed in ${millis(executionMs)}. Rows are summed over all loops. Times include the inputs and the network; below a Gather they are the slowest fragment's.`}
         </p>
       </div>
       {operator && <OperatorDetails operator={operator} />}

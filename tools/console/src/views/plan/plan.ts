@@ -28,6 +28,7 @@ export interface Operator {
   loops?: number;
   /** Includes the inputs. Below a Gather, it is the slowest fragment's. */
   timeMs?: number;
+  startupMs?: number;
   details: [string, string][];
   fragments: Fragment[];
 }
@@ -69,6 +70,7 @@ function readOperator(raw: Raw): Omit<Operator, "id" | "depth" | "hasInputs"> {
     rows: number(raw["Actual Total Rows"]),
     loops: number(raw["Actual Loops"]),
     timeMs: number(raw["Actual Total Time"]),
+    startupMs: number(raw["Actual Startup Time"]),
     details: details.map(([name, value]) => [name, Array.isArray(value) ? value.join(", ") : String(value)]),
     fragments: objects(raw.Tablets).map(readFragment),
   };

@@ -28,7 +28,7 @@ const MULTI: TableColumn<Replica>[] = [
 
 export function Replicas({ mode, replicas }: { mode: Mode["replication"]; replicas: Resource<Replica[]> }) {
   const unhealthy = replicas.data?.filter(({ state }) => state !== "ok").length;
-  const note = unhealthy ? `${plural(unhealthy, "replica")} behind or unreachable` : undefined;
+  const note = unhealthy ? `${plural(unhealthy, "replica")} behind, unreachable or without a quorum` : undefined;
   return (
     <Card title="Replicas" note={note} flush>
       <Loaded resource={replicas}>

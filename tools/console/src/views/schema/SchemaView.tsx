@@ -15,7 +15,7 @@ import { DatabaseSelect } from "../DatabaseSelect";
 import { MissingTable } from "../MissingTable";
 import { openInEditor } from "../sql/session";
 import { Statistics } from "./Statistics";
-import { Structure } from "./Structure";
+import { Columns, Structure } from "./Structure";
 
 const TABS = [
   ["structure", "Structure"],
@@ -32,7 +32,7 @@ export function SchemaView() {
     group: other.schema,
     name: other.name,
     href: tableAddress("schema", other, { tab: route.query.tab }),
-    note: other.rows < 0 ? undefined : compact(other.rows),
+    note: other.kind !== "table" ? other.kind : other.rows < 0 ? undefined : compact(other.rows),
     isCurrent: other === table,
   }));
   return (
@@ -43,7 +43,9 @@ export function SchemaView() {
       <div class="page">
         <Loaded resource={tables}>
           {() =>
-            table ? (
+            table?.kind === "view" ? (
+              <ViewPage key={table.oid} view={table} />
+            ) : table ? (
               <TablePage key={table.oid} table={table} onAnalyzed={tables.reload} />
             ) : (
               <MissingTable name={route.query.table} />
@@ -62,19 +64,41 @@ const analyzeAction = (table: Table): Action => ({
   run: async () => `Analyzed ${plural((await analyze(table)).row_count ?? 0, "row")}`,
 });
 
-function TablePage({ table, onAnalyzed }: { table: Table; onAnalyzed: () => void }) {
-  const tab = useTab(TABS);
-  const actions = (
+function ReadActions({ table }: { table: Table }) {
+  return (
     <>
       <a class="button" href={tableAddress("data", table)}>
         Browse rows
       </a>
-      <a class="button" href={tableAddress("partitions", table)}>
-        Partition map
-      </a>
       <Button onClick={() => openInEditor(table.database, `SELECT * FROM ${quoteTable(table)} LIMIT 100;`)}>
         Query
       </Button>
+    </>
+  );
+}
+
+function ViewPage({ view }: { view: Table }) {
+  return (
+    <>
+      <PageHeader
+        title={dottedName(view)}
+        note={`View, ${plural(view.columns.length, "column")}`}
+        actions={<ReadActions table={view} />}
+      />
+      <Columns columns={view.columns} />
+      <Definition table={view} />
+    </>
+  );
+}
+
+function TablePage({ table, onAnalyzed }: { table: Table; onAnalyzed: () => void }) {
+  const tab = useTab(TABS);
+  const actions = (
+    <>
+      <ReadActions table={table} />
+      <a class="button" href={tableAddress("partitions", table)}>
+        Partition map
+      </a>
       <Button kind="primary" onClick={() => confirm(analyzeAction(table), onAnalyzed)}>
         Analyze
       </Button>
@@ -85,7 +109,7 @@ function TablePage({ table, onAnalyzed }: { table: Table; onAnalyzed: () => void
     <>
       <PageHeader
         title={dottedName(table)}
-        note={`${plural(table.columns.length, "column")}, ${rows}`}
+        note={`${table.kind === "table" ? "" : "Materialized view, "}${plural(table.columns.length, "column")}, ${rows}`}
         actions={actions}
       />
       <Tabs tabs={TABS} />
@@ -99,7 +123,7 @@ function TablePage({ table, onAnalyzed }: { table: Table; onAnalyzed: () => void
 function Definition({ table }: { table: Table }) {
   const definition = useResource([], (signal) => loadDefinition(table, signal));
   return (
-    <Card title="SHOW CREATE TABLE">
+    <Card title={table.kind === "table" ? "SHOW CREATE TABLE" : "Definition"}>
       <Loaded resource={definition}>{(sql) => <pre class="code-block">{sql}</pre>}</Loaded>
     </Card>
   );

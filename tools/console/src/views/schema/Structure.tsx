@@ -2,13 +2,15 @@ import {
   type Index,
   type Placement,
   type Table as CatalogTable,
+  type TableColumn,
   loadIndexes,
   loadMergeColumns,
   loadPlacement,
+  loadSize,
   primaryKey,
 } from "../../api/catalog";
 import { loadMode } from "../../api/replication";
-import { NONE } from "../../lib/format";
+import { NONE, bytes } from "../../lib/format";
 import { useResource } from "../../lib/resource";
 import { Badge } from "../../ui/Badge";
 import { Facts } from "../../ui/Facts";
@@ -16,6 +18,7 @@ import { Card } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
 import { Table, Value } from "../../ui/Table";
 import { Guarantee } from "../Guarantee";
+import { Constraints } from "./Constraints";
 
 async function loadMerging(table: CatalogTable, signal: AbortSignal) {
   const mode = await loadMode(table, signal);
@@ -26,35 +29,14 @@ export function Structure({ table }: { table: CatalogTable }) {
   const indexes = useResource([], (signal) => loadIndexes(table, signal));
   const placement = useResource([], (signal) => loadPlacement(table, signal));
   const merging = useResource([], (signal) => loadMerging(table, signal)).data;
-  const key = primaryKey(indexes.data ?? []);
   return (
     <>
-      <Card title="Columns" flush>
-        <Table
-          label="Columns"
-          rows={merging?.columns ?? table.columns}
-          columns={[
-            {
-              title: "Name",
-              cell: ({ name }) => (
-                <>
-                  <strong>{name}</strong> {key.includes(name) && <Badge tone="accent">primary key</Badge>}
-                </>
-              ),
-            },
-            { title: "Type", kind: "code", cell: ({ type, crdt }) => crdt ?? type },
-            { title: "Nullable", cell: ({ required }) => (required ? "no" : "yes") },
-            {
-              title: "Default",
-              kind: "code",
-              cell: (column) => (column.default === null ? NONE : <Value text={column.default} />),
-            },
-          ]}
-        />
-      </Card>
+      <Columns columns={merging?.columns ?? table.columns} primary={primaryKey(indexes.data ?? [])} />
       <Card title="Indexes" flush>
         <Loaded resource={indexes}>{(rows) => <Indexes indexes={rows} />}</Loaded>
       </Card>
+      {table.kind === "table" && <Constraints table={table} />}
+      <Size table={table} />
       <Card title="Replication and partitioning">
         {merging && <Guarantee mode={merging.mode} table={table} />}
         <Loaded resource={placement}>
@@ -66,6 +48,54 @@ export function Structure({ table }: { table: CatalogTable }) {
         </Loaded>
       </Card>
     </>
+  );
+}
+
+export function Columns({ columns, primary = [] }: { columns: TableColumn[]; primary?: string[] }) {
+  return (
+    <Card title="Columns" flush>
+      <Table
+        label="Columns"
+        rows={columns}
+        columns={[
+          {
+            title: "Name",
+            cell: ({ name }) => (
+              <>
+                <strong>{name}</strong> {primary.includes(name) && <Badge tone="accent">primary key</Badge>}
+              </>
+            ),
+          },
+          { title: "Type", kind: "code", cell: ({ type, crdt }) => crdt ?? type },
+          { title: "Nullable", cell: ({ required }) => (required ? "no" : "yes") },
+          {
+            title: "Default",
+            kind: "code",
+            cell: (column) => (column.default === null ? NONE : <Value text={column.default} />),
+          },
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Size({ table }: { table: CatalogTable }) {
+  const size = useResource([], (signal) => loadSize(table, signal));
+  return (
+    <Card title="Size" note="estimated, for one replica and before compression">
+      <Loaded resource={size}>
+        {(found) => (
+          <div class="fact-tiles">
+            <Facts
+              items={[
+                ["Rows", bytes(found?.row_bytes)],
+                ["Indexes", bytes(found?.index_bytes)],
+              ]}
+            />
+          </div>
+        )}
+      </Loaded>
+    </Card>
   );
 }
 

@@ -7,6 +7,7 @@ import { Tabs, useTab } from "../../ui/Tabs";
 import { DatabaseSelect } from "../DatabaseSelect";
 import { Editor, currentSelection } from "./Editor";
 import { HistoryPane, HistoryTools } from "./HistoryPane";
+import { Messages } from "./Messages";
 import { OutcomePane, ResultTools } from "./OutcomePane";
 import { explainSelection, runSelection } from "./commands";
 import { loadNames } from "./completion";
@@ -90,6 +91,7 @@ export function SqlView() {
             {tab === "history" && <HistoryTools />}
           </div>
         </header>
+        {tab !== "history" && <Messages outcome={shown[tab]} />}
         {tab === "history" ? <HistoryPane /> : <OutcomePane pane={tab} outcome={shown[tab]} />}
       </section>
     </div>

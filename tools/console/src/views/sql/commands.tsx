@@ -3,7 +3,7 @@ import { addressWith, navigate } from "../../app/router";
 import { preview } from "../../lib/cells";
 import { toast } from "../../ui/Toasts";
 import { confirm } from "../../ui/confirm";
-import { type Pane, isRunning, run, text } from "./session";
+import { EXPLAIN, type Pane, isRunning, openInEditor, parameters, run, text } from "./session";
 import { type Span, explainPrefixLength, mayWrite, splitStatements, statementAt } from "./statements";
 
 function start(pane: Pane, span: Span, prefix?: string): void {
@@ -37,7 +37,7 @@ export function explainSelection(selection: Span, analyze: boolean): void {
     from: statement.from + explainPrefixLength(text.value.slice(statement.from, statement.to)),
   };
   const sql = text.value.slice(span.from, span.to);
-  const explain = () => start("plan", span, `EXPLAIN (${analyze ? "ANALYZE, " : ""}FORMAT JSON) `);
+  const explain = () => start("plan", span, analyze ? "EXPLAIN (ANALYZE, FORMAT JSON) " : EXPLAIN);
   if (!analyze || !mayWrite(sql)) {
     explain();
     return;
@@ -53,4 +53,15 @@ export function explainSelection(selection: Span, analyze: boolean): void {
     },
     explain,
   );
+}
+
+/** Opens the editor with a statement and its plan. The statement does not run. */
+export function explainInEditor(database: string, sql: string): void {
+  if (isRunning()) {
+    toast("The editor is still running a statement", "bad");
+    return;
+  }
+  parameters.set("");
+  openInEditor(database, sql);
+  explainSelection({ from: 0, to: sql.length }, false);
 }

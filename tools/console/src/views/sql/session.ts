@@ -6,6 +6,7 @@ import { type Json, parseJson } from "../../lib/json";
 import { loadSavedText, save } from "../../lib/saved";
 import { mayHoldPassword } from "../../lib/secrets";
 import { Store } from "../../lib/store";
+import { genericPlan } from "./genericPlan";
 import { remember } from "./history";
 import { type Span, hasParameters, offsetOfPosition, tokenAt } from "./statements";
 
@@ -17,6 +18,7 @@ export type Outcome =
 
 export type Pane = "results" | "plan";
 
+export const EXPLAIN = "EXPLAIN (FORMAT JSON) ";
 const EXAMPLE = "SELECT table_name, partitioning, partitions, replication_factor\nFROM system.tables;\n";
 
 export const text = new Store(loadSavedText("sql", EXAMPLE));
@@ -71,7 +73,10 @@ export async function run(pane: Pane, span: Span, prefix = ""): Promise<void> {
   show({ state: "running", started });
   let outcome: Outcome;
   try {
-    const result = await execute(name, { sql: prefix + sql, params: readParameters(sql) }, controller.signal);
+    const params = readParameters(sql);
+    const result = await (prefix === EXPLAIN && !params
+      ? genericPlan(name, prefix + sql, controller.signal)
+      : execute(name, { sql: prefix + sql, params }, controller.signal));
     outcome = { state: "done", id: ++lastId, result, elapsedMs: performance.now() - started };
   } catch (thrown) {
     const error = asError(thrown);

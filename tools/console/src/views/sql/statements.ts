@@ -1,4 +1,5 @@
 // Finds statements in SQL text by PostgreSQL's lexical rules, without parsing them.
+import { greatest } from "../../lib/numbers";
 
 export interface Span {
   from: number;
@@ -74,8 +75,28 @@ export function mayWrite(statement: string): boolean {
   );
 }
 
+/** The highest number of `$1`, `$2` and so on. */
+export function parameterCount(sql: string): number {
+  if (!/\$\d/.test(sql)) return 0;
+  return greatest(Array.from(tokens(sql)), ({ text }) => (/^\$\d{1,5}$/.test(text) ? Number(text.slice(1)) : 0));
+}
+
 export function hasParameters(sql: string): boolean {
-  return /\$\d/.test(sql) && Array.from(tokens(sql)).some(({ text }) => /^\$\d+$/.test(text));
+  return parameterCount(sql) > 0;
+}
+
+/** Whether EXPLAIN takes the statement. */
+export function hasPlan(statement: string): boolean {
+  const [first] = tokens(statement);
+  return /^(select|insert|update|delete|merge|values|table|with|\()$/i.test(first?.text ?? "");
+}
+
+/** Statement statistics show `date '2024-01-01'` as `date $1`, which is not SQL. This makes it `$1::date`. */
+export function withCasts(statement: string): string {
+  return statement.replace(
+    /\b(date|interval|time(?:stamp)?(?:tz| with(?:out)? time zone)?|uuid|jsonb?)\s+(\$\d+)/gi,
+    "$2::$1",
+  );
 }
 
 /** The length of a leading EXPLAIN with its options. */

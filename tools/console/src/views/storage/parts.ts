@@ -1,5 +1,6 @@
 import type { Listing, StoragePart } from "../../api/storage";
-import type { Rows } from "../../lib/cells";
+import { type Rows, cellText } from "../../lib/cells";
+import { stampMillis } from "../../lib/modes";
 
 interface Part {
   noun: string;
@@ -34,7 +35,14 @@ export const PARTS: Record<StoragePart, Part> = {
     limit: "1000",
     empty: "The memtables are empty",
     whyEmpty: "Everything that was written has been flushed to SSTables.",
-    columns: { ...PLACE, key: "text", timestamp: "numeric", deleted: "boolean", value_bytes: "integer" },
+    columns: {
+      ...PLACE,
+      key: "text",
+      written: "timestamptz",
+      timestamp: "numeric",
+      deleted: "boolean",
+      value_bytes: "integer",
+    },
   },
   wal: {
     noun: "record",
@@ -46,6 +54,7 @@ export const PARTS: Record<StoragePart, Part> = {
       position: "bigint",
       kind: "text",
       index: "bigint",
+      written: "timestamptz",
       timestamp: "numeric",
       bytes: "integer",
       key_count: "integer",
@@ -54,7 +63,16 @@ export const PARTS: Record<StoragePart, Part> = {
   },
 };
 
+function writtenAt(timestamp: string | null): string | null {
+  return timestamp && new Date(stampMillis(timestamp)).toISOString();
+}
+
 export function toRows(part: StoragePart, entries: Listing["entries"]): Rows {
   const columns = Object.entries(PARTS[part].columns).map(([name, type]) => ({ name, type }));
-  return { columns, rows: entries.map((entry) => columns.map(({ name }) => entry[name] ?? null)) };
+  return {
+    columns,
+    rows: entries.map((entry) =>
+      columns.map(({ name }) => (name === "written" ? writtenAt(cellText(entry.timestamp)) : (entry[name] ?? null))),
+    ),
+  };
 }
