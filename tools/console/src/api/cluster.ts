@@ -12,6 +12,18 @@ export interface Member {
   ping_ms: number | null;
 }
 
+/** Partitions here are tablets. A long list of tables ends with an entry such as "and 7 more". */
+export interface Availability {
+  partitions: number;
+  unavailable_partitions: number;
+  unavailable_tables: string[];
+  under_replicated_partitions: number;
+  under_replicated_tables: string[];
+  /** The tables that one more node failure can make unavailable. */
+  tables_without_spare: string[];
+  catalog_available: boolean;
+}
+
 /** The optional keys are missing on a single node. */
 export interface Health {
   node_id: string;
@@ -21,46 +33,41 @@ export interface Health {
   nodes?: Member[];
   ailing_replicas?: { node: string; state: string; partitions: number[] }[];
   tolerated_node_failures?: number;
+  availability?: Availability;
 }
 
-/** Cumulative since the core started. */
-export const COUNTERS = [
-  "statements",
-  "statement_errors",
-  "kv_requests",
-  "kv_errors",
-  "commits",
-  "aborts",
-  "conflicts",
-  "lock_waits",
-  "log_syncs",
-  "log_written_bytes",
-  "flushes",
-  "compactions",
-  "cache_hits",
-  "cache_misses",
-] as const;
-export const GAUGES = [
-  "connections",
-  "replicas",
-  "leaders",
-  "memory_bytes",
-  "memory_limit_bytes",
-  "memtable_bytes",
-  "cache_bytes",
-  "sstable_bytes",
-  "sstables",
-] as const;
-export type Counter = (typeof COUNTERS)[number];
-export type Gauge = (typeof GAUGES)[number];
+export function isUnavailable({ availability }: Health): boolean {
+  return availability !== undefined && (availability.unavailable_partitions > 0 || !availability.catalog_available);
+}
 
-export interface LiveCore extends Record<Counter | Gauge, number> {
+export const TASK_CLASSES = ["query", "log", "replication", "flush", "compaction", "load", "background"] as const;
+export type TaskClass = (typeof TASK_CLASSES)[number];
+
+/** Cumulative since the core started. */
+export const COUNTERS = ["statements", "statement_errors", "kv_requests", "kv_errors"] as const;
+export type Counter = (typeof COUNTERS)[number];
+export type Gauge =
+  | "connections"
+  | "replicas"
+  | "leaders"
+  | "memory_bytes"
+  | "memory_limit_bytes"
+  | "sstable_bytes"
+  | "memtable_bytes"
+  | "cache_bytes";
+type StorageCounter = "log_syncs" | "log_written_bytes" | "flushes" | "compactions" | "cache_hits" | "cache_misses";
+/** A node of an older release reports none of these. */
+type Scheduling = Partial<Record<`busy_${TaskClass}_us` | "stalls" | "queued_tasks", number>>;
+
+export interface LiveCore extends Record<Counter | StorageCounter | Gauge, number>, Scheduling {
   core: number;
   state: "up" | "degraded";
   uptime_ms: number;
   /** Requests per bucket of `latency_bounds_us`; the last is the overflow. */
   statement_latency: { counts: number[] };
-  kv_latency: { counts: number[] };
+  sync_latency?: { counts: number[] };
+  replication_lag?: number;
+  replication_paused?: number;
   troubles: string[];
 }
 
@@ -70,6 +77,11 @@ export interface NodeMetrics {
   node: string;
   state: "up" | "degraded" | "leaving" | "unreachable";
   cores: Core[];
+  resident_bytes?: number | null;
+  /** The node's limit. */
+  memory_bytes?: number;
+  disk_free_bytes?: number | null;
+  disk_bytes?: number | null;
 }
 
 export interface Metrics {

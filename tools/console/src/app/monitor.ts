@@ -1,4 +1,4 @@
-// Polls the cluster's health and metrics while the views are shown. The server keeps no time series.
+// Polls the cluster's health and metrics while the views are shown.
 import { type Health, type Metrics, loadHealth, loadMetrics } from "../api/cluster";
 import { asError } from "../api/http";
 import { session } from "../api/session";
@@ -7,8 +7,6 @@ import { Store } from "../lib/store";
 
 export const POLL_MS = 2000;
 const TIMEOUT_MS = 10_000;
-const HISTORY_SECONDS = 600;
-const SAMPLES_MAX = (HISTORY_SECONDS * 1000) / POLL_MS;
 
 export interface Monitor {
   health?: Health;
@@ -17,19 +15,15 @@ export interface Monitor {
   metrics?: Metrics;
   previous?: Metrics;
   metricsError?: Error;
-  samples: Sample[];
+  /** The load between the last two polls. */
+  sample?: Sample;
 }
 
-export const monitor = new Store<Monitor>({ samples: [] });
+export const monitor = new Store<Monitor>({});
 
 function withMetrics(state: Monitor, metrics: Metrics): Monitor {
   const previous = state.metrics;
-  const now = metrics.time_ms / 1000;
-  const samples = state.samples
-    .filter(({ seconds }) => seconds > now - HISTORY_SECONDS && seconds < now)
-    .slice(-SAMPLES_MAX);
-  if (previous) samples.push(sampleBetween(previous, metrics));
-  return { ...state, metrics, previous, samples, metricsError: undefined };
+  return { ...state, metrics, previous, sample: previous && sampleBetween(previous, metrics), metricsError: undefined };
 }
 
 async function poll(): Promise<void> {
@@ -53,7 +47,7 @@ function keepPolling(): void {
   isPolling = session.value.state === "open" || session.value.state === "signedIn";
   if (isPolling) void poll().finally(() => setTimeout(keepPolling, POLL_MS));
   // The errors of an ended session must not greet the next one.
-  else monitor.set({ samples: [] });
+  else monitor.set({});
 }
 
 export function startMonitor(): void {

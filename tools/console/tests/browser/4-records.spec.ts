@@ -52,6 +52,8 @@ test("a namespace is created, its records are added, found, edited and deleted, 
 });
 
 test("records are paged, and bytes that are not text are shown as base64", async ({ page, cluster }) => {
+  // The sample record of the demo.
+  await cluster.call("DELETE", "/data/records/p1");
   await cluster.sql("INSERT INTO kv.records SELECT ('k' || g)::bytea, '', 'v' FROM generate_series(100, 154) g");
   await page.goto("/#/data?namespace=records");
   await expect(rowsOf(page, "Records")).toHaveCount(50);

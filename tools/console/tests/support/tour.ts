@@ -16,7 +16,10 @@ export async function tour(page: Page, url: string, nodes: number): Promise<void
   await finish();
 
   await visit("metrics?node=node1", "Metrics");
-  await expect(card(page, "Memory")).toContainText(/node1[\d.]+ [KM]?i?B/);
+  await expect(card(page, "Resident memory")).toContainText(/node1[\d.]+ [KM]?i?B/);
+
+  await visit("events", "Events");
+  await expect(rowsOf(page, "Events").filter({ hasText: "node started" })).toHaveCount(nodes);
 
   await visit("partitions?table=places", "Partitions");
   await expect(rowsOf(page, "Replicas")).toHaveCount(nodes);
@@ -41,7 +44,7 @@ export async function tour(page: Page, url: string, nodes: number): Promise<void
   await expect(rowsOf(page, "By node").first()).toContainText("node");
 
   await visit("activity", "Activity");
-  await expect(rowsOf(page, "Slowest statements").first()).toBeVisible();
+  await expect(rowsOf(page, "Statements").first()).toBeVisible();
   await finish();
 
   await visit("schema?table=places", "public.places");
