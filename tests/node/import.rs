@@ -124,7 +124,8 @@ fn a_wrong_file_names_its_line_and_loads_nothing() {
     client.batch_execute(PEOPLE).unwrap();
     let deep = format!("{{\"id\": {}", "[".repeat(100_000));
     let packed = gzip(CLEAN);
-    let cases: [(&[u8], &str); 18] = [
+    let cases: [(&[u8], &str); 19] = [
+        (b"[[1,2],[3,4]]", "line 1, element 1: invalid JSON"),
         (b"", "the file is empty"),
         (b"PK\x03\x04", "workbook"),
         (b"id,name\n1,\"a\n\nb\"\n\n1,c\n", "line 6: duplicate key"),
@@ -226,6 +227,14 @@ fn a_new_table_keeps_lists_and_leaves_out_comments() {
         ("# by x, y\n# id,name\n1,a\n", "", "(\"id\" bigint, \"name\" text)", "1|a"),
         ("#,name\n#a,b\n", "", "(\"column_1\" text, \"name\" text)", "#a|b"),
         ("# a,b\nc,d\n", "--header", "(\"a\" text, \"b\" text)", "c|d"),
+        ("a\n\"1001,2,3\"\n", "", "text", "1001,2,3"),
+        ("id,n\n1,\"3,05\"\n2,\"1,2\"\n", "", "numeric", "1|3.05 2|1.2"),
+        ("#id,\"last, first\"\na,b\nc,d\n", "", "last_first", "a|b c|d"),
+        ("#tag,owner\n#a,b\nc,d\n", "", "owner", "#a|b c|d"),
+        ("#id,n\na,NaN\nb,1\n", "", "numeric", "a|NaN b|1"),
+        ("#id,n\na,unknown\nb,1\n", "--header", "\"n\" text", "a|unknown b|1"),
+        ("id,n\na,unknown\nb,1\n", "", "\"n\" text", "a|unknown b|1"),
+        ("# note,,\na,b,c\nx,y,z\n", "", "above the header", "x|y|z"),
         (typed, "", "uuid, \"t\" time, \"d\" text", "6ba7b810-9dad-11d1-80b4-00c04fd430c8|13:30:00|3:45"),
         (long.as_str(), "", "text", "],\"\\ é"),
     ] {
@@ -234,7 +243,17 @@ fn a_new_table_keeps_lists_and_leaves_out_comments() {
         assert_eq!(rows(&mut client, "SELECT * FROM t ORDER BY 1").join(" "), loaded);
         client.batch_execute("DROP TABLE t").unwrap();
     }
-    assert!(import(&node, "t", "--create", "# a,b\nc,d\ne,f\n").err.contains("line 1: cannot tell"));
+    for start in ["# a,b\nc,d", "#a,b", "# of a,b", "% by x,y", "By Smith, John", "Report,Sales\n", "Title\n# by x, y"]
+    {
+        let output = import(&node, "t", "--create", format!("{start}\nid,name\n1,a\n"));
+        assert!(
+            output.status == 1 && output.err.contains("cannot tell whether this is the header"),
+            "{start}: {output:?}"
+        );
+    }
+    client.batch_execute("CREATE TABLE t (id text, name text)").unwrap();
+    let output = import(&node, "t", "--on-conflict skip", "# id,name\na,name\nb,c\n");
+    assert!(output.out == "imported 2 rows into t\n" && output.err.contains("no primary key"), "{output:?}");
     let file = folder.path().join("2024 Sales.CSV.gz");
     std::fs::write(&file, gzip(CLEAN)).unwrap();
     let output = distdb(&["import", file.to_str().unwrap(), &url(&node), "--create"], b"");
@@ -266,12 +285,15 @@ fn check_conflicts_and_rejects(node: &Node) {
         let rejects = format!("--rejects {}", file.display());
         // A doubt about the whole file is not a row's fault.
         assert_eq!(import(node, mode, &rejects, "id,name,day\nx,a,\n8,a,\n9,a,03/04/2001\n").status, 1);
+        // An absent key keeps the column's value, and a null clears it.
+        let sparse = r#"[{"id":3,"name":"d","day":"2002-02-02"}, {"id":1,"name":"e"}, {"id":3,"name":"d","day":null}]"#;
         let mixed = format!("id,name\n4,f\n{bad}8,g");
         for (flags, data, summary) in [
             ("--dry-run", "id,name\n1,a\n", "would import 1 row into T"),
             ("", "id,name,day\n1,a,2001-01-31\n", "imported 1 row into T"),
             ("--on-conflict skip", "id,name\n1,b\n2,'\\\n2,c\n", "imported 1 row into T, 2 skipped"),
             ("--on-conflict update", "id,name\n1,c\n3,d\n1,e\n", "imported 3 rows into T"),
+            ("--on-conflict update", sparse, "imported 3 rows into T"),
             (rejects.as_str(), mixed.as_str(), "imported 2 rows into T, 5 rejected"),
         ] {
             let output = import(node, mode, flags, data);

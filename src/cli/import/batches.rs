@@ -7,7 +7,7 @@ use super::{
     convert::{BAD_VALUE, Converter},
     load::{Load, read_again},
     options::{OnConflict, Options},
-    record::{Place, Record},
+    record::{Place, Record, Syntax},
     refusal,
     rejects::Rejects,
     table::name_list,
@@ -73,7 +73,7 @@ impl<'a> Batches<'a> {
         scope: Scope,
         rejects: Option<&'a mut Rejects>,
     ) -> Result<Batches<'a>> {
-        let (conflict_clause, counts) = (conflict_clause(load, options)?, Counts::default());
+        let (conflict_clause, counts) = (conflict_clause(load, options, &[])?, Counts::default());
         Ok(Batches {
             load,
             options,
@@ -91,6 +91,7 @@ impl<'a> Batches<'a> {
         let (load, mut converter) = (self.load, Converter::new(self.options));
         let mut rows = load.layout.rows(load.source, if self.scope == Scope::Trial { "trying" } else { "loading" });
         let (mut record, mut batch, mut bytes) = (Record::default(), Vec::new(), 0);
+        let mut kept_in_batch: Vec<&str> = Vec::new();
         for number in 1..=load.rows {
             read_again(&mut rows, &mut record)?;
             if number == 1 {
@@ -101,13 +102,16 @@ impl<'a> Batches<'a> {
                 Ok(values) => values,
                 Err(error) => Err(error),
             };
+            let kept = kept_columns(load, self.options, &record);
             // Rejected rows keep their order, so the rows before one are sent first.
             if values.is_err()
+                || kept != kept_in_batch
                 || bytes + rows.text().len() > BATCH_BYTES
                 || batch.len() * load.columns.len() >= BATCH_VALUES
             {
                 self.insert(connection, &std::mem::take(&mut batch))?;
-                bytes = 0;
+                self.conflict_clause = conflict_clause(load, self.options, &kept)?;
+                (bytes, kept_in_batch) = (0, kept);
             }
             bytes += rows.text().len();
             match values {
@@ -197,7 +201,14 @@ fn is_about_a_row(error: &Error) -> bool {
     ["21", "22", "23", "44", "P0"].into_iter().any(|class| error.state().as_str().starts_with(class))
 }
 
-fn conflict_clause(load: &Load, options: &Options) -> Result<String> {
+/// The columns that an update leaves alone, because this JSON object lacks their keys.
+fn kept_columns<'a>(load: &Load<'a>, options: &Options, record: &Record) -> Vec<&'a str> {
+    let is_update = options.on_conflict == Some(OnConflict::Update);
+    let kept = load.columns.iter().filter(|column| is_update && record.field(column.field).syntax == Syntax::Missing);
+    kept.map(|column| column.name.as_str()).collect()
+}
+
+fn conflict_clause(load: &Load, options: &Options, kept: &[&str]) -> Result<String> {
     let (key, names) = (load.table.key(load.columns, options), || load.columns.iter().map(|column| &column.name));
     match options.on_conflict {
         None => Ok(String::new()),
@@ -210,7 +221,9 @@ fn conflict_clause(load: &Load, options: &Options) -> Result<String> {
             Err(refusal(message, "Assign its fields with --map or --columns."))
         }
         Some(_) => {
-            let others = names().filter(|name| !key.contains(name)).map(|name| identifier(name));
+            let others = names()
+                .filter(|name| !key.contains(name) && !kept.contains(&name.as_str()))
+                .map(|name| identifier(name));
             let changes: Vec<String> = others.map(|name| format!("{name} = excluded.{name}")).collect();
             let action =
                 if changes.is_empty() { "NOTHING".into() } else { format!("UPDATE SET {}", changes.join(", ")) };

@@ -121,7 +121,7 @@ fn existing(layout: &Layout, chosen: &[Option<String>], table: &Table, notes: &m
         notes.push(format!("left out, because the table has no such column: {}", list(extra.into_iter())));
     }
     if !absent.is_empty() {
-        notes.push(format!("not in the file, so set to the default: {}", list(absent.into_iter())));
+        notes.push(format!("not in the file, so new rows get the default: {}", list(absent.into_iter())));
     }
     Ok(columns)
 }

@@ -48,7 +48,7 @@ pub struct Conventions {
 /// Whether the field is NULL in a column of any type.
 pub fn is_null(field: Field, options: &Options) -> bool {
     match field.syntax {
-        Syntax::Missing => true,
+        Syntax::Missing | Syntax::JsonNull => true,
         Syntax::Bare if matches!(field.text, "" | "\\N") => true,
         _ => options.null.iter().any(|null| null == field.text),
     }

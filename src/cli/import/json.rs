@@ -64,7 +64,7 @@ impl Keys {
             let twice = || refusal(format!("the key {} appears twice", shown(&key)), "Remove one of them.");
             let (position, start) = (*position.ok_or_else(twice)?, record.text.len());
             let syntax = match value.get() {
-                "null" => Syntax::Missing,
+                "null" => Syntax::JsonNull,
                 text if text.starts_with('"') => {
                     let string: String = serde_json::from_str(text).map_err(|cause| malformed(&cause))?;
                     record.text.push_str(&string);

@@ -47,7 +47,8 @@ impl Layout {
         let has_csv_flags = options.delimiter.is_some() || options.header || options.no_header || options.no_quotes;
         let has_csv_flags =
             has_csv_flags || options.keep_spaces || options.totals.is_some() || !options.columns.is_empty();
-        if options.format.map_or(starts_like_json(&sign), |format| matches!(format, Format::Jsonl | Format::Json)) {
+        let is_json = starts_like_json(&sign, has_csv_flags);
+        if options.format.map_or(is_json, |format| matches!(format, Format::Jsonl | Format::Json)) {
             if has_csv_flags {
                 let hint = "Leave out the flags for delimited files and use --map for names, or give --format csv.";
                 return Err(refusal("the file is JSON, but a flag is for CSV", hint));
@@ -91,6 +92,9 @@ impl Layout {
         let (names, fields_max, first_line) = match header {
             Some(position) => {
                 let record = &sample.records[position];
+                if !table.exists() && !options.header {
+                    comments::check_header(source, first_line, &sample, position)?;
+                }
                 check_title(&sample.records[..position], record, first_line, notes)?;
                 let names: Vec<String> = record.texts().take(record.extent()).map(String::from).collect();
                 (names, record.fields.len(), record.line)
@@ -205,9 +209,14 @@ pub fn empty_file() -> Error {
     refusal("the file is empty", "Check the export that made it.")
 }
 
-fn starts_like_json(line: &str) -> bool {
-    let start: String = line.chars().filter(|character| !character.is_whitespace()).take(2).collect();
-    matches!(start.as_bytes(), b"{\"" | b"{}" | b"{" | b"[{" | b"[]" | b"[")
+/// An array of arrays or strings is refused as JSON, unless a flag says that it is a field.
+fn starts_like_json(line: &str, has_csv_flags: bool) -> bool {
+    let start: String = line.chars().filter(|character| !character.is_whitespace()).take(3).collect();
+    match start.as_bytes() {
+        [b'{' | b'['] | [b'{', b'"' | b'}', ..] | [b'[', b'{', ..] | [b'[', b']'] => true,
+        [b'[', b'"', ..] | [b'[', b'[', b'"' | b'{' | b'-' | b'0'..=b'9'] => !has_csv_flags,
+        _ => false,
+    }
 }
 
 /// Accepts what is above the header as a title, unless it looks like rows of the table.

@@ -50,6 +50,12 @@ impl Load<'_> {
         Ok(())
     }
 
+    /// `None` if there is no primary key, or if the file lacks a column of it.
+    pub fn key_columns(&self, options: &Options) -> Option<Vec<Column>> {
+        let key = Some(self.table.key(self.columns, options)).filter(|key| !key.is_empty())?;
+        key.iter().map(|name| self.columns.iter().find(|column| column.name == *name).cloned()).collect()
+    }
+
     /// The value of a column in the node's syntax; `None` is NULL.
     pub fn value<'r>(
         &self,

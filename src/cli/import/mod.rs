@@ -41,7 +41,7 @@ use batches::{Batches, Counts, Scope};
 use clap::Args;
 use layout::Layout;
 use load::Load;
-use options::Options;
+use options::{OnConflict, Options};
 use rejects::Rejects;
 use source::Source;
 use std::{
@@ -132,6 +132,10 @@ fn import(
     let mut columns = columns::assign(&layout, &table, options, connection, notes)?;
     let rows = survey::run(&source, &layout, &mut columns, options, notes)?;
     let load = Load { source: &source, layout: &layout, table: &table, columns: &columns, rows };
+    if options.on_conflict == Some(OnConflict::Skip) && table.exists() && load.key_columns(options).is_none() {
+        notes
+            .push("the file has no primary key of the table, so only another unique key can make it skip a row".into());
+    }
     let mut rejects = options.rejects.as_deref().map(Rejects::create).transpose()?;
     if table.is_multi_leader {
         return multi_leader::load(&load, connection, options, rejects.as_mut(), notes);

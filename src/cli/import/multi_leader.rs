@@ -3,7 +3,6 @@
 use super::{
     Notes,
     batches::{Batches, Counts, Scope},
-    columns::Column,
     counted,
     load::Load,
     options::{OnConflict, Options},
@@ -31,7 +30,7 @@ pub fn load(
         let loaded = counted(batches.counts.loaded, "row");
         notes.push(format!("loaded {loaded}{reached}; the batch after that may be loaded in part"));
         let action = if options.on_conflict == Some(OnConflict::Update) { "update" } else { "skip" };
-        error.with_hint(match key_columns(load, options) {
+        error.with_hint(match load.key_columns(options) {
             Some(_) => format!("To load the rest, import the file again with --on-conflict {action}."),
             None => "Look at the table, and leave out the rows that it has with --skip-lines.".into(),
         })
@@ -66,7 +65,7 @@ fn check(
 
 /// Finds a key that two batches share, by loading all keys into a temporary table.
 fn check_keys(load: &Load, connection: &mut Connection, options: &Options, notes: &mut Notes) -> Result<()> {
-    let Some(columns) = key_columns(load, options) else { return Ok(()) };
+    let Some(columns) = load.key_columns(options) else { return Ok(()) };
     let names = name_list(columns.iter().map(|column| &column.name));
     let mut table = Table::named("imported_file".into(), "pg_temp.imported_file".into());
     table.is_namespace = load.table.is_namespace;
@@ -81,10 +80,4 @@ fn check_keys(load: &Load, connection: &mut Connection, options: &Options, notes
         Err(error) => notes.push(format!("could not check the file for repeated keys: {}", error.message())),
     }
     connection.query("ROLLBACK").map(drop)
-}
-
-/// `None` if the file lacks a column of the primary key.
-fn key_columns(load: &Load, options: &Options) -> Option<Vec<Column>> {
-    let key = load.table.key(load.columns, options);
-    key.iter().map(|name| load.columns.iter().find(|column| column.name == *name).cloned()).collect()
 }

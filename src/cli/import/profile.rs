@@ -24,7 +24,7 @@ pub struct Profile {
     times: u64,
     /// The first number that could also be a list, by the decimal mark that reads it: `1,234` and `1,2`.
     lists: [Option<String>; 2],
-    /// Whether a number with a comma is hardly a list, such as `1.234,5`.
+    /// Whether a number with a comma is hardly a list, such as `1.234,5` or `3,05`.
     has_formatted_number: bool,
     has_json: bool,
     /// Whether some number is no `bigint`, with a decimal point and with a decimal comma.
@@ -55,7 +55,7 @@ impl Profile {
         self.has_json |= field.syntax == Syntax::JsonValue && text.starts_with(['{', '[']);
         if field.syntax != Syntax::JsonString && self.observe_number(field, line) {
             self.numbers += 1;
-        } else if self.observe_date(text, line) {
+        } else if !is_list(text) && self.observe_date(text, line) {
             self.dates += 1;
         } else if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
             self.booleans += 1;
@@ -102,7 +102,8 @@ impl Profile {
             self.observe_mark(field, line);
         }
         if is_number && text.contains(',') {
-            self.has_formatted_number |= text.contains(['.', ' ', '\u{a0}', '\u{202f}']);
+            let is_padded = text.split(',').skip(1).any(|part| part.len() > 1 && part.starts_with('0'));
+            self.has_formatted_number |= is_padded || text.contains(['.', ' ', '\u{a0}', '\u{202f}']);
             self.lists[usize::from(readings[0].is_none())].get_or_insert_with(|| place(text, line));
         }
         is_number
@@ -177,6 +178,11 @@ impl Profile {
     pub fn outlier(&self) -> Option<&str> {
         self.first_text.as_deref().filter(|_| !self.has_json && 2 * self.numbers.max(self.dates) > self.values)
     }
+}
+
+/// `13,4,1999` would also read as a date.
+fn is_list(text: &str) -> bool {
+    text.contains(',') && text.split([',', ' ']).all(number::is_digits)
 }
 
 fn place(text: &str, line: u64) -> String {

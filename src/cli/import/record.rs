@@ -13,7 +13,8 @@ pub enum Syntax {
     JsonString,
     /// The source text of a JSON number, boolean, array or object.
     JsonValue,
-    /// JSON's `null`, or a key or field that is absent.
+    JsonNull,
+    /// A key or field that is absent.
     Missing,
 }
 
