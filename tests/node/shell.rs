@@ -235,7 +235,9 @@ fn check_descriptions(node: &Node) {
         CREATE TABLE m (id int PRIMARY KEY, \"N\" gcounter) WITH (replication = 'multi');
         CREATE VIEW v AS SELECT 7 AS seven; CREATE FUNCTION f(a int) RETURNS int RETURN a; CREATE ROLE ann CREATEDB";
     assert_eq!(sql(node, &[], schema).status, 0);
-    let cases: [(&str, &[&str]); 15] = [
+    let cases: [(&str, &[&str]); 17] = [
+        ("\\dS pg_am", &["amname | name"]),
+        ("\\ds \"p_\"ID*", &["p_id_seq", "(1 row)"]),
         ("\\d+ c", &["CHECK (p > 0)", "FOREIGN KEY (p) REFERENCES p(id)", "the parent"]),
         ("\\d+ p", &["Referenced by: TABLE c", "PARTITION BY RANGE (id)", "[10, ) on node"]),
         ("\\d m", &["N | gcounter", "replication multi", "conflict crdt"]),

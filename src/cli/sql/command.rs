@@ -69,7 +69,7 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
         ("q" | "quit", "") => return Err(Failure::Stop(Stop::Quit)),
         ("?", "") => write!(shell.out, "{HELP}")?,
         ("h" | "help", topic) => writeln!(shell.out, "{}", syntax::help(topic)?)?,
-        ("d" | "d+", pattern) if !pattern.is_empty() => describe::run(shell, pattern, name == "d+")?,
+        ("d" | "d+" | "dS" | "dS+" | "d+S", pattern) if !pattern.is_empty() => describe::run(shell, name, pattern)?,
         ("g" | "gx", "") => {
             let format = if name == "gx" { Format::Expanded } else { shell.style.format };
             buffer::run(shell, pending, format, script)?;

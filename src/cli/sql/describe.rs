@@ -68,11 +68,12 @@ const PLACEMENT: &str = "concat_ws(', ', 'replication ' || replication, 'replica
     concat_ws(', ', 'partitioning ' || partitioning, 'partitions ' || partitions, 'engine ' || nullif(engine, 'lsm'))";
 
 /// Describes the relation of this name, or all that match a pattern.
-pub fn run(shell: &mut Shell, pattern: &str, is_verbose: bool) -> Outcome {
+pub fn run(shell: &mut Shell, command: &str, pattern: &str) -> Outcome {
+    let (is_verbose, has_system) = (command.contains('+'), command.contains('S'));
     let mut names = vec![[pattern.to_owned()]];
     let has_wildcard = pattern.split('"').step_by(2).any(|part| part.contains(['*', '?']));
     if has_wildcard {
-        let from = listing::relations(&mut shell.connection, "'r', 'p', 'v', 'm', 'S'", pattern, false)?;
+        let from = listing::relations(&mut shell.connection, "'r', 'p', 'v', 'm', 'S'", pattern, has_system)?;
         names = shell.connection.texts(&format!("SELECT format('%I.%I', nspname, relname) FROM {from} ORDER BY 1"))?;
     }
     let absent = || {

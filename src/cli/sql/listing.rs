@@ -125,10 +125,15 @@ fn matches(pattern: &str, column: &str, has_system: bool) -> String {
 
 /// In double quotes, case matters and there are no wildcards.
 fn like(part: &str) -> String {
-    let escaped = unquote(part).replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
-    literal(&match part {
-        "" => "%".into(),
-        _ if part.starts_with('"') => escaped,
-        _ => escaped.to_ascii_lowercase().replace('*', "%").replace('?', "_"),
-    })
+    let part = if part.starts_with('\'') { unquote(part) } else { part.to_owned() };
+    let escaped = part.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
+    let count = escaped.split('"').count();
+    let pieces = escaped.split('"').enumerate().map(|(position, piece)| match piece {
+        _ if position % 2 == 1 => piece.to_owned(),
+        "" if count == 1 => "%".into(),
+        // Between the halves of a doubled quote.
+        "" if position > 0 && position + 1 < count => "\"".into(),
+        _ => piece.to_ascii_lowercase().replace('*', "%").replace('?', "_"),
+    });
+    literal(&pieces.collect::<String>())
 }
