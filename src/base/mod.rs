@@ -5,6 +5,7 @@ pub mod binary;
 pub(crate) mod channel_binding;
 pub mod convert;
 pub mod datetime;
+pub(crate) mod dump_step;
 pub mod features;
 pub(crate) mod fiber;
 #[cfg(test)]

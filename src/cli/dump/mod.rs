@@ -7,8 +7,10 @@ use self::script::Script;
 use super::pg::{Connection, Row, TargetArgs, literal};
 use crate::{
     Error, Result,
-    base::sqlstate::SqlState,
-    sql::system::dump::{Action, Step},
+    base::{
+        dump_step::{Action, Step},
+        sqlstate::SqlState,
+    },
 };
 use clap::Args;
 use std::{collections::BTreeSet, path::PathBuf};

@@ -4,12 +4,12 @@ use super::{other_release, script::Script};
 use crate::{
     Result,
     base::{
+        dump_step::{ADD_SIBLING, BEGIN_SIBLINGS, Step},
         json::{self, Json},
         sqlstate::SqlState,
         types::TypeKind,
     },
     cli::pg::{Column, Connection, Event, literal},
-    sql::system::dump::{ADD_SIBLING, BEGIN_SIBLINGS, Step},
 };
 
 /// Runs the query of a step, and writes each row as it arrives.

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        dump_step::Step,
         ids::{ColumnId, RoleId},
         sqlstate::SqlState,
         types::{Collation, DataType, TypeKind},
@@ -453,9 +454,8 @@ fn expand_array(_: &Call<'_>, values: &[Value]) -> Result<Rows> {
 fn dump_rows(call: &Call<'_>, values: &[Value]) -> Result<Rows> {
     let is_true = |place: usize| matches!(values.get(place), Some(Value::Bool(true)));
     let steps = dump::steps(call.context, dump::Contents { rows: is_true(0), owners: is_true(1) })?;
-    let row = |step: dump::Step| {
-        record([Value::text(step.action.name()), Value::text(step.statement), Value::text(step.query)])
-    };
+    let row =
+        |step: Step| record([Value::text(step.action.name()), Value::text(step.statement), Value::text(step.query)]);
     Ok(rows_of(steps.into_iter().map(row).collect()))
 }
 
