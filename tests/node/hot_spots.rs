@@ -146,7 +146,7 @@ fn bad_requests(node: &Node) {
         "POST /cluster/actions/check_hot_partitions?table=ranged&threshold=0&min_keys=-1",
         "POST /cluster/actions/check_cold_partitions?table=ranged&threshold=inf",
         "POST /cluster/actions/check_cold_partitions?table=ranged&threshold=9&min_keys=1",
-        "POST /cluster/actions/reset_metrics?wait=true",
+        "POST /cluster/actions/reset_metrics?wait=perhaps",
         "POST /cluster/actions/mark_hot_key",
         "POST /cluster/actions/mark_hot_key?key=hot&buckets=65",
         "POST /cluster/actions/mark_hot_key?key=hot&migrate=maybe",
