@@ -4,7 +4,7 @@
 use crate::{
     base::ids::{KeyspaceId, NodeId, RoleId, TableId, TabletId},
     catalog::{Catalog, Object, Privileges, Table},
-    cluster::{Place, Topology},
+    cluster::{Mode, Place, Topology},
     rpc::Status,
     shard::Shard,
     tablet::raft::Ailment,
@@ -40,15 +40,21 @@ pub struct Availability {
 impl Availability {
     /// `statuses` are those of this node's cores.
     pub fn of(shard: &Shard, statuses: &[Status]) -> Availability {
+        Availability::with_pauses(shard, statuses, &[])
+    }
+
+    /// The same for a caller that has asked the nodes whether their replication is paused.
+    pub fn with_pauses(shard: &Shard, statuses: &[Status], paused: &[NodeId]) -> Availability {
         let topology = shard.control().topology();
         let missed = BTreeSet::from_iter(topology.members.keys().copied().filter(|node| shard.control().misses(*node)));
-        Availability::assess(&topology, &shard.catalog(), statuses, |node| !missed.contains(&node))
+        Availability::assess(&topology, &shard.catalog(), statuses, paused, |node| !missed.contains(&node))
     }
 
     pub fn assess(
         topology: &Topology,
         catalog: &Catalog,
         statuses: &[Status],
+        paused: &[NodeId],
         is_up: impl Fn(NodeId) -> bool,
     ) -> Availability {
         let replicas_with = |ailments: &[Ailment]| -> BTreeSet<(NodeId, TabletId)> {
@@ -62,7 +68,11 @@ impl Availability {
         let in_use = LazyCell::new(|| tablets_with_tables(catalog));
         for (&id, tablet) in &topology.tablets {
             let works = |place: &Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, id));
-            let is_fit = |place: &&Place| works(place) && !unfit.contains(&(place.seat.node, id));
+            let can_pause = matches!(tablet.mode, Mode::Leader | Mode::Multi);
+            let replicates = |place: &Place| works(place) && !(can_pause && paused.contains(&place.seat.node));
+            // A paused replica still takes the writes that need no other.
+            let serves = |place: &Place| if tablet.sync_followers() > 0 { replicates(place) } else { works(place) };
+            let is_fit = |place: &&Place| replicates(place) && !unfit.contains(&(place.seat.node, id));
             let spare_of = |places: &[Place]| places.iter().filter(is_fit).count().checked_sub(places.len() / 2 + 1);
             let established = tablet.established();
             // Until a move has ended, either set may be the voters.
@@ -70,17 +80,18 @@ impl Availability {
             spares.push(spare);
             found.without_spare.extend((spare.unwrap_or(0) == 0).then_some(id));
             // A pool has tablets that hold no table, and no statement needs those.
-            if !tablet.is_available(works) && (id == topology.system_tablet() || in_use.contains(&id)) {
+            if !tablet.is_available(serves) && (id == topology.system_tablet() || in_use.contains(&id)) {
                 found.down.insert(id);
             } else if established.iter().filter(is_fit).count() < established.len() {
-                impaired.insert(id, (established.iter().filter(|place| works(place)).count(), established.len()));
+                impaired.insert(id, (established.iter().filter(|place| replicates(place)).count(), established.len()));
             }
         }
         found.tolerated_failures = spares.into_iter().min().flatten();
         found.is_catalog_down = found.down.contains(&topology.system_tablet());
         found.unavailable = found.down.clone();
         if !impaired.is_empty() {
-            found.check_quorums(catalog, &impaired, topology.members.keys().filter(|node| is_up(**node)).count());
+            let nodes_up = topology.members.keys().filter(|node| is_up(**node) && !paused.contains(node)).count();
+            found.check_quorums(catalog, &impaired, nodes_up);
         }
         found.impaired = impaired.into_keys().collect();
         found.under_replicated = &found.impaired - &found.unavailable;
@@ -96,7 +107,8 @@ impl Availability {
             for (id, _) in keyspace.tablets() {
                 let Some(&(working, all)) = impaired.get(&id) else { continue };
                 let answering = if options.sloppy { nodes_up } else { working };
-                if answering < options.read_quorum.of(all).max(options.write_quorum.of(all)) {
+                // An impaired tablet has a replica that works, even if that one is paused.
+                if answering.max(1) < options.read_quorum.of(all).max(options.write_quorum.of(all)) {
                     self.unavailable.insert(id);
                     self.without_quorum.insert(table.id);
                 }
@@ -187,10 +199,10 @@ mod tests {
         let members = ["a", "b", "c"].map(|name| Member::new(name, ([10, 0, 0, 1], 5000).into(), 1));
         let topology = Topology::first(members.into(), Catalog::tablets_of_cluster(2), 3);
         let catalog = Catalog::bootstrap_cluster(Catalog::tablets_of_cluster(2));
-        let with_nodes = |count: u32| Availability::assess(&topology, &catalog, &[], |node| node.0 <= count);
+        let with_nodes = |count: u32| Availability::assess(&topology, &catalog, &[], &[], |node| node.0 <= count);
         let counts = [3, 2, 1].map(with_nodes).map(|found| (found.unavailable.len(), found.under_replicated.len()));
         assert_eq!(counts, [(0, 0), (0, topology.tablets.len()), (topology.tablets.len(), 0)]);
-        let without_tables = Availability::assess(&topology, &Catalog::default(), &[], |node| node.0 == 1);
+        let without_tables = Availability::assess(&topology, &Catalog::default(), &[], &[], |node| node.0 == 1);
         assert_eq!(without_tables.unavailable, BTreeSet::from([topology.system_tablet()]));
         let names_table = |role| {
             let found = with_nodes(1);

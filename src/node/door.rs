@@ -51,6 +51,13 @@ impl Stage {
         }
     }
 
+    /// Whether a starting node still waits for the outcome of its first connection to some member.
+    fn is_connecting(&self) -> bool {
+        let Stage::Waiting(shard) = self else { return false };
+        let Some(network) = shard.router().network() else { return false };
+        shard.control().topology().members.keys().any(|node| network.misses(*node) && !network.has_lost(*node))
+    }
+
     /// What the cores say, as long as all of them are there.
     async fn statuses(&self) -> Vec<Status> {
         match self {
@@ -124,13 +131,18 @@ pub fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
 }
 
 /// Adds the state of the node and of its cluster to the answer of `/health`. An outage is the first problem.
-async fn add_health(facts: &mut Value, shard: &Shard, statuses: &[Status], role: Option<RoleId>) {
+async fn add_health(facts: &mut Value, stage: &Stage, shard: &Shard, role: Option<RoleId>) {
+    let statuses = &stage.statuses().await;
     let replication = ReplicationHealth::collect(shard).await;
     super::repair::add_health(facts, shard, statuses).await;
-    let availability = Availability::of(shard, statuses);
-    let remedy = "Start the nodes that are down. system.replicas shows the replicas of each partition.";
-    let outage = availability.outage(&shard.catalog(), role);
-    let mut all = Vec::from_iter(outage.map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })));
+    let availability = Availability::with_pauses(shard, statuses, &replication.paused);
+    let mut all = Vec::new();
+    if shard.control().topology().is_replicated() && !stage.is_connecting() {
+        let remedy = "Start the nodes that are down, and resume those that are paused. See system.replicas.";
+        let outage = availability.outage(&shard.catalog(), role);
+        all.extend(outage.map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })));
+        facts["availability"] = availability.to_json(&shard.catalog(), role);
+    }
     all.extend(manage::unreachable_nodes(shard, &availability));
     all.extend(troubles(shard, statuses));
     all.extend(replication.troubles(&shard.control().topology()));
@@ -138,8 +150,7 @@ async fn add_health(facts: &mut Value, shard: &Shard, statuses: &[Status], role:
     facts["status"] = if is_well { "ok" } else { "degraded" }.into();
     facts["troubles"] = all.into();
     facts["divergent_rows"] = replication.divergent_rows.into();
-    if let (Value::Object(facts), Value::Object(more)) = (facts, manage::summary(shard, statuses, &availability, role))
-    {
+    if let (Value::Object(facts), Value::Object(more)) = (facts, manage::summary(shard, statuses, &availability)) {
         facts.extend(more);
     }
 }
@@ -187,7 +198,7 @@ pub fn answers(
             let (stage, mut facts) = (of_health(), facts());
             Box::pin(async move {
                 if let Some(shard) = stage.shard().filter(|_| !matches!(stage, Stage::Stopping(_))) {
-                    add_health(&mut facts, shard, &stage.statuses().await, role).await;
+                    add_health(&mut facts, &stage, shard, role).await;
                 }
                 facts
             })

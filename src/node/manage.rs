@@ -4,7 +4,7 @@
 use super::{availability::Availability, backup::Holds};
 use crate::{
     base::{
-        ids::{NodeId, RoleId, ShardId, TabletId},
+        ids::{NodeId, ShardId, TabletId},
         join::join_all,
         sqlstate::SqlState,
     },
@@ -34,7 +34,7 @@ fn replicated(shard: &Shard) -> Option<Arc<Topology>> {
 }
 
 /// Nodes, replicas that do not do their part, and what is under way, for `/health`. `statuses` are those of this node's cores.
-pub fn summary(shard: &Shard, statuses: &[Status], availability: &Availability, role: Option<RoleId>) -> Value {
+pub fn summary(shard: &Shard, statuses: &[Status], availability: &Availability) -> Value {
     let Some(topology) = replicated(shard) else { return json!({}) };
     json!({
         "nodes": NodeInfo::all(shard),
@@ -43,7 +43,6 @@ pub fn summary(shard: &Shard, statuses: &[Status], availability: &Availability, 
         "features": topology.features.names(),
         "clock_offset_ms": shard.tablets().multi().peer_clocks().offset_micros(shard.env()).map(|micros| micros / 1000),
         "tolerated_node_failures": availability.tolerated_failures.unwrap_or(0),
-        "availability": availability.to_json(&shard.catalog(), role),
     })
 }
 
@@ -265,7 +264,7 @@ mod tests {
     use crate::{catalog::Catalog, cluster::Member};
 
     fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(NodeId) -> bool) -> Option<usize> {
-        Availability::assess(topology, &Catalog::default(), statuses, is_up).tolerated_failures
+        Availability::assess(topology, &Catalog::default(), statuses, &[], is_up).tolerated_failures
     }
 
     #[test]

@@ -17,7 +17,7 @@ const PEER_ANSWER_MAX: Duration = Duration::from_millis(300);
 const OWN_ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub struct ReplicationHealth {
-    paused: Vec<NodeId>,
+    pub paused: Vec<NodeId>,
     pub divergent_rows: u64,
 }
 
@@ -32,9 +32,9 @@ impl ReplicationHealth {
             nodes.extend(topology.neighbours(own).into_iter().filter(|node| !shard.control().misses(*node)));
         }
         let ask = |node: NodeId| {
-            let call = shard.router().call_seat(Seat { node, core: ShardId(0) }, calls::GetMetrics);
+            let call = node_metrics(shard, node);
             let reply = shard.env().timeout(if node == own { OWN_ANSWER_MAX } else { PEER_ANSWER_MAX }, call);
-            Box::pin(async move { Some((node, reply.await?.ok()?.0.node?)) })
+            Box::pin(async move { Some((node, reply.await??)) })
         };
         let answers: Vec<(NodeId, NodeMetrics)> =
             join_all(nodes.into_iter().map(ask).collect()).await.into_iter().flatten().collect();
@@ -61,6 +61,16 @@ impl ReplicationHealth {
         let lost = divergence(self.divergent_rows).map(|it| json!({ "core": null, "problem": it, "remedy": remedy }));
         lost.into_iter().chain(paused).collect()
     }
+}
+
+async fn node_metrics(shard: &Shard, node: NodeId) -> Option<NodeMetrics> {
+    let seat = Seat { node, core: ShardId(0) };
+    if let Some(metrics) = shard.router().call_seat(seat, calls::GetMetrics).await.ok()?.0.node {
+        return Some(metrics);
+    }
+    // An older release has no such metrics, but can be paused.
+    let is_paused = shard.router().call_seat(seat, calls::GetMultiStatus).await.ok()?.0.is_paused;
+    Some(NodeMetrics { is_paused, ..NodeMetrics::default() })
 }
 
 fn divergence(rows: u64) -> Option<String> {

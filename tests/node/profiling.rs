@@ -37,7 +37,7 @@ fn statements(node: &Node) {
         assert_eq!((list(&found["statements"]).len(), &found["statement_count"]), (1, &json!(2)));
         assert!(found["statements"][0]["query"].as_str().unwrap().contains(expected), "{found}");
     }
-    for (query, key) in [("", "total_ms"), ("?order=mean_ms", "mean_ms"), ("?order=max_ms", "max_ms")] {
+    for (query, key) in [("", "mean_ms"), ("?order=total_ms", "total_ms"), ("?order=max_ms", "max_ms")] {
         let all = get(node, &format!("/activity{query}"));
         assert!(list(&all["statements"]).iter().rev().map(|it| it[key].as_f64().unwrap()).is_sorted(), "{all}");
     }

@@ -137,6 +137,7 @@ fn a_node_without_a_quorum_reports_the_outage_and_its_tables() {
     for (name, options) in [
         ("alone", "rf = 1"),
         ("places", "replication = 'raft'"),
+        ("synced", "replication = 'leader', sync_followers = 1"),
         ("strict", "replication = 'multi'"),
         ("loose", "replication = 'multi', write_quorum = 'one', read_quorum = 'one'"),
     ] {
@@ -145,6 +146,14 @@ fn a_node_without_a_quorum_reports_the_outage_and_its_tables() {
     let availability = |node: &Node| get(node, "/health")["availability"].clone();
     eventually("one table without a spare", || availability(&nodes[0])["tables_without_spare"] == json!(["alone"]));
     assert_eq!(metric(&nodes[0], "distdb_partitions_unavailable"), 0.0);
+
+    for (paused, tables) in [(true, json!(["strict", "synced"])), (false, json!([]))] {
+        for name in ["node1", "node2"] {
+            post(&nodes[0], &format!("/nodes/{name}/replication"), &json!({ "paused": paused }).to_string());
+        }
+        eventually("the tables that pauses stop", || availability(&nodes[0])["unavailable_tables"] == tables);
+    }
+    rows(&mut client, "DROP TABLE synced");
 
     nodes.pop().unwrap().kill();
     eventually("the loss of one node", || {
@@ -168,8 +177,10 @@ fn a_node_without_a_quorum_reports_the_outage_and_its_tables() {
     let status = String::from_utf8(distdb(&["status", "--http-port", &node.http_port.to_string()]).stdout).unwrap();
     assert!(status.lines().next().is_some_and(|line| line.contains(" unavailable: ")), "{status}");
     let replicas = "SELECT DISTINCT role, state FROM system.replicas JOIN system.partitions USING (tablet) \
-        WHERE table_name = 'places' AND (node = 'node0' OR owner = 'node0') ORDER BY 2";
+        WHERE table_name = 'places' AND node = 'node0' ORDER BY 2";
     assert_eq!(rows(&mut client, replicas), ["follower|unavailable"]);
+    // `get_partition_map` and `ReplicationManager::leader` need a name.
+    assert_eq!(rows(&mut client, "SELECT count(*) FROM system.partitions WHERE owner IS NULL"), ["0"]);
     assert_eq!(rows(&mut client, "SELECT state FROM system.nodes ORDER BY node"), ["up", "unreachable", "unreachable"]);
     assert_eq!(get(node, "/cluster/history")["missing_nodes"], json!(["node1", "node2"]));
     await_event(node, "node_down", "node1");

@@ -34,9 +34,9 @@ fn sort_key(order: &str) -> Result<fn(&StatementReport) -> f64> {
 }
 
 impl Monitor {
-    /// [`Monitor::search_activity`] over all statements, by total time.
+    /// [`Monitor::search_activity`] over all statements, the slowest on average first.
     pub async fn activity(&self, limit: usize) -> Result<Value> {
-        self.search_activity(limit, "total_ms", "").await
+        self.search_activity(limit, "mean_ms", "").await
     }
 
     /// The first `limit` sessions, those that have run longest first. And as many of the statements that contain `search` in

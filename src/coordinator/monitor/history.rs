@@ -7,6 +7,7 @@ use crate::{
         report::{ANSWER_MAX, ask_nodes},
         shared::Core,
     },
+    error::Result,
     observe::SAMPLE_MILLIS,
     rpc::calls,
 };
@@ -28,24 +29,32 @@ async fn collect(core: &Core, request: impl Fn(NodeId) -> HistoryRequest) -> (Ve
     (found, missing)
 }
 
-pub(super) async fn samples(core: &Core, minutes: u64, points: u64) -> Value {
+/// Writes text, because a tree of JSON values would take several times the memory, and stall the core when it is serialized.
+pub(super) async fn samples(
+    core: &Core,
+    minutes: u64,
+    points: u64,
+    mut reserve: impl FnMut(usize) -> Result<()>,
+) -> Result<String> {
     let (env, members) = (core.shard.env(), core.shard.control().topology().members.len() as u64);
     let (time_ms, span) = (u64::try_from(env.wall_micros() / 1000).unwrap_or(0), minutes * 60_000);
     let step_ms = span.div_ceil(points.min(SAMPLES_MAX / members.max(1)).max(1)).next_multiple_of(SAMPLE_MILLIS);
     let since_ms = time_ms.saturating_sub(span);
     let (found, missing) = collect(core, |_| HistoryRequest { since_ms, step_ms, ..HistoryRequest::default() }).await;
-    let mut nodes = Vec::new();
-    for (name, history) in found {
-        let mut samples = Vec::new();
-        for sample in &history.samples {
-            samples.push(sample_json(&history.series, sample));
+    let mut text = format!(r#"{{"time_ms":{time_ms},"step_ms":{step_ms},"missing_nodes":{},"nodes":["#, json!(missing));
+    let comma = |at: usize| if at == 0 { "" } else { "," };
+    for (at, (name, history)) in found.into_iter().enumerate() {
+        text.push_str(&format!(r#"{}{{"node":{},"samples":["#, comma(at), json!(name)));
+        for (at, sample) in history.samples.iter().enumerate() {
+            text.push_str(comma(at));
+            text.push_str(&sample_json(&history.series, sample).to_string());
+            reserve(text.len())?;
             env.yield_if_needed().await;
         }
-        nodes.push(Value::from_iter([("node", Value::from(name)), ("samples", Value::from(samples))]));
+        text.push_str("]}");
     }
-    let mut shown = json!({ "time_ms": time_ms, "step_ms": step_ms, "missing_nodes": missing });
-    shown["nodes"] = nodes.into();
-    shown
+    text.push_str("]}\n");
+    Ok(text)
 }
 
 fn sample_json(series: &[String], sample: &Sample) -> Value {

@@ -123,9 +123,15 @@ impl Monitor {
         })
     }
 
-    /// The samples of all nodes from the last `minutes`, merged into about `points` for each node.
-    pub async fn history(&self, minutes: u64, points: u64) -> Value {
-        history::samples(&self.0, minutes, points).await
+    /// The samples of all nodes from the last `minutes`, merged into about `points` for each node, as JSON text.
+    /// `reserve` gets the size of the text as it grows, and may refuse it.
+    pub(crate) async fn history(
+        &self,
+        minutes: u64,
+        points: u64,
+        reserve: impl FnMut(usize) -> Result<()>,
+    ) -> Result<String> {
+        history::samples(&self.0, minutes, points, reserve).await
     }
 
     /// The newest events: what this node has seen of the cluster, and what each node reports of itself.

@@ -67,8 +67,7 @@ pub struct PartitionInfo {
     pub lower: Option<String>,
     pub upper: Option<String>,
     pub tablet: TabletId,
-    /// The node that leads the tablet, or should if none says that it does. `None` if that node answers, but lacks the replicas
-    /// to serve the tablet.
+    /// The node that leads the tablet, or should if none says that it does.
     pub owner: Option<String>,
     pub replicas: Vec<String>,
     /// Reads and writes by key since the nodes started or the counts were reset.
@@ -126,9 +125,7 @@ impl ClusterReport {
         };
         let wanted = self.topology.tablets.get(&partition.tablet).into_iter().flat_map(|tablet| &tablet.wanted);
         let replicas: Vec<String> = wanted.map(|place| self.topology.name_of(place.seat.node)).collect();
-        let first = self.topology.places(partition.tablet).next().map(|place| place.seat);
-        let owner = self.leader(partition.tablet).map(|(seat, _)| seat).or(first);
-        let owner = owner.filter(|seat| !self.answered.contains(seat) || self.is_available(partition.tablet));
+        let leader = self.leader(partition.tablet).map(|(seat, _)| self.topology.name_of(seat.node));
         let counted = self.ops.range((table.id, partition.start.clone())..);
         let own = counted.take_while(|((id, start), _)| *id == table.id && next.is_none_or(|next| *start < next.start));
         PartitionInfo {
@@ -136,7 +133,7 @@ impl ClusterReport {
             lower: (pid > 0).then(|| show(&partition.start)),
             upper: next.map(|next| show(&next.start)),
             tablet: partition.tablet,
-            owner: owner.map(|seat| self.topology.name_of(seat.node)),
+            owner: leader.or_else(|| replicas.first().cloned()),
             replicas,
             ops: own.map(|(_, ops)| ops).sum(),
         }

@@ -26,7 +26,7 @@ pub(super) fn group() -> Group {
 async fn activity(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let limit = parameters.within("limit", 1..=LIMIT_MAX)?.unwrap_or(DEFAULT_LIMIT);
-    let order = parameters.text("order")?.unwrap_or_else(|| "total_ms".into());
+    let order = parameters.text("order")?.unwrap_or_else(|| "mean_ms".into());
     let search = parameters.text("search")?.unwrap_or_default();
     parameters.finish()?;
     Response::json(&request.coordinator()?.monitor().search_activity(limit, &order, &search).await?)

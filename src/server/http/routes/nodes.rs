@@ -6,7 +6,7 @@ use crate::{
     observe::{EVENTS_MAX, HISTORY_MILLIS},
     server::http::{
         request::Request,
-        response::Response,
+        response::{JSON_TYPE, Response},
         table::{Group, Level, Route},
     },
 };
@@ -48,7 +48,9 @@ async fn history(request: Request) -> Result<Response> {
     let minutes = parameters.within("minutes", 1..=HISTORY_MILLIS / 60_000)?.unwrap_or(60);
     let points = parameters.within("points", 1..=POINTS_MAX)?.unwrap_or(360);
     parameters.finish()?;
-    Response::json(&request.coordinator()?.monitor().history(minutes, points).await)
+    let mut memory = request.reservation();
+    let text = request.coordinator()?.monitor().history(minutes, points, |bytes| memory.grow_to(bytes)).await?;
+    Ok(Response::new(JSON_TYPE, text).with_memory(memory))
 }
 
 async fn events(request: Request) -> Result<Response> {

@@ -20,8 +20,10 @@ export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): P
     loadReplicas(signal),
     loadHotPartitions(table, signal),
   ]);
+  // During an outage, `owner` is only the node that should lead.
+  const down = new Set(replicas.filter(({ state }) => state === "unavailable").map(({ tablet }) => tablet));
   return {
-    partitions,
+    partitions: partitions.map((partition) => (down.has(partition.tablet) ? { ...partition, owner: null } : partition)),
     nodes: nodes.map(({ node }) => node),
     byTablet: groupBy(replicas, ({ tablet }) => tablet),
     hot: new Set(hot),
