@@ -229,6 +229,14 @@ def an_example_cluster(host: Host) -> None:
         assert "Alice" in demo.execute("distdb-entrypoint", "sql", "-c", "TABLE users").stdout
         stop(demo)
 
+    variables = {"DISTDB_HTTP_PORT": "9000", "DISTDB_PG_PORT": "6000", "DISTDB_TLS_NAMES": "db.example"}
+    demo = Container(host, "4f1c0ffee005", service | {"command": ["demo"], "environment": variables})
+    demo.await_health()
+    assert "Alice" in demo.execute("distdb-entrypoint", "sql", "-c", "TABLE users").stdout
+    with socket.create_connection((demo.address, 9000), timeout=WAIT_SECONDS) as plain:
+        ssl.create_default_context(cafile=root).wrap_socket(plain, server_hostname="db.example").close()
+    stop(demo)
+
 
 def the_build_needs_the_console(host: Host) -> None:
     """Runs the build script without npm, with the Dockerfile's setting and with the others."""

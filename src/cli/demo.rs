@@ -10,7 +10,7 @@ use crate::{
     Error, Result,
     base::sqlstate::SqlState,
     client::{DriverOptions, Router},
-    config::{self, NodeAddress, NodeConfig, Password, access, certificates},
+    config::{self, NodeAddress, NodeConfig, access, certificates},
     env::shutdown,
     node::{Node, cluster::Cluster},
 };
@@ -75,8 +75,9 @@ pub struct Demo {
     /// File with the first password of the administrator distdb; or set DISTDB_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// The address, password and TLS settings of the client ports.
     #[arg(skip)]
-    password: Option<Password>,
+    access: Box<NodeConfig>,
 }
 
 impl Demo {
@@ -93,7 +94,7 @@ impl Demo {
         self.generate_password()?;
         shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
         match self.serve() {
-            // Somebody had no patience.
+            // Ctrl-C came during the start.
             Err(error) if error.state() == SqlState::ADMIN_SHUTDOWN => Ok(()),
             ended => ended,
         }
@@ -140,16 +141,22 @@ impl Demo {
     /// The other nodes inherit the variables, so the first must read them too.
     fn read_access_settings(&mut self) -> Result<()> {
         let file = self.password_file.as_ref().map(|file| file.display().to_string());
-        let given = config::load_some([("listen", self.listen.map(|it| it.to_string())), ("password_file", file)])?;
-        (self.listen, self.password) = (given.listen, given.password);
+        *self.access = config::load_some([
+            ("listen", self.listen.map(|it| it.to_string())),
+            ("password_file", file),
+            ("tls_cert", None),
+            ("tls_key", None),
+            ("tls_names", None),
+        ])?;
         Ok(())
     }
 
     /// A cluster keeps its first password, so none is generated for one that has credentials.
     fn generate_password(&mut self) -> Result<()> {
         let file = self.dir.join("password");
-        if self.password.is_none() && (file.exists() || self.listen.is_some() && !self.has_credentials()) {
-            self.password = Some(access::ensure_password(&file)?);
+        if self.access.password.is_none() && (file.exists() || self.access.listen.is_some() && !self.has_credentials())
+        {
+            self.access.password = Some(access::ensure_password(&file)?);
             self.password_file = Some(file);
         }
         Ok(())
@@ -161,6 +168,11 @@ impl Demo {
 
     fn start_router(&self) -> Result<Router> {
         let config = self.config(1);
+        // The address and the names may differ from those of the last start.
+        let mut hosts = vec!["localhost".to_owned(), config.client_host().to_string()];
+        hosts.extend_from_slice(&config.tls_names);
+        certificates::remove_client(&self.certs(), "router")?;
+        certificates::create_client(&self.certs(), "router", &hosts, 3650)?;
         let nodes: Vec<String> = config.join.iter().map(NodeAddress::to_string).collect();
         let address = SocketAddr::new(config.listen_host(), self.router_port.unwrap_or(ROUTER_PORT));
         Router::start(address, DriverOptions::load(&nodes.join(","), self.certs(), "router")?)
@@ -210,12 +222,7 @@ impl Demo {
             let hosts = ["127.0.0.1".to_owned()];
             exists(certificates::create_node(&self.certs(), &Demo::name(number), &hosts, 3650).map(drop))?;
         }
-        exists(certificates::create_client(&self.certs(), "client", &[], 3650).map(drop))?;
-        if self.example == Some(Example::Router) {
-            let hosts = ["localhost".to_owned(), self.config(1).client_host().to_string()];
-            exists(certificates::create_client(&self.certs(), "router", &hosts, 3650).map(drop))?;
-        }
-        Ok(())
+        exists(certificates::create_client(&self.certs(), "client", &[], 3650).map(drop))
     }
 
     fn config(&self, number: u16) -> NodeConfig {
@@ -231,8 +238,11 @@ impl Demo {
             memory_bytes: MEMORY_BYTES,
             join: (1..=NODES).map(address).collect(),
             certs_dir: Some(self.certs()),
-            listen: self.listen,
-            password: self.password.clone(),
+            listen: self.access.listen,
+            password: self.access.password.clone(),
+            tls_cert: self.access.tls_cert.clone(),
+            tls_key: self.access.tls_key.clone(),
+            tls_names: self.access.tls_names.clone(),
             ..NodeConfig::default()
         }
     }
@@ -252,7 +262,7 @@ impl Demo {
             ("--certs-dir", self.certs().display().to_string()),
             ("--join", nodes.join(",")),
         ];
-        let listen = self.listen.map(|address| ("--listen", address.to_string()));
+        let listen = config.listen.map(|address| ("--listen", address.to_string()));
         let password = self.password_file.iter().map(|file| ("--password-file", file.display().to_string()));
         let words = words.into_iter().chain(listen).chain(password).flat_map(|(flag, value)| [flag.to_owned(), value]);
         std::iter::once("start".to_owned()).chain(words).collect()

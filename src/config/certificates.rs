@@ -192,6 +192,15 @@ pub fn create_client(folder: &Path, client: &str, hosts: &[String], days: u32) -
     Ok((files, authority::cluster_of(&authority.certificate)?))
 }
 
+/// Deletes a client's certificate and key, if they exist.
+pub(crate) fn remove_client(folder: &Path, client: &str) -> Result<()> {
+    let Files { certificate, key } = Files::of_client(folder, client);
+    for path in [certificate, key].iter().filter(|path| path.exists()) {
+        fs::remove_file(path).map_err(|cause| Error::io(format!("cannot remove {}", path.display()), cause))?;
+    }
+    Ok(())
+}
+
 /// What a client shows and trusts; checked to hang together, and to hold now.
 pub fn load_client(folder: &Path, client: &str) -> Result<Credentials> {
     let credentials = read_credentials(folder, &Files::of_client(folder, client))?;

@@ -6,6 +6,7 @@ use crate::{
     cluster::PATIENCE,
     harness::{Folder, free_ports, is_free},
 };
+use distdb::client::{Driver, DriverOptions};
 use std::{
     io::{BufRead, BufReader},
     net::{TcpListener, TcpStream},
@@ -145,4 +146,20 @@ fn the_suggested_commands_work_before_and_after_a_password_is_generated() {
         ports.wait_for_the_end();
     }
     assert!(refused(&["demo", "--dir", text(folder.path()), "--router-port", "1"]).contains("--example router"));
+}
+
+#[test]
+fn drivers_reach_the_router_after_its_address_has_changed() {
+    let (folder, ports) = (Folder::new(), Ports([free_ports(3), free_ports(3), free_ports(66)]));
+    let port = free_ports(1).to_string();
+    for host in ["127.0.0.1", "127.0.0.2"] {
+        let mut demo = ports.run(&folder, &["--example", "router", "--router-port", &port, "--listen", host]);
+        let options = DriverOptions::load(&format!("{host}:{port}"), folder.path().join("demo/certs"), "client");
+        let password = std::fs::read_to_string(folder.path().join("demo/password")).unwrap();
+        let driver = Driver::connect(options.unwrap().with_password("distdb", password.trim())).unwrap();
+        assert!(driver.client("ann").get("p1").unwrap().is_some());
+        signal("-INT", demo.process.id());
+        assert_eq!(demo.process.wait().expect("its end").code(), Some(0));
+        ports.wait_for_the_end();
+    }
 }

@@ -170,6 +170,9 @@ demo() {
   local is_joining=
   DISTDB_DATA_DIR=$volume/demo/node1 prepare_password "$@"
   export DISTDB_LISTEN=${DISTDB_LISTEN:-0.0.0.0}
+  # The demo takes its ports from flags only, and the health check from the variable.
+  if [[ -n ${DISTDB_HTTP_PORT:-} && " $* " != *" --http-port"* ]]; then set -- "$@" --http-port "$DISTDB_HTTP_PORT"; fi
+  if [[ -n ${DISTDB_PG_PORT:-} && " $* " != *" --pg-port"* ]]; then set -- "$@" --pg-port "$DISTDB_PG_PORT"; fi
   exec distdb demo "$@"
 }
 

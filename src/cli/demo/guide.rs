@@ -32,9 +32,10 @@ impl<'a> Guide<'a> {
                 Some(file) => format!("export PGPASSWORD=\"$(cat {})\"", shell_word(file.display())),
                 None => "read -rs PGPASSWORD && export PGPASSWORD".to_owned(),
             };
-            text.push_str(
-                "Its certificate is self-signed, and the user is distdb. The commands below need the password:\n",
-            );
+            if self.demo.access.tls_cert.is_none() {
+                text.push_str("Its certificate is self-signed. ");
+            }
+            text.push_str("The user is distdb. The commands below need the password:\n");
             text.push_str(&format!("       {read}\n"));
         }
         text.push_str("\nSome things to try:\n\n");
