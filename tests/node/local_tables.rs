@@ -1,7 +1,7 @@
 //! The typed shard-local handle, on one node and on three.
 
 use crate::{
-    cluster::CORES,
+    cluster::{CORES, PATIENCE},
     key_value::{Nodes, state},
 };
 use distdb::{
@@ -349,6 +349,68 @@ fn types(nodes: &Nodes) {
     });
 }
 
+/// The first owner leads nothing afterwards.
+fn leader_change(nodes: &Nodes) {
+    nodes.sql("CREATE TABLE h (p int, c int, n int, PRIMARY KEY (p, c)) PARTITION BY HASH (p)");
+    nodes.await_leaders();
+    on_owner(nodes, "h", 1.into(), async |core| {
+        let (h, p, row) = (LocalTable::open(&core, "h").await?, key([1]), key([1, 1]));
+        let (mut transaction, mut last) = (h.begin(&p).await?, 0);
+        transaction.put(&h, &key([1, 2]), &n(1)).await?;
+        h.put(&row, &n(last)).await?;
+        let began = std::time::Instant::now();
+        while h.owns(&p)? {
+            assert!(began.elapsed() < PATIENCE, "the core keeps the tablet");
+            match zip(h.put(&row, &n(last + 1)), core.shard().control().hand_over_all(PATIENCE)).await.0 {
+                Ok(()) => last += 1,
+                refused => assert_refused(refused, "owned by another core"),
+            }
+        }
+        assert_refused(h.get(&row).await, "owned by another core");
+        assert_refused(h.delete(&row).await, "owned by another core");
+        assert_refused(transaction.commit().await, "owned by another core");
+        // The transaction has left neither its row nor its lock.
+        let check = format!("INSERT INTO h VALUES (1, 2, -1); SELECT 1 FROM h WHERE p = 1 AND n = {last}");
+        assert_eq!(sql(&mut session(&core), &check).await?, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_handle_follows_stored_settings_and_replaces_terminated_sessions() {
+    let nodes = Nodes::single();
+    nodes.sql("CREATE TABLE s (k int PRIMARY KEY, z text DEFAULT current_setting('timezone'))");
+    on_owner(&nodes, "s", 1.into(), async |core| {
+        let (s, mut other, one) = (LocalTable::open(&core, "s").await?, session(&core), key([1]));
+        s.insert(&one, &[]).await?;
+        sql(&mut other, "ALTER DATABASE distdb SET default_transaction_read_only = on").await?;
+        assert_eq!(state(s.delete(&one).await), "25006");
+        assert_eq!(state(s.put(&one, &[("z", "".into())]).await), "25006");
+        sql(&mut other, "ALTER DATABASE distdb RESET ALL; ALTER DATABASE distdb SET timezone = 'Asia/Tokyo'").await?;
+        sql(&mut other, "CREATE ROLE guest; ALTER DATABASE distdb SET role = guest").await?;
+        s.delete(&one).await?;
+        s.insert(&one, &[]).await?;
+        let ending = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'shard-local'";
+        assert_eq!(sql(&mut other, ending).await?, 1);
+        assert_eq!(shown(s.scan(LocalScan::new(&one, 1)).await?), "1,Asia/Tokyo");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_composite_of_nulls_does_not_match_an_expected_null() {
+    let nodes = Nodes::single();
+    nodes.sql(
+        "CREATE TYPE pair AS (a int, b int); CREATE TABLE c (k int PRIMARY KEY, v pair); INSERT INTO c VALUES (1)",
+    );
+    on_owner(&nodes, "c", 1.into(), async |core| {
+        let (c, null) = (LocalTable::open(&core, "c").await?, [("v", Value::Null)]);
+        assert!(c.compare_and_set(&key([1]), &null, &[("v", "(,)".into())]).await?);
+        assert!(!c.compare_and_delete(&key([1]), &null).await?);
+        Ok(())
+    });
+}
+
 #[test]
 fn rows_are_written_compared_and_scanned() {
     rows_and_scans(&Nodes::single());
@@ -400,7 +462,7 @@ fn direct_calls_and_statements_store_values_alike() {
 #[test]
 fn the_calls_work_on_three_nodes() {
     let nodes = Nodes::cluster();
-    for test in [rows_and_scans, rules, transactions, schema_changes, splits, namespaces_and_modes] {
+    for test in [rows_and_scans, rules, transactions, schema_changes, splits, namespaces_and_modes, leader_change] {
         nodes.await_leaders();
         test(&nodes);
     }

@@ -3,6 +3,7 @@
 use super::{shape::Shape, statement::Statement};
 use crate::{
     base::{ids::DatabaseId, sqlstate::SqlState},
+    catalog::StoredSetting,
     coordinator::{Coordinator, Field, Session, Started, Startup},
     env::{Env, TaskClass},
     error::{Error, Result},
@@ -12,13 +13,14 @@ use crate::{
 use std::{
     cell::RefCell,
     collections::BTreeSet,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
-/// How long a call waits for a lock. It has no client that could cancel it.
-const LOCK_TIMEOUT: &str = "30s";
+/// What the stored settings do not change. A wait for a lock is limited, as a call has no client that could cancel it.
+const FIXED_SETTINGS: [(&str, &str); 4] =
+    [("lock_timeout", "30s"), ("application_name", "shard-local"), ("distdb.read_from", "leader"), ("role", "none")];
 /// Sessions that a handle keeps between its calls.
 const IDLE_SESSIONS_MAX: usize = 64;
 /// Statements that a session keeps prepared.
@@ -38,32 +40,32 @@ pub struct Pool(RefCell<Vec<PooledSession>>);
 impl Pool {
     /// A session in the table's database.
     pub fn take(&self, core: &Coordinator, shape: &Shape) -> Result<PooledSession> {
-        if let Some(idle) = self.0.borrow_mut().pop().filter(|idle| idle.database == shape.database) {
-            return Ok(idle);
+        while let Some(idle) = self.0.borrow_mut().pop() {
+            if idle.database == shape.database && idle.settings == shape.settings && !idle.is_terminated() {
+                return Ok(idle);
+            }
         }
         let database = shape.catalog.databases().find(|database| database.id == shape.database);
-        let settings = [("lock_timeout", LOCK_TIMEOUT), ("application_name", "shard-local")];
         let session = core.open_session(Startup {
             user: "distdb".into(),
             database: database.map(|database| database.name.clone()).unwrap_or_default(),
-            parameters: settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
-            ..Startup::default()
+            parameters: FIXED_SETTINGS.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+            // A session without an address would get no stored settings.
+            remote: "embedded".into(),
         })?;
         Ok(PooledSession {
             session: Box::new(session),
             database: shape.database,
+            settings: shape.settings.clone(),
             prepared: BTreeSet::new(),
             catalog: 0,
         })
     }
 
-    /// Keeps a session for a later call, unless it may have been terminated.
-    pub fn give_back(&self, session: PooledSession, error: Option<&Error>) {
+    /// Keeps a session for a later call.
+    pub fn give_back(&self, session: PooledSession) {
         let mut idle = self.0.borrow_mut();
-        if idle.len() < IDLE_SESSIONS_MAX
-            && session.session.transaction_status() == b'I'
-            && error.is_none_or(|error| error.state() != SqlState::ADMIN_SHUTDOWN)
-        {
+        if idle.len() < IDLE_SESSIONS_MAX && session.session.transaction_status() == b'I' {
             idle.push(session);
         }
     }
@@ -73,12 +75,19 @@ impl Pool {
 pub struct PooledSession {
     session: Box<Session>,
     database: DatabaseId,
+    /// The stored settings that it was opened with.
+    settings: Vec<StoredSetting>,
     prepared: BTreeSet<String>,
     /// The version of the catalog that gave their parameters their types.
     catalog: u64,
 }
 
 impl PooledSession {
+    fn is_terminated(&self) -> bool {
+        let watcher = self.session.watcher();
+        pin!(watcher.terminated()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
     /// Runs a statement. Outside a transaction block it commits.
     pub async fn run(&mut self, shape: &Shape, statement: Statement) -> Result<Outcome> {
         if self.catalog != shape.catalog.version() || self.prepared.len() >= STATEMENTS_MAX {

@@ -3,7 +3,7 @@
 use super::{reach::Reach, refusal, values};
 use crate::{
     base::{
-        ids::{DatabaseId, IndexId, TabletId},
+        ids::{DatabaseId, IndexId, RoleId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::{KEY_BYTES_MAX, RECORD_ENCODED_KEY_BYTES_MAX},
         sqlstate::SqlState,
@@ -12,7 +12,7 @@ use crate::{
         value::Value,
         write::check_key_bytes,
     },
-    catalog::{Catalog, Keyspace, Table, TableKind},
+    catalog::{Catalog, Keyspace, StoredSetting, Table, TableKind},
     coordinator::{Field, TableName, UNIX_TO_2000_MICROS},
     error::{Error, Result},
     kv::records::bucket_tablets,
@@ -31,6 +31,8 @@ pub struct Shape {
     pub table: Arc<Table>,
     pub keyspace: Arc<Keyspace>,
     pub database: DatabaseId,
+    /// Those that a new session of the administrator gets there.
+    pub settings: Vec<StoredSetting>,
     /// Its qualified name in SQL.
     pub sql_name: String,
     /// The live columns, and their stored positions.
@@ -66,18 +68,23 @@ impl Shape {
                 .live_columns()
                 .any(|(_, it)| it.identity.is_some_and(|it| it.always) || it.data_type.kind.is_row());
         let is_ordinary = table.kind == TableKind::Ordinary && !table.is_multi() && !catalog.is_divergent_ops(&table);
+        let settings = catalog.roles().settings_of(RoleId::ADMINISTRATOR, schema.database);
+        // A statement reports the refusal.
+        let is_read_only =
+            settings.iter().rfind(|it| it.name == "default_transaction_read_only").is_some_and(|it| it.value == "on");
         let fields =
             table.live_columns().map(|(_, it)| Field { name: it.name.clone(), data_type: it.data_type, origin: None });
         Ok(Shape {
             shard: shard.clone(),
             keyspace: keyspace.clone(),
             database: schema.database,
+            settings: settings.into_iter().cloned().collect(),
             sql_name: format!("{}.{}", identifier(&schema.name), identifier(&table.name)),
             fields: fields.collect(),
             positions: table.live_columns().map(|(position, _)| position).collect(),
             key: table.key_positions().collect(),
             placing: table.partition_positions().count(),
-            is_plain: is_ordinary && !has_rules && table.indexes.is_empty(),
+            is_plain: is_ordinary && !has_rules && !is_read_only && table.indexes.is_empty(),
             reach: Reach::default(),
             is_namespace: table.namespace_type().is_some(),
             bucket_tablets: OnceCell::new(),
@@ -92,7 +99,7 @@ impl Shape {
         self.shard.transactions().with_catalog(|current| std::ptr::eq(current, &*self.catalog))
     }
 
-    /// How a new session reads and writes text.
+    /// How text is read and written. It ignores the stored settings, so that they cannot change which row a key means.
     pub fn style(&self) -> Style {
         Style {
             now_micros: self.shard.env().wall_micros() - UNIX_TO_2000_MICROS,

@@ -106,7 +106,8 @@ impl Statement {
         for (name, value) in expected {
             let position = shape.position(name)?;
             parts.push(match shape.compared(position, value)? {
-                Value::Null => format!("{} IS NULL", shape.names(&[position])),
+                // IS NULL would also match a composite value whose fields are all NULL.
+                Value::Null => format!("pg_catalog.num_nulls({}) = 1", shape.names(&[position])),
                 value => self.equation(shape, position, value),
             });
         }

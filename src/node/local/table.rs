@@ -218,7 +218,7 @@ impl LocalTable {
             let mut session = self.sessions.take(&self.core, &shape)?;
             let running = async move { (session.run(&used, statement).await, session) };
             let (outcome, session) = to_completion(shard.env(), running).await;
-            self.sessions.give_back(session, outcome.as_ref().err());
+            self.sessions.give_back(session);
             match outcome {
                 Err(error) if !shape.is_current() => Box::pin(retry.after(shard.kv(), error)).await?,
                 outcome => return outcome,

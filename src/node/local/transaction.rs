@@ -99,7 +99,7 @@ impl<'t> LocalTransaction<'t> {
         self.run(table, Request::Row(key, Action::Delete { expected: &[] })).await.map(drop)
     }
 
-    /// Makes all writes durable, or none. After 40003 the outcome is unknown.
+    /// Makes all writes durable, or none. It rolls back with 55000 if the key has moved to another core. After 40003 the outcome is unknown.
     pub async fn commit(self) -> Result<()> {
         self.partition.check_owned(&*self.origin.shape()?)?;
         self.end("COMMIT").await
@@ -115,7 +115,7 @@ impl<'t> LocalTransaction<'t> {
         let (mut session, shape) = (self.session.ok_or_else(aborted)?, self.origin.shape()?);
         let ending = async move { (session.run(&shape, Statement::plain(command)).await, session) };
         let (outcome, session) = to_completion(self.origin.core.shard().env(), ending).await;
-        self.origin.sessions.give_back(session, outcome.as_ref().err());
+        self.origin.sessions.give_back(session);
         outcome.map(drop)
     }
 

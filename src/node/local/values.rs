@@ -29,7 +29,7 @@ pub fn fits(value: &Value, to: DataType) -> bool {
     }
 }
 
-/// Converts a value as an assignment does, but never rounds it to an integer. Text is read like a quoted literal.
+/// Applies the length or scale, and converts between numbers without rounding to an integer. Text is read like a quoted literal.
 pub fn convert(value: &Value, to: DataType, style: &dyn Fn() -> Style) -> Result<Value> {
     let from = value.natural_type();
     let is_number = from.kind.is_number() && to.kind.is_number() && (from.kind.is_integer() || !to.kind.is_integer());
