@@ -14,8 +14,9 @@ pub enum Action {
     Warn,
     /// Prints the statement.
     Print,
-    /// The same for a type. No lock keeps it from changing the text of values, so the client checks it again at the end.
-    PrintType,
+    /// The same for a type or schema. No lock keeps it from changing the text of values or the table that a name means,
+    /// so the client checks at the end that the step is still the same. Its query is not run.
+    PrintChecked,
     /// Prints the statement that the query returns.
     PrintResult,
     /// Prints the statement, and the COPY data of the query.
@@ -31,7 +32,7 @@ impl Action {
             Action::Lock => "lock",
             Action::Warn => "warn",
             Action::Print => "print",
-            Action::PrintType => "print type",
+            Action::PrintChecked => "print checked",
             Action::PrintResult => "print result",
             Action::Copy => "copy",
             Action::CopySiblings => "copy siblings",
@@ -41,7 +42,7 @@ impl Action {
     /// The action of a name.
     pub fn named(name: &str) -> Option<Action> {
         use Action as A;
-        let all = [A::Lock, A::Warn, A::Print, A::PrintType, A::PrintResult, A::Copy, A::CopySiblings];
+        let all = [A::Lock, A::Warn, A::Print, A::PrintChecked, A::PrintResult, A::Copy, A::CopySiblings];
         all.into_iter().find(|action| action.name() == name)
     }
 }

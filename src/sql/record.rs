@@ -114,6 +114,7 @@ impl RecordReader {
     }
 
     /// The texts of the values that `jsonb` may change: it has no array bounds, no negative zero, and one null.
+    /// Zero and a NULL of JSON are listed too, so that a reader can tell them from the answer of an older release.
     fn exact_texts(&self, row: &[u8]) -> Result<Vec<(String, Json)>> {
         use TypeKind as K;
         let (row, mut members) = (RowReader::new(row)?, Vec::new());
@@ -122,8 +123,11 @@ impl RecordReader {
             let is_nested = data_type.array || matches!(data_type.kind, K::Json | K::Jsonb);
             if is_nested || matches!(data_type.kind, K::Float4 | K::Float8) {
                 let value = row.get(position, data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+                if value.is_null() && is_nested && !data_type.array {
+                    members.push((column.name.clone(), Json::Null));
+                }
                 let text = (!value.is_null()).then(|| Types::default().text_of(&value, data_type));
-                let text = text.filter(|text| is_nested || text == "-0");
+                let text = text.filter(|text| is_nested || text == "-0" || text == "0");
                 members.extend(text.map(|text| (column.name.clone(), Json::String(text))));
             }
         }

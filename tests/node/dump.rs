@@ -142,6 +142,38 @@ fn a_dump_reads_one_snapshot_and_notices_a_changed_type() {
     let failed = dump_during("ALTER TYPE age RENAME VALUE 'old' TO 'new'");
     assert!(failed.status == 1 && failed.err.contains("a type was changed"), "{}", failed.err);
     assert!(!failed.out.contains("\\endif"));
+    done(psql(&node, "CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE a.t (n int); CREATE TABLE b.t (n int)"));
+    let failed = dump_during("ALTER SCHEMA a RENAME TO c; ALTER SCHEMA b RENAME TO a; ALTER SCHEMA c RENAME TO b");
+    assert!(failed.status == 1 && failed.err.contains("a schema or a type was changed"), "{}", failed.err);
+}
+
+#[test]
+fn psql_and_the_shell_restore_awkward_names_and_types() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let schema = r#"CREATE DATABASE one; CREATE DATABASE two;
+        CREATE FUNCTION "begin"() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+        CREATE FUNCTION plain() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2; END;
+        CREATE FUNCTION chosen() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN plain() + 1 END; END;
+        CREATE TABLE bits AS SELECT B'101' AS b, ARRAY[B'11'] AS a; CREATE INDEX by_bits ON bits (b);
+        CREATE TYPE link AS (target regclass);
+        CREATE TABLE objects (c regclass, t regtype[], p regprocedure, l link);
+        INSERT INTO objects VALUES ('by_bits', '{link,NULL}', 'plain()');
+        CREATE TABLE excluded (id int PRIMARY KEY, f float8) WITH (replication = 'multi', conflict = 'vector', partitions = 1);
+        INSERT INTO excluded VALUES (1, 1); SELECT set_config('test.context', _context, false) FROM excluded;
+        UPDATE excluded SET f = '-0', _context = current_setting('test.context');
+        UPDATE excluded SET f = 0, _context = current_setting('test.context')"#;
+    done(psql(&node, schema));
+    let dumped = dump(&node, &[]);
+    assert!(dumped.err.contains("objects.l may hold oids") && !dumped.err.contains("objects.c"), "{}", dumped.err);
+    let script = done(dumped);
+    done(psql(&node, &format!("\\connect one\n{script}")));
+    done(distdb(&["sql", &url(&node), "--database", "two"], script.as_bytes()));
+    for database in ["one", "two"] {
+        let query =
+            format!("\\connect {database}\nSELECT begin(), chosen(), *, _siblings FROM bits, objects, excluded");
+        assert_eq!(done(psql(&node, &query)), "1|3|101|{11}|by_bits|{link,NULL}|plain()||1|0|2\n");
+    }
 }
 
 #[test]
@@ -185,6 +217,8 @@ fn transaction_blocks_read_multi_leader_tables_and_do_not_write_them() {
         let output = psql(&node, &format!("BEGIN; {read}; COMMIT"));
         assert_eq!(output.err.matches("\"m\" is read outside the transaction's snapshot").count(), 1, "{read}");
         assert_eq!(done(output), "2\n");
+        let late = format!("BEGIN; {read}; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE");
+        assert!(psql(&node, &late).err.contains("before any query"), "{read}");
         let strict = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {read}");
         assert!(psql(&node, &strict).err.contains("cannot be read in a SERIALIZABLE"), "{read}");
         assert_eq!(psql(&node, &format!("SET distdb.mixed_transactions = on; {strict}")).err, "");

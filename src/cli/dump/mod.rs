@@ -90,7 +90,7 @@ fn write(connection: &mut Connection, listing: &str, script: &mut Script) -> Res
         match step.action {
             Action::Lock => {}
             Action::Warn => script.warn(&step.statement)?,
-            Action::Print | Action::PrintType => script.statement(&step.statement)?,
+            Action::Print | Action::PrintChecked => script.statement(&step.statement)?,
             Action::PrintResult => {
                 connection.query(&step.query)?.iter().flatten().flatten().try_for_each(|it| script.statement(it))?;
             }
@@ -99,8 +99,8 @@ fn write(connection: &mut Connection, listing: &str, script: &mut Script) -> Res
     }
     connection.query("ROLLBACK")?;
     let now = BTreeSet::from_iter(list(connection, listing)?);
-    let has_changed = steps.iter().any(|step| step.action == Action::PrintType && !now.contains(step));
-    if has_changed { Err(changed("a type was changed during the dump")) } else { Ok(()) }
+    let has_changed = steps.iter().any(|step| step.action == Action::PrintChecked && !now.contains(step));
+    if has_changed { Err(changed("a schema or a type was changed during the dump")) } else { Ok(()) }
 }
 
 /// Locks the tables and takes the snapshot. The catalog has no snapshots, so the steps must be the same before and afterwards.

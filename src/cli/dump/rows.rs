@@ -63,18 +63,20 @@ fn siblings(versions: &str, columns: &[Column], script: &mut Script) -> Result<(
 
 /// A column of an element of `_versions`, as a literal. `None` if the replica did not give its exact text.
 fn value_of(version: &Json, column: &Column) -> Option<String> {
-    if let Some(Json::String(text)) = member(version, "text").and_then(|texts| member(texts, &column.name)) {
-        return Some(literal(text));
+    if let Some(exact) = member(version, "text").and_then(|texts| member(texts, &column.name)) {
+        return Some(if let Json::String(text) = exact { literal(text) } else { "NULL".into() });
     }
+    let is_of = |kinds: [TypeKind; 2]| kinds.iter().any(|kind| kind.oid() == column.type_oid);
     match member(member(version, "value")?, &column.name)? {
+        _ if is_of([TypeKind::Json, TypeKind::Jsonb]) => None,
         Json::Null => Some("NULL".into()),
         Json::Array(_) => None,
-        _ if [TypeKind::Json.oid(), TypeKind::Jsonb.oid()].contains(&column.type_oid) => None,
         Json::String(text) => Some(literal(text)),
         scalar => {
             let mut text = String::new();
             scalar.write(&mut text);
-            Some(literal(&text))
+            let may_lack_sign = text == "0" && is_of([TypeKind::Float4, TypeKind::Float8]);
+            (!may_lack_sign).then(|| literal(&text))
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Cuts lines of input into statements and backslash commands.
 //!
-//! A semicolon ends a statement unless it is in quotes, a comment or parentheses. Nothing else of the grammar matters here.
+//! A semicolon ends a statement unless it is in quotes, a comment, parentheses or `BEGIN ATOMIC … END`.
+//! Nothing else of the grammar matters here.
 
 /// One thing to run.
 #[derive(Debug, PartialEq)]
@@ -31,6 +32,17 @@ enum State {
     Comment(usize),
 }
 
+/// The position relative to a routine's `BEGIN ATOMIC … END`.
+#[derive(Clone, Copy, Default)]
+enum Body {
+    #[default]
+    Outside,
+    AfterBegin,
+    /// Only here does END close the body.
+    BetweenStatements,
+    InStatement,
+}
+
 /// Holds the unfinished statement between lines.
 #[derive(Default)]
 pub struct Splitter {
@@ -39,6 +51,7 @@ pub struct Splitter {
     first_line: u64,
     state: State,
     parentheses: usize,
+    body: Body,
 }
 
 impl Splitter {
@@ -68,7 +81,8 @@ impl Splitter {
                 items.push(Item::Command(command.trim().into()));
                 break;
             }
-            if was_plain && self.parentheses == 0 && rest.starts_with(';') {
+            let is_in_body = matches!(self.body, Body::BetweenStatements | Body::InStatement);
+            if was_plain && self.parentheses == 0 && !is_in_body && rest.starts_with(';') {
                 items.extend(self.take());
                 rest = &rest[1..];
                 continue;
@@ -82,6 +96,9 @@ impl Splitter {
             if !self.pending.is_empty() || !(is_comment || token.trim_ascii().is_empty()) {
                 self.pending.push_str(token);
             }
+            if was_plain && !is_comment && !token.trim_ascii().is_empty() {
+                self.body = self.body_after(token);
+            }
             rest = after;
         }
         items
@@ -94,6 +111,19 @@ impl Splitter {
             self.pending.push_str("/*");
         }
         self.take()
+    }
+
+    fn body_after(&self, token: &str) -> Body {
+        let is = |word: &str| token.eq_ignore_ascii_case(word);
+        let creates = || self.pending.get(.."create".len()).is_some_and(|first| first.eq_ignore_ascii_case("create"));
+        match self.body {
+            Body::BetweenStatements if is("end") => Body::Outside,
+            Body::BetweenStatements | Body::InStatement if is(";") => Body::BetweenStatements,
+            Body::BetweenStatements | Body::InStatement => Body::InStatement,
+            Body::AfterBegin if is("atomic") => Body::BetweenStatements,
+            _ if is("begin") && self.parentheses == 0 && creates() => Body::AfterBegin,
+            _ => Body::Outside,
+        }
     }
 
     fn take(&mut self) -> Option<Item> {
@@ -169,6 +199,8 @@ mod tests {
         for statement in [
             "SELECT 'a;''\n\\q', \"é;\"",
             "SELECT E'a''\\';é\\é'",
+            "CREATE FUNCTION begin() RETURNS int BEGIN /* */\nATOMIC SELECT CASE WHEN a THEN 1 END; SELECT 2; END",
+            "SELECT begin atomic",
             "SELECT date'\\'",
             "SELECT $é$ $$; $é$, $$;$$, a$b$, $1",
             "SELECT /* ; /* ; */ ' */ 1 -- ;'\n+ (1;2)",

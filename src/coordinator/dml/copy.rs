@@ -40,7 +40,7 @@ use crate::{
         bind::write_rules::{column_defaults, table_rules},
         copy::{Direct, Fields, Reader, Writer, checked_text},
         execute::memory::Held,
-        expr::{Context, Expr},
+        expr::{Context, Expr, convert},
         modify::Layout,
         plan::{Gather, Node, Scan, Targets, expressions::needs_coordinator},
         utility::{Copy, CopyFormat, CopyOptions, CopySource},
@@ -92,6 +92,9 @@ pub struct CopyOut {
     /// The order of the stream's columns in the batches; `None` as they are.
     order: Option<Vec<usize>>,
     names: Vec<String>,
+    /// The stream's columns of types like regclass, whose numbers are written as names.
+    objects: Vec<(usize, DataType)>,
+    context: Arc<Context>,
     state: OutState,
     rows: u64,
 }
@@ -333,15 +336,23 @@ async fn start_copy_out(
     options: &CopyOptions,
     context: Arc<Context>,
 ) -> Result<CopyStream> {
-    let (names, types) = columns.into_iter().unzip();
+    let (names, mut types): (Vec<String>, Vec<DataType>) = columns.into_iter().unzip();
+    let mut objects = Vec::new();
+    for (place, data_type) in types.iter_mut().enumerate() {
+        if data_type.kind.is_object_name() && options.format != CopyFormat::Binary {
+            objects.push((place, std::mem::replace(data_type, DataType::of(TypeKind::Text))));
+        }
+    }
     let writer = Writer::new(options.clone(), types, context.style());
-    let query = execution.connection.preemptible().run(|| execution.query(node, context)).await?;
+    let query = execution.connection.preemptible().run(|| execution.query(node, context.clone())).await?;
     Ok(CopyStream::Out(Box::new(CopyOut {
         query,
         locked: None,
         writer,
         order,
         names,
+        objects,
+        context,
         state: OutState::Header,
         rows: 0,
     })))
@@ -364,13 +375,16 @@ pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> 
         Some(batch) => {
             copy.query.check_room(execution.connection.core.shard.scratch().budget())?;
             copy.rows += batch.rows as u64;
-            let batch = match &copy.order {
+            let mut batch = match &copy.order {
                 None => batch,
                 Some(order) => Batch {
                     rows: batch.rows,
                     columns: order.iter().map(|&column| batch.columns[column].clone()).collect(),
                 },
             };
+            for &(place, data_type) in &copy.objects {
+                batch.columns[place] = convert::to_texts(&batch.columns[place], data_type, &copy.context);
+            }
             copy.writer.write(&batch, &mut out.bytes, &mut out.ends)?;
         }
         None => {
@@ -500,6 +514,9 @@ impl CopyIn {
             let value = match self.fields.get(number) {
                 None => Ok(Value::Null),
                 Some(bytes) if self.format == CopyFormat::Binary => binary::decode_with(bytes, data_type, &self.style),
+                Some(bytes) if data_type.kind.is_object_name() => checked_text(bytes).and_then(|name| {
+                    convert::convert(&Value::text(name), DataType::of(TypeKind::Text), data_type, true, &self.context)
+                }),
                 Some(bytes) => checked_text(bytes).and_then(|field| text::parse_with(field, data_type, &self.style)),
             };
             self.values[position] = value.map_err(|error| self.located(error, Some(number)))?;

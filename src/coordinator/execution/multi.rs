@@ -27,7 +27,7 @@ use crate::{
         access::Need,
         execute::{Executor, Step},
         expr::{Context, Expr},
-        plan::{Body, Bound, Gather, Node, Scan, Statement, Targets, logical::scan_types},
+        plan::{Body, Bound, Gather, MultiUse, Node, Scan, Statement, Targets, logical::scan_types},
         point::locate,
         record::RecordReader,
     },
@@ -49,9 +49,10 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
             .with_detail("Its writes would stay if the enclosing statement failed, and repeat if that ran again.")
             .with_hint("Change it with a statement of its own."));
     }
+    let is_block = open.explicit;
     let tables = statement.dependencies.iter().filter_map(|(id, _)| catalog.table(*id));
     let mut tables = tables.filter(|table| table.is_multi());
-    if open.explicit && !connection.settings.consistency().mixed_transactions {
+    if is_block && !connection.settings.consistency().mixed_transactions {
         if let Some(table) = written_multi_table(statement, &catalog) {
             let message = format!("multi-leader table \"{}\" cannot be changed in a transaction block", table.name);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
@@ -61,9 +62,11 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
                 ));
         }
         tables.clone().try_for_each(|table| admit_read(connection, table))?;
+        // Such a read draws no snapshot, which is what otherwise keeps the transaction from becoming SERIALIZABLE later.
+        connection.open_transaction().has_queried |= statement.multi_use == MultiUse::Only;
     }
     let Some(changed) = tables.find(|table| !is_committed(connection, table)) else { return Ok(false) };
-    if open.explicit || is_nested || !open.kv.participants().is_empty() {
+    if is_block || is_nested || !connection.open_transaction().kv.participants().is_empty() {
         let message = format!("multi-leader table \"{}\" was changed in this transaction", changed.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
     }

@@ -51,7 +51,7 @@ use crate::{
         execute::memory::Held,
         expr::{
             Context,
-            convert::{convert, to_text},
+            convert::{convert, to_texts},
         },
         parse::{Parsed, Script},
     },
@@ -150,15 +150,7 @@ impl Session {
 
     /// The text of a column of numbers that stand for objects, such as regclass.
     pub fn names_of(&mut self, column: &Column, data_type: DataType) -> Column {
-        let context = Context::of(self.connection.facts());
-        let mut names = Column::with_capacity(DataType::of(TypeKind::Text), column.len());
-        for row in 0..column.len() {
-            names.push(match column.value(row) {
-                Value::Null => Value::Null,
-                value => Value::text(to_text(&value, data_type, &context)),
-            });
-        }
-        names
+        to_texts(column, data_type, &Context::of(self.connection.facts()))
     }
 
     /// Names this session in a cancel request.

@@ -105,12 +105,11 @@ impl Printer<'_> {
         Piece::atom(format!("{operand}::{}", self.type_name(to)))
     }
 
-    /// Without a length, `character` and `bit` would mean a length of 1.
+    /// Without a length, `character` would mean a length of 1.
     fn type_name(&self, declared: DeclaredType) -> String {
         let name = self.names.declared_type(declared);
         match name.trim_end_matches("[]") {
             "character" => name.replace("character", "bpchar"),
-            "bit" => name.replace("bit", "\"bit\""),
             _ => name,
         }
     }

@@ -6,6 +6,7 @@
 use super::{Context, context::SystemCatalog, function::type_name};
 use crate::{
     base::{
+        batch::Column,
         convert::{apply_modifier, number, out_of_range},
         datetime::{
             MICROS_PER_DAY,
@@ -200,6 +201,18 @@ pub fn to_text(value: &Value, data_type: DataType, context: &Context) -> String 
     let mut out = Vec::new();
     text::write_with(value, data_type, &context.session.style, &mut out);
     String::from_utf8(out).unwrap_or_default()
+}
+
+/// The same for a column, whose NULLs stay.
+pub fn to_texts(column: &Column, data_type: DataType, context: &Context) -> Column {
+    let mut texts = Column::with_capacity(DataType::of(TypeKind::Text), column.len());
+    for row in 0..column.len() {
+        texts.push(match column.value(row) {
+            Value::Null => Value::Null,
+            value => Value::text(to_text(&value, data_type, context)),
+        });
+    }
+    texts
 }
 
 /// Any number as a numeric.

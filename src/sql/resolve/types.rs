@@ -101,6 +101,10 @@ fn array_of(catalog: &Catalog, element: DeclaredType) -> Result<DeclaredType> {
 /// The name of a type with its modifier, qualified if the search path does not lead to it.
 pub fn format_type(catalog: &Catalog, database: DatabaseId, search_path: &[String], declared: DeclaredType) -> String {
     let Some(oid) = declared.dependency() else {
+        // Without quotes it would mean `bit(1)`.
+        if declared.data_type.kind == TypeKind::Bit && declared.data_type.modifier < 0 {
+            return declared.data_type.to_string().replace("bit", "\"bit\"");
+        }
         let extension = Some(declared.data_type.kind).filter(|kind| *kind == TypeKind::Citext).and_then(|kind| {
             let is_visible = find(catalog, database, search_path, None, kind.name()) == Some(kind.oid());
             catalog.schema(catalog.extension_named(database, kind.name()).filter(|_| !is_visible)?.schema)

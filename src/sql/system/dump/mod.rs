@@ -80,7 +80,9 @@ fn add_schema(dump: &mut Dump<'_>, schema: &Schema) {
     let may_exist = matches!(schema.name.as_str(), "public" | "kv" | "system");
     if !catalog.is_built_in_schema(schema.id) {
         let condition = if may_exist { "IF NOT EXISTS " } else { "" };
-        dump.add(Phase::Schemas, &[], format!("CREATE SCHEMA {condition}{name}"));
+        // The oid tells schemas apart that have swapped their names.
+        let (statement, query) = (format!("CREATE SCHEMA {condition}{name}"), format!("-- {}", schema.id.0));
+        dump.add_steps(Phase::Schemas, &[], vec![Step { action: Action::PrintChecked, statement, query }]);
     }
     let target = format!("SCHEMA {name}");
     if !may_exist || catalog.owner(object) != RoleId::ADMINISTRATOR {

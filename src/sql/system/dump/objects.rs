@@ -1,7 +1,7 @@
 //! The items for extensions, types, sequences, routines and views.
 
 use super::{
-    Action, Dump, Step, access,
+    Action, Dump, Step, access, block,
     order::{Key, Phase, Placeholder},
     rows, tables,
 };
@@ -69,7 +69,7 @@ pub fn user_type(dump: &mut Dump<'_>, found: &UserType) -> Result<()> {
         }
     };
     dump.create(Phase::Types, found.oid, format!("CREATE TYPE {name} AS {definition}")).steps[0].action =
-        Action::PrintType;
+        Action::PrintChecked;
     Ok(())
 }
 
@@ -132,10 +132,25 @@ pub fn sequence(dump: &mut Dump<'_>, sequence: &Sequence) {
     rows::sequence_value(dump, oid, &name);
 }
 
+/// psql finds the end of this statement by counting BEGIN, CASE and END, even where they are names. After a miscount it would
+/// read rows as commands, so a statement with more of these words than its body's own two is quoted.
+fn create_routine(viewer: &Viewer<'_>, routine: &Routine) -> String {
+    // Without OR REPLACE a restore into a database that is in use fails before it changes a routine there.
+    let statement = routines::definition(viewer, routine).replacen(" OR REPLACE", "", 1);
+    let count = |text: &str, word: &str| {
+        text.split(|it: char| !it.is_ascii_alphabetic() && it != '_').filter(|it| it.eq_ignore_ascii_case(word)).count()
+    };
+    let is_plain = match routine.body_form {
+        BodyForm::Quoted => count(&statement, "begin") == count(&routine.body, "begin"),
+        BodyForm::Return => count(&statement, "begin") == 0,
+        BodyForm::Atomic => ["begin", "case", "end"].map(|word| count(&statement, word)) == [1, 0, 1],
+    };
+    if is_plain { statement } else { block(&format!("EXECUTE {}", literal(&statement))) }
+}
+
 pub fn routine(dump: &mut Dump<'_>, routine: &Routine) {
     let (viewer, oid) = (dump.viewer, routine.oid);
-    // Without OR REPLACE a restore into a database that is in use fails before it changes a routine there.
-    let creation = |it: &Routine| routines::definition(viewer, it).replacen(" OR REPLACE", "", 1);
+    let creation = |it: &Routine| create_routine(viewer, it);
     if routine.body_form == BodyForm::Quoted {
         dump.create(Phase::Routines, oid, creation(routine));
     } else {

@@ -21,9 +21,11 @@ pub enum Phase {
     Owners,
     Privileges,
     Rows,
+    Indexes,
+    /// Those with a regclass column, which may name an index.
+    RowsWithNames,
     /// After the rows: a multi-leader table may have rows that are newer than the snapshot.
     SequenceValues,
-    Indexes,
     Constraints,
     Triggers,
     Comments,

@@ -5,7 +5,7 @@ use super::{
     order::{Key, Phase, Placeholder},
 };
 use crate::{
-    base::modes::Conflict,
+    base::{modes::Conflict, types::TypeKind},
     catalog::Table,
     sql::{
         names::quote,
@@ -26,18 +26,36 @@ pub fn of_table(dump: &mut Dump<'_>, table: &Table, name: &str) {
     let statement = format!("COPY {target} FROM stdin");
     let steps = if table.conflict() == Some(Conflict::Vector) {
         let query = format!("SELECT CASE WHEN _siblings > 1 THEN _versions END, {columns} FROM {name}");
-        let [begin, add] = sibling_statements(table, &target).map(Step::print);
+        let [begin, add] = sibling_statements(table, name).map(Step::print);
         vec![begin, add, Step { action: Action::CopySiblings, statement, query }, Step::print("DEALLOCATE ALL".into())]
     } else {
         vec![Step { action: Action::Copy, statement, query: format!("COPY {target} TO STDOUT") }]
     };
-    dump.evaluate(Phase::Rows, &[table.id.0], steps);
+    let names_relations = table.live_columns().any(|(_, column)| column.data_type.kind == TypeKind::Regclass);
+    dump.evaluate(if names_relations { Phase::RowsWithNames } else { Phase::Rows }, &[table.id.0], steps);
+    warn_of_oids(dump, table, name);
+}
+
+/// Within composite values and siblings, types like regclass are written as numbers.
+fn warn_of_oids(dump: &mut Dump<'_>, table: &Table, name: &str) {
+    let catalog = dump.viewer.catalog;
+    for (_, column) in table.live_columns() {
+        let within = catalog.types_within(column.data_type.into()).into_iter();
+        let mut rows = within.filter_map(|oid| catalog.row_fields(catalog.type_of_oid(oid)?.data_type));
+        if rows.any(|fields| fields.iter().any(|field| !field.dropped && field.data_type.kind.is_object_name()))
+            || table.conflict() == Some(Conflict::Vector) && column.data_type.kind.is_object_name()
+        {
+            let column = quote(&column.name);
+            dump.warn(format!("{name}.{column} may hold oids, which will name other objects after the restore"));
+        }
+    }
 }
 
 /// Writes that have the same context replace the version that it names, and are concurrent with each other.
-fn sibling_statements(table: &Table, target: &str) -> [String; 2] {
+fn sibling_statements(table: &Table, name: &str) -> [String; 2] {
     let parameters = Vec::from_iter((1..=table.live_columns().count()).map(|number| format!("${number}")));
-    let insert = format!("INSERT INTO {target} VALUES ({})", parameters.join(", "));
+    // The table itself may be named `excluded`.
+    let insert = format!("INSERT INTO {name} AS target VALUES ({})", parameters.join(", "));
     let assignments = table.live_columns().map(|(_, column)| format!("{0} = excluded.{0}", quote(&column.name)));
     let (key, assignments) = (column_list(table, table.key_positions()), Vec::from_iter(assignments).join(", "));
     [
