@@ -101,6 +101,8 @@ fn check_siblings_and_mixed_transactions(nodes: &Nodes, http: &mut Http) {
     write(&first["context"]);
     let both = write(&first["context"]);
     assert_eq!([write(&both["context"]), both].map(|row| row["versions"].as_array().unwrap().len()), [1, 2]);
+    let foreign = json!({ "value": { "n": 1 }, "context": first["context"] });
+    assert_eq!(outcome(http.call("PUT", "/data/records/9?table=carts", foreign)), "400 22023");
 
     assert_eq!(set(&nodes.any().begin_transaction().unwrap().table("carts"), 2, 1), "0A000");
     let mixed = nodes.any().begin_transaction_with(TransactionOptions::default().with_mixed(true)).unwrap();
@@ -160,6 +162,46 @@ fn check_isolation(nodes: &Nodes) {
     }
 }
 
+fn check_triggers_share_records(nodes: &Nodes) {
+    let mut api = Api::new(nodes.any().config().http_port);
+    assert_eq!(api.call("POST", "/namespaces", json!({ "name": "totals", "global_index_fields": ["n"] })).0, 201);
+    nodes.sql(
+        "CREATE TABLE sales (id int PRIMARY KEY, n int CHECK (n > 0));
+        CREATE FUNCTION add_sale() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            UPDATE kv.totals SET value = jsonb_build_object('n', (value::jsonb ->> 'n')::int + NEW.n)::text; RETURN NEW; END$$;
+        CREATE TRIGGER add_sale BEFORE INSERT ON sales FOR EACH ROW EXECUTE FUNCTION add_sale()",
+    );
+    for (end, stored) in [("abort", 0), ("commit", 1)] {
+        let id = api.call("POST", "/transactions", json!({})).1["tx_id"].as_str().unwrap().to_owned();
+        for (path, n, status) in
+            [("all?namespace=totals", 10, 200), ("1?table=sales", -1, 409), ("1?table=sales", 5, 200)]
+        {
+            let answer = api.call("PUT", &format!("/data/records/{path}&tx_id={id}"), json!({ "value": { "n": n } }));
+            assert_eq!(answer.0, status, "{}", answer.1);
+        }
+        let mut read = |path: &str| api.get(&format!("/data/{path}namespace=totals&tx_id={id}")).1;
+        assert_eq!(read("records/all?")["value"], r#"{"n": 15}"#);
+        assert_eq!(read("records?")["records"][0]["value"], r#"{"n": 15}"#);
+        let is_indexed =
+            [10, 15].map(|n| read(&format!("query_index?field=n&value={n}&")).to_string().contains(r#""all""#));
+        assert_eq!(is_indexed, [false, true]);
+        assert_eq!(api.call("POST", &format!("/transactions/{id}/{end}"), Json::Null).0, 200);
+        assert_eq!(["kv.totals", "kv.totals WHERE value LIKE '%15%'"].map(|from| nodes.count(from)), [stored; 2]);
+    }
+}
+
+fn check_exact_keys(nodes: &Nodes) {
+    nodes.sql("CREATE TABLE exact (a numeric(5, 2), b time(0), c varchar(1), d char(3), PRIMARY KEY (a, b, c, d))");
+    let (table, key) = (nodes.any().table("exact"), ["1", "10:00", "x", "y"].map(Value::from));
+    table.put(&key, &[]).unwrap();
+    for (position, near) in ["1.004", "10:00:00.4", "x "].into_iter().enumerate() {
+        let mut other = key.clone();
+        other[position] = near.into();
+        assert_eq!(state(table.delete(&other)), "22023", "{near}");
+    }
+    assert!(table.delete(&key).unwrap());
+}
+
 fn check_shared_locks(nodes: &Nodes) {
     let exclusive = TransactionOptions::default()
         .with_lock_strategy(LockStrategy::TwoPhase)
@@ -205,6 +247,8 @@ fn check_all(nodes: &Nodes) {
     check_table_rules(nodes, &mut http);
     check_atomicity(nodes);
     check_isolation(nodes);
+    check_triggers_share_records(nodes);
+    check_exact_keys(nodes);
     check_shared_locks(nodes);
     check_siblings_and_mixed_transactions(nodes, &mut http);
     check_modes_and_pages(nodes, &mut http);

@@ -19,6 +19,7 @@ use crate::{
     error::{Error, Result},
     kv::{Kv, Scan, followers::FollowerRoutes},
     sql::execute::memory::Budget,
+    txn::ReadView,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -114,11 +115,11 @@ impl Listing {
 pub(super) struct Reader<'a> {
     pub kv: &'a Kv,
     pub namespace: &'a Namespace,
-    pub at: Timestamp,
+    pub view: ReadView,
     /// What the reading transaction has done to the namespace.
     pub own: Option<&'a Accesses>,
     pub budget: &'a Budget,
-    /// The options of the request, exactly if the namespace is a multi-leader table. It is then read at R instead of at `at`.
+    /// The options of the request, exactly if the namespace is a multi-leader table. It is then read at R instead of with `view`.
     pub multi: Option<&'a RecordOptions>,
     pub followers: Option<FollowerRoutes<'a>>,
 }
@@ -167,6 +168,8 @@ impl Reader<'_> {
         for ((key, row), at) in rows {
             let record = match self.multi {
                 Some(options) => MultiRecords { kv: self.kv, namespace: self.namespace, options }.decode(&key, &row)?,
+                // The transaction's own write.
+                None if at == Timestamp::MAX => self.namespace.decode(row, self.view.snapshot)?,
                 None => self.namespace.decode(row, at)?,
             };
             records.extend(record.map(|record| (key[PREFIX_BYTES..].to_vec(), record)));
@@ -218,7 +221,7 @@ impl Reader<'_> {
         let Namespace { table, keyspace, .. } = self.namespace;
         Scan {
             router: self.kv.router(),
-            view: self.namespace.view(self.at),
+            view: self.view,
             keyspace,
             table,
             index,

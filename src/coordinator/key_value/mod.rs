@@ -251,14 +251,14 @@ impl<'a> Records<'a> {
                 kv.catch_up().await?;
             }
             let snapshot = self.0.shard().begin_snapshot();
-            let (at, budget) = (snapshot.timestamp(), self.0.shard().scratch().budget());
+            let (view, budget) = (namespace.view(snapshot.timestamp()), self.0.shard().scratch().budget());
             let (reads, mut followers) = (FollowerReads::default(), None);
             if has_followers(kv, &namespace.keyspace) {
                 check_epochs(kv, &namespace.keyspace, &options.session).await?;
                 followers =
                     options.read_from_any.then_some(FollowerRoutes { kv, reads: &reads, session: &options.session });
             }
-            match read(Reader { kv, namespace: &namespace, at, own: None, budget, multi, followers }).await {
+            match read(Reader { kv, namespace: &namespace, view, own: None, budget, multi, followers }).await {
                 Ok(found) => return Ok(found),
                 Err(error) => retry.after(kv, error).await?,
             }

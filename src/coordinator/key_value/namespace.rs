@@ -294,6 +294,19 @@ impl Namespace {
         }
     }
 
+    /// The same with the writes that the view's transaction has sent, which have the timestamp of its snapshot.
+    pub async fn read_in(&self, kv: &Kv, stored: Vec<u8>, view: ReadView) -> Result<Option<Record>> {
+        if view.transaction.is_none() {
+            return self.read(kv, stored, view.snapshot).await;
+        }
+        // The call that tells a timestamp sees only committed versions.
+        let committed = self.read(kv, stored.clone(), view.snapshot).await?;
+        let keys = [(self.tablet_of(&stored)?, stored)];
+        let Some(row) = Box::pin(kv.get_many(view, &keys, |_| Ok(()))).await?.pop().flatten() else { return Ok(None) };
+        let at = committed.filter(|record| record.bytes == row).map_or(view.snapshot, |record| record.timestamp);
+        self.decode(row, at)
+    }
+
     /// The record in a stored row, which is not copied.
     pub fn decode(&self, row: Vec<u8>, at: Timestamp) -> Result<Option<Record>> {
         let reader = RowReader::new(&row)?;

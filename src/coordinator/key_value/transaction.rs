@@ -1,6 +1,6 @@
 //! Key-value transactions: snapshot reads, buffered writes, and a lock on every key that was read.
 //!
-//! The writes stay on the coordinating core until the commit. A key is locked when it is read (`for_update`, two-phase locking), or
+//! The writes stay on the coordinating core until the commit or a write of a row. A key is locked when it is read (`for_update`, two-phase locking), or
 //! else at the commit. Either way the lock fails if the key has changed since the snapshot, and holds until the commit is decided.
 //! So transactions are serializable as far as they read by key, whether the keys had values or not. A list or index lookup counts
 //! as a read of the records that it returns; records that others add to its range are not noticed.
@@ -40,7 +40,7 @@ use crate::{
     sql::execute::memory::Held,
     txn::{LockRequest, ReadView, stale_snapshot},
 };
-use std::{collections::BTreeMap, rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// How often one call moves the snapshot. Each time it has gained at least one lock, or a newer catalog.
@@ -79,7 +79,7 @@ impl TransactionOptions {
     }
 }
 
-/// What a transaction has done to one key. Without a write it has read the key.
+/// What a transaction has done to one key. Without a write it has read the key, or has sent the write.
 #[derive(Default)]
 pub(super) struct Access {
     lock: KeyLock,
@@ -113,7 +113,7 @@ pub(super) struct RecordTransaction {
     deferred: DeferredWrites,
     keys: usize,
     memory: Held,
-    /// A request for locks has failed in a way that leaves open whether it still waits, or a statement was not undone.
+    /// A request for locks has failed in a way that leaves open whether it still waits, a statement was not undone, or records were not sent.
     is_broken: bool,
 }
 
@@ -152,10 +152,10 @@ impl RecordTransaction {
             let columns = stored[PREFIX_BYTES..].to_vec();
             this.lock_for_read(namespace, &columns, lock).await?;
             let own = this.accesses(namespace).and_then(|keys| keys.get(&columns)?.write.clone());
-            let at = this.snapshot();
+            let view = this.view(namespace);
             let record = match own {
                 Some(own) => own,
-                None => namespace.read(this.kv(), stored.clone(), at).await?,
+                None => namespace.read_in(this.kv(), stored.clone(), view).await?,
             };
             this.touch(namespace, vec![columns], KeyLock::None).await?;
             namespace.count_op(this.kv(), &stored);
@@ -256,8 +256,8 @@ impl RecordTransaction {
             return Box::pin(self.list_multi(name, listing)).await;
         }
         self.attempt(name, async |this, namespace| {
-            let at = this.snapshot();
-            let page = this.reader(namespace, at).list(listing).await?;
+            let view = this.view(namespace);
+            let page = this.reader(namespace, view).list(listing).await?;
             let keys = page.records.iter().map(|record| columns_of(record.key())).collect::<Result<_>>()?;
             this.touch(namespace, keys, this.options.read_lock(KeyLock::None)).await.map(|()| page)
         })
@@ -269,8 +269,8 @@ impl RecordTransaction {
             if this.newer().has_index(namespace.index_on(field)?) {
                 return Err(stale_snapshot());
             }
-            let at = this.snapshot();
-            let found = Vec::from_iter(this.reader(namespace, at).query_index(field, value).await?);
+            let view = this.view(namespace);
+            let found = Vec::from_iter(this.reader(namespace, view).query_index(field, value).await?);
             let keys = found.iter().map(|columns| decode_key(columns)).collect::<Result<Vec<_>>>()?;
             this.touch(namespace, found, this.options.read_lock(KeyLock::None)).await.map(|()| keys)
         })
@@ -279,7 +279,7 @@ impl RecordTransaction {
 
     /// Returns the commit timestamp. The future must be run to its end.
     pub async fn commit(mut self) -> Result<Timestamp> {
-        match self.batch().await {
+        match self.last_batch().await {
             Ok(batch) => {
                 let at = self.inner.commit_with(batch, self.options.lock_wait()).await?;
                 self.deferred.send(self.coordinator.shard().kv()).await.map(|()| at)
@@ -418,15 +418,20 @@ impl RecordTransaction {
         grown
     }
 
-    /// The writes, and a lock for each key that was only read and is not locked yet.
-    async fn batch(&mut self) -> Result<WriteBatch> {
-        let (catalog, at) = (self.kv().router().catalog(), self.snapshot());
+    async fn last_batch(&mut self) -> Result<WriteBatch> {
+        let catalog = self.kv().router().catalog();
         self.check_tables(&catalog)?;
         self.deferred.check(self.kv())?;
-        let versions = self.tables.values().map(|table| table.namespace.version()).collect();
+        let tables = std::mem::take(&mut self.tables);
+        self.batch(catalog, tables).await
+    }
+
+    /// The writes, and a lock for each key that was only read and is not locked yet.
+    async fn batch(&mut self, catalog: Arc<Catalog>, tables: BTreeMap<TableId, TableAccesses>) -> Result<WriteBatch> {
+        let versions = tables.values().map(|table| table.namespace.version()).collect();
         let mut batch = WriteBatch::new(catalog, versions);
-        for table in std::mem::take(&mut self.tables).into_values() {
-            let mut old_rows = self.old_rows(&table, batch.catalog(), at).await?.into_iter();
+        for table in tables.into_values() {
+            let mut old_rows = self.old_rows(&table, batch.catalog()).await?.into_iter();
             for (columns, access) in &table.keys {
                 let writes = match &access.write {
                     None if access.lock != KeyLock::None => continue,
@@ -450,21 +455,12 @@ impl RecordTransaction {
     }
 
     /// The rows that the writes to a table replace, in key order; none at all if the writes do not depend on them.
-    async fn old_rows(
-        &mut self,
-        table: &TableAccesses,
-        catalog: &Catalog,
-        at: Timestamp,
-    ) -> Result<Vec<Option<Vec<u8>>>> {
+    async fn old_rows(&mut self, table: &TableAccesses, catalog: &Catalog) -> Result<Vec<Option<Vec<u8>>>> {
         let written = table.keys.iter().filter(|(_, access)| access.write.is_some() && !table.namespace.is_plain());
         let route = |key: Vec<u8>| Some((catalog.tablet_of_key(&key)?, key));
         let keys: Option<Vec<_>> = written.map(|(columns, _)| route(table.stored_key(columns))).collect();
         let keys = keys.ok_or_else(|| Error::internal("a key belongs to no tablet"))?;
-        let mut view = table.namespace.view(at);
-        if self.inner.has_session() {
-            // A trigger may have written the record, and its index entries with it.
-            view = ReadView { schema: view.schema, ..self.inner.kv().view() };
-        }
+        let view = self.view(&table.namespace);
         let (kv, memory) = (self.coordinator.shard().kv(), &mut self.memory);
         kv.get_many(view, &keys, |bytes| memory.grow(bytes)).await
     }
@@ -481,6 +477,13 @@ impl RecordTransaction {
         self.inner.kv().view().snapshot
     }
 
+    /// Only after calls on rows can the tablets have writes of this transaction.
+    fn view(&mut self, namespace: &Namespace) -> ReadView {
+        let own = self.inner.kv().view();
+        let committed = namespace.view(own.snapshot);
+        if self.inner.has_session() { ReadView { schema: committed.schema, ..own } } else { committed }
+    }
+
     fn newer(&self) -> Newer {
         Newer::between(&self.made, &Made::by(&self.kv().router().catalog()))
     }
@@ -494,9 +497,9 @@ impl RecordTransaction {
         &mut self.tables.entry(namespace.table.id).or_insert_with(first).keys
     }
 
-    fn reader<'r>(&'r self, namespace: &'r Namespace, at: Timestamp) -> Reader<'r> {
+    fn reader<'r>(&'r self, namespace: &'r Namespace, view: ReadView) -> Reader<'r> {
         let budget = self.coordinator.shard().scratch().budget();
-        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget, multi: None, followers: None }
+        Reader { kv: self.kv(), namespace, view, own: self.accesses(namespace), budget, multi: None, followers: None }
     }
 }
 

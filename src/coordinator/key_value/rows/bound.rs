@@ -8,6 +8,7 @@ use super::{
 use crate::{
     base::{
         fiber, key,
+        merge::VersionVector,
         row_scan::RowScan,
         sqlstate::SqlState,
         text::{Style, shorten},
@@ -61,9 +62,18 @@ impl<'a> BoundCall<'a> {
         let bound = BoundCall { table, key, action };
         // A key that is too long to be stored must not be locked either.
         if let Some(columns) = bound.encoded_key() {
-            row_key_of(&table.table, table.keyspace.partitioner().buckets(), &columns)?;
+            let stored = row_key_of(&table.table, table.keyspace.partitioner().buckets(), &columns)?;
+            // SQL reads a context only if the row exists.
+            if let Some(context) = bound.context() {
+                VersionVector::from_context(context, &stored)?;
+            }
         }
         Ok(bound)
+    }
+
+    fn context(&self) -> Option<&str> {
+        let Action::Put(columns) = &self.action else { return None };
+        columns.iter().find(|(column, _)| column.hidden.is_some())?.1.as_text()
     }
 
     /// The encoded columns of its key, if it has one.
@@ -153,10 +163,23 @@ impl<'a> Reader<'a, '_> {
         })
     }
 
+    /// Fails for a value that the column would round or cut, because it would then name another row.
+    fn key_cell(&self, column: &'a Column, text: &str) -> Result<Cell<'a>> {
+        let ((_, stored), bare) = (self.cell(column, column.data_type, text, parse_text)?, column.data_type.bare());
+        if bare != column.data_type {
+            let (_, exact) = self.cell(column, bare, text, parse_text)?;
+            if encode([(column, &exact)]) != encode([(column, &stored)]) {
+                let message = format!("key column \"{}\" cannot hold \"{}\" exactly", column.name, shorten(text));
+                return Err(invalid(message, "Give the key with the column's length or precision."));
+            }
+        }
+        Ok((column, stored))
+    }
+
     /// Some key columns, from the one at `first` on.
     fn key_part(&self, texts: &[Option<String>], first: usize) -> Result<Vec<Cell<'a>>> {
         let cell = |(column, text): (&'a Column, &Option<String>)| match text {
-            Some(text) => self.cell(column, column.data_type, text, parse_text),
+            Some(text) => self.key_cell(column, text),
             None => Err(self.bad_key("a key cannot contain NULL")),
         };
         key_columns(self.table).skip(first).zip(texts).map(cell).collect()

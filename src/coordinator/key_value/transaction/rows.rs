@@ -2,12 +2,12 @@
 //!
 //! The first one hands the distributed transaction to a SQL session, so records and rows share a snapshot, locks and the commit.
 //! A row's key is locked or validated as a record's is. Its write is not buffered: constraints and triggers run at once, under a
-//! savepoint.
+//! savepoint. The buffered records are sent before it, so that its triggers and the record calls see each other's writes.
 //!
 //! Invariant: once there is a session, every unlocked key is in the distributed transaction's read set. SQL moves the snapshot by
 //! that set alone, and the commit would not notice a change that such a move has passed.
 
-use super::{RecordTransaction, SNAPSHOT_MOVES_MAX};
+use super::{Access, Accesses, RecordTransaction, SNAPSHOT_MOVES_MAX, TableAccesses};
 use crate::{
     base::{
         locking::{KeyLock, LockStrategy, TransactionOptions},
@@ -17,7 +17,7 @@ use crate::{
     coordinator::{
         Coordinator,
         key_value::{
-            namespace::Namespace,
+            namespace::{Namespace, Record},
             rows::{RowCall, RowOperation, RowSet, bound::BoundCall, resolve, session::RowSession},
         },
         state::{subtransaction::Subtransaction, visibility::Made},
@@ -26,7 +26,7 @@ use crate::{
     kv::{self, WriteBatch},
     txn::stale_snapshot,
 };
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 /// The distributed transaction, wherever it is kept.
 pub(super) struct Inner {
@@ -172,6 +172,7 @@ impl RecordTransaction {
         }
         let key = bound.encoded_key();
         if call.operation.is_write() {
+            self.send_records().await?;
             self.touch(table, Vec::from_iter(key), KeyLock::Exclusive).await?;
             // Also for a row whose key comes from defaults, so that the commit knows the table.
             self.accesses_mut(table);
@@ -190,6 +191,35 @@ impl RecordTransaction {
             _ => (Vec::from_iter(key), KeyLock::None),
         };
         self.touch(table, keys, lock).await.map(|()| rows)
+    }
+
+    /// Locks the records that it has written, and moves their writes from its buffer to the tablets.
+    async fn send_records(&mut self) -> Result<()> {
+        let namespaces = self.tables.values().map(|table| table.namespace.clone()).filter(|it| it.has_records());
+        for namespace in Vec::from_iter(namespaces) {
+            let written = self.accesses_mut(&namespace).iter().filter(|(_, access)| access.write.is_some());
+            let written = Vec::from_iter(written.map(|(columns, _)| columns.clone()));
+            if written.is_empty() {
+                continue;
+            }
+            // First, so that the transaction can go on after a lock timeout.
+            self.touch(&namespace, written, KeyLock::Exclusive).await?;
+            let (mut keys, mut kept) = (Accesses::new(), self.memory.bytes());
+            for (columns, access) in self.accesses_mut(&namespace) {
+                let Some(write) = access.write.take() else { continue };
+                kept -= write.as_ref().map_or(0, Record::bytes);
+                keys.insert(columns.clone(), Access { lock: access.lock, write: Some(write) });
+            }
+            // The writes have left the buffer, so a commit after a failure would lack them.
+            self.is_broken = true;
+            let tables = BTreeMap::from([(namespace.table.id, TableAccesses { namespace, keys })]);
+            let (catalog, wait) = (self.kv().router().catalog(), self.options.lock_wait());
+            let mut batch = self.batch(catalog, tables).await?;
+            self.inner.kv().send_last(&mut batch, wait).await?;
+            self.is_broken = false;
+            self.memory.change(kept);
+        }
+        Ok(())
     }
 
     /// Undoes them if one fails, so that the transaction can go on.
