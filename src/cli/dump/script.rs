@@ -1,5 +1,7 @@
 //! The text of a dump, and where it goes.
 
+#![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "writes the output of a command"))]
+
 use crate::{
     Error, Result,
     cli::{complain, progress},
