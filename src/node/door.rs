@@ -116,7 +116,7 @@ fn check_room(statuses: &[Status]) -> Result<(), String> {
 
 /// What keeps the node's cores from working as they should, and what to do about it.
 pub fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
-    let told = statuses.iter().flat_map(|status| {
+    let reported = statuses.iter().flat_map(|status| {
         let of_core =
             |trouble: &Error| json!({ "core": status.shard, "problem": trouble.message(), "remedy": trouble.hint() });
         status.troubles.iter().map(of_core)
@@ -124,10 +124,10 @@ pub fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let is_silent = |core: &ShardId| !statuses.iter().any(|status| status.shard == *core);
     let silent = (0..shard.count()).map(ShardId).filter(is_silent);
     let silent = silent.map(|core| json!({ "core": core, "problem": "the core does not respond", "remedy": null }));
-    let told = told.chain(super::backup::unfinished_restore(shard));
+    let reported = reported.chain(super::backup::unfinished_restore(shard));
     let of_node = |trouble: Error| json!({ "core": null, "problem": trouble.message(), "remedy": trouble.hint() });
-    let told = told.chain(time_zones::troubles(shard).into_iter().map(of_node));
-    told.chain(silent).collect()
+    let reported = reported.chain(time_zones::troubles(shard).into_iter().map(of_node));
+    reported.chain(silent).collect()
 }
 
 /// Adds the state of the node and of its cluster to the answer of `/health`. An outage is the first problem.

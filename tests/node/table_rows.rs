@@ -336,22 +336,22 @@ pub fn check_driver(client: &KvClient, prefix: &str) {
 /// Puts a new row after another while `kill` ends a node. A put that the driver repeated would fire the trigger again.
 pub fn check_triggers_fire_once(client: &KvClient, kill: impl FnOnce() + Send) {
     client.execute_ddl(SCHEMA).unwrap();
-    let mut told = Vec::new();
+    let mut outcomes = Vec::new();
     thread::scope(|scope| {
         let killing = scope.spawn(kill);
-        while told.is_empty() || !killing.is_finished() {
-            let id = told.len() as i32;
+        while outcomes.is_empty() || !killing.is_finished() {
+            let id = outcomes.len() as i32;
             let put = client.table("users").put(&[id.into()], &[("name", id.into())]);
-            told.push(put.map(drop).map_err(|error| error.effect()));
+            outcomes.push(put.map(drop).map_err(|error| error.effect()));
         }
     });
     let read = || client.execute("SELECT id FROM fired", &[]);
     eventually("the table has leaders again", || read().is_ok());
     let fired = read().unwrap().rows;
-    for (id, told) in told.into_iter().enumerate() {
+    for (id, outcome) in outcomes.into_iter().enumerate() {
         let times = fired.iter().filter(|row| row[0] == Some(id.to_string())).count();
         let is_allowed =
-            matches!((told, times), (Ok(()), 1) | (Err(Effect::NotDone), 0) | (Err(Effect::Unknown), 0 | 1));
-        assert!(is_allowed, "put {id} was told {told:?}, and fired {times} times");
+            matches!((outcome, times), (Ok(()), 1) | (Err(Effect::NotDone), 0) | (Err(Effect::Unknown), 0 | 1));
+        assert!(is_allowed, "put {id} returned {outcome:?}, and fired {times} times");
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     base::{
-        convert,
+        binary, convert,
         sqlstate::SqlState,
         text::{self, Style},
         types::{DataType, TypeKind},
@@ -42,6 +42,14 @@ pub fn convert(value: &Value, to: DataType, style: &dyn Fn() -> Style) -> Result
         }
         _ if from.array || to.array => return Err(mismatch(from, to)),
         Value::Record(_) if to.kind.is_row() => return text::parse_with(&text::to_text(value, from), to, &style()),
+        Value::Date(_) | Value::Time(_) | Value::Timetz(..) | Value::Timestamp(_) | Value::Timestamptz(_)
+            if from.kind == to.kind =>
+        {
+            // A program can put any integer into these. The decoder of binary parameters checks their ranges.
+            let mut bytes = Vec::new();
+            binary::encode(value, from, &mut bytes);
+            binary::decode(&bytes, from)?
+        }
         _ if from.kind == to.kind || from.kind.is_oid() && to.kind.is_oid() => value.clone(),
         _ if is_number => convert::number(value, to.kind)?,
         _ => return Err(mismatch(from, to)),
@@ -52,4 +60,20 @@ pub fn convert(value: &Value, to: DataType, style: &dyn Fn() -> Style) -> Result
 fn mismatch(from: DataType, to: DataType) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, format!("a value of type {from} was given for a column of type {to}"))
         .with_hint("Give a value of the column's type, or its text.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_and_times_must_be_in_range() {
+        let converted = |value: Value| convert(&value, value.natural_type(), &Style::default);
+        assert!(matches!(converted(Value::Time(5)), Ok(Value::Time(5))));
+        for value in
+            [Value::Time(-5), Value::Timetz(0, i32::MAX), Value::Date(i32::MIN + 1), Value::Timestamp(i64::MAX - 1)]
+        {
+            assert!(converted(value).is_err());
+        }
+    }
 }

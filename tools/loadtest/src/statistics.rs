@@ -66,7 +66,7 @@ pub fn add_encoded(sum: &mut Histogram<u64>, encoded: &str) -> Result<(), String
     decoded.and_then(|it| sum.add(it).ok()).ok_or_else(|| "a histogram is missing or damaged".into())
 }
 
-/// The name of a kind in reports. A script has a number until the report is told its file.
+/// The name of a kind in reports. A script has a number until the report has its file name.
 pub fn label(kind: Kind) -> String {
     match kind {
         Kind::Script(number) => format!("script/{number}"),

@@ -156,7 +156,7 @@ impl Target {
         }
     }
 
-    /// Loads the rows that this generator is to load. `loaded` is told how many are in.
+    /// Loads the rows that this generator is to load. `loaded` receives their count.
     pub async fn fill(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
         let step = match (self, &plan.tpcc) {
             (Target::Postgres(postgres), Some(tpcc)) => return postgres.load_tpcc(plan, tpcc.scale, loaded).await,
