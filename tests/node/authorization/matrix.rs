@@ -21,7 +21,7 @@ use std::{
     },
 };
 
-const TABLES: &str = "kv.docs, kv.plain, kv.latest, kv.carts, kv.counts, kv.spare";
+const TABLES: &str = "kv.docs, kv.plain, kv.latest, kv.carts, kv.counts, kv.spare, kv.items";
 const OK: &str = "ok";
 const UNLOCKED: &str = "no lock";
 
@@ -119,6 +119,8 @@ impl<'a> Matrix<'a> {
             let rows = r#"('held', '', '{"color": "red"}'), ('held', 'held', '{}')"#;
             administrator.batch_execute(&format!("INSERT INTO kv.{table} VALUES {rows}")).unwrap();
         }
+        let items = "CREATE TABLE kv.items (partition_key text PRIMARY KEY, clustering_key text, value text)";
+        administrator.batch_execute(&format!("{items}; INSERT INTO kv.items VALUES ('held')")).unwrap();
         administrator.batch_execute("CREATE USER u PASSWORD 'pw'; ANALYZE kv.docs").unwrap();
         let options = DriverOptions::load(&format!("127.0.0.1:{}", plan.ports[0]), plan.certs(), "app").unwrap();
         let driver = Driver::connect(options.with_password("u", "pw")).unwrap();

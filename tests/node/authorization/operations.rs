@@ -2,7 +2,7 @@
 
 use Request::{Driver, Http, Step};
 use distdb::{
-    Result,
+    Result, RowScan,
     client::{KvClient, Transaction},
 };
 
@@ -68,6 +68,29 @@ const LOCKING_READS: &[Request] = &[
     Http("GET /data/records/{partition_key}", "namespace=$&for_update=true", ""),
     Step("GetForUpdate", |transaction| transaction.get_for_update("held").map(drop)),
 ];
+const SHARED_READS: &[Request] = &[
+    Http("GET /data/records/{partition_key}", "namespace=$&for_share=true", ""),
+    Step("GetForShare", |transaction| transaction.get_for_share("held").map(drop)),
+];
+/// `kv.items` is a table that is no namespace.
+const ROW_READS: &[Request] = &[
+    Http("GET /data/records", "table=kv.$", ""),
+    Http("GET /data/records/{partition_key}", "table=kv.$", ""),
+    Driver("GetRow", |client| client.table("kv.items").get(&["held".into()]).map(drop)),
+    Driver("ListRows", |client| client.table("kv.items").scan(&RowScan::first(1)).map(drop)),
+];
+const ROW_LOCKS: &[Request] = &[
+    Http("GET /data/records/{partition_key}", "table=kv.$&for_update=true", ""),
+    Driver("GetRow", |client| client.table("kv.items").get_for_share(&["held".into()]).map(drop)),
+];
+const ROW_PUTS: &[Request] = &[
+    Http("PUT /data/records/{partition_key}", "table=kv.$", r#"{"value": {"value": "v"}}"#),
+    Driver("PutRow", |client| client.table("kv.items").put(&["p".into()], &[("value", "v".into())]).map(drop)),
+];
+const ROW_DELETES: &[Request] = &[
+    Http("DELETE /data/records/{partition_key}", "table=kv.$", ""),
+    Driver("DeleteRow", |client| client.table("kv.items").delete(&["p".into()]).map(drop)),
+];
 const PUTS: &[Request] = &[
     Http("POST /data/records", NAMESPACE, r#"{"partition_key": "p", "value": "{}"}"#),
     Http("PUT /data/records/{partition_key}", NAMESPACE, VALUE),
@@ -124,6 +147,11 @@ pub fn operations() -> Vec<Operation> {
     }
     add(LOOKUPS, "docs", ANY, SELECT);
     add(LOCKING_READS, "docs", &ANY[1..], FOR_UPDATE);
+    add(SHARED_READS, "docs", &ANY[1..], &FOR_UPDATE.replace("UPDATE", "SHARE"));
+    add(ROW_READS, "items", ANY, SELECT);
+    add(ROW_LOCKS, "items", &ANY[1..], FOR_UPDATE);
+    add(ROW_PUTS, "items", ANY, &format!("{INSERT}; {UPDATE} RETURNING value"));
+    add(ROW_DELETES, "items", ANY, &format!("{DELETE} RETURNING value"));
     // Unlike SQL's locking reads, two-phase locking is for every reader.
     add(&[READS, LOOKUPS].concat(), "docs", &[Mode::Locks], SELECT);
     add(&[Driver("GetBatch", |client| client.get_many(["held"]).remove(0).map(drop))], "plain", ALONE, SELECT);
