@@ -21,6 +21,8 @@ test("the keyboard moves between views, and the theme follows the system until o
   await page.keyboard.press("?");
   await expect(page.getByRole("dialog")).toContainText("Go to Storage");
   await page.keyboard.press("Escape");
+  await expect(page.locator("dialog")).toHaveCount(0);
+  await expect(page.getByRole("searchbox")).toBeVisible();
   await page.keyboard.type("/gd");
   await expect(page.getByRole("searchbox")).toHaveValue("gd");
   await expect(page.getByText("No name matches.")).toBeVisible();

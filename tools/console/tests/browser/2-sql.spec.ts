@@ -98,11 +98,14 @@ test("Cancel ends the statement on the server", async ({ page, cluster }) => {
   const errors = await total("statement_errors");
   await runSql(page, "SELECT pg_sleep(3600)");
   await expect(page.getByText("Running for")).toBeVisible();
-  await expect.poll(() => total("connections")).toBeGreaterThan(0);
+  // The console's own queries are connections too, so only this shows that the statement has begun.
+  const running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = $1";
+  await expect.poll(() => cluster.sql(running, ["SELECT pg_sleep(3600)"])).toEqual([[1]]);
+  expect(await total("connections")).toBeGreaterThan(0);
   await button(page, "Cancel").click();
   await expect(page.getByText("Cancelled", { exact: true })).toBeVisible();
   await expect.poll(() => total("connections")).toBe(0);
-  expect(await total("statement_errors")).toBeGreaterThan(errors);
+  await expect.poll(() => total("statement_errors")).toBeGreaterThan(errors);
 
   // Only the selection runs.
   await enterSql(page, "SELECT pg_sleep(3600);\nSELECT 42");

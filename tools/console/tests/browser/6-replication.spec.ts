@@ -103,6 +103,7 @@ test("a failover lists what it has lost, until that is deleted", async ({ page, 
   await confirm(page, "Delete");
   expect(await cluster.sql("SELECT count(*) FROM system.divergent_ops")).toEqual([[0]]);
   await link(page, "Data").click();
+  await expect(button(page, "New namespace")).toBeVisible();
   await link(page, "orders").click();
   await expect(rowsOf(page, "Rows")).toHaveText(["keptreplicated"]);
 
@@ -117,6 +118,9 @@ test("the siblings of a record are resolved, but not one that came later", async
   await expect(guarantee(page).last()).toContainText("kept as siblings");
   await dialog.getByLabel("Graph").fill('{"node1":["node2"],"node2":["node3"],"node3":["node1","node2"]}');
   await confirm(page, "Create");
+  // Otherwise the first load could show the siblings, and the refresh a later state.
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("carts");
+  await expect(page.getByText("This namespace is empty")).toBeVisible();
   const path = "/data/records/ann?namespace=carts";
   const write = (value: string, node: number) => cluster.call("PUT", path, { value }, node);
   const stored = async () =>
@@ -133,7 +137,7 @@ test("the siblings of a record are resolved, but not one that came later", async
   await confirm(page, "Resolve");
   expect((await stored()).sort()).toEqual([`milk\r\n${HTML}`, "tea"]);
 
-  await expect(rowsOf(page, "Records")).not.toContainText(["eggs"]);
+  await expect(rowsOf(page, "Records")).toContainText([/milk.*2 siblings/s]);
   await button(page, "Resolve").click();
   await dialog.getByLabel("Write a merged value").check();
   await dialog.getByLabel("Value", { exact: true }).fill("milk and tea");

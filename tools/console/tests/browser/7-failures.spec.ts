@@ -28,7 +28,7 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
   await expect(page.getByRole("listbox").getByRole("option").first().locator(".down")).toHaveCount(1);
 
   await page.goto("/#/storage?node=node3");
-  await expect(page.getByRole("alert")).toContainText("57P03");
+  await expect(page.getByRole("alert")).toContainText(["57P03"]);
 
   await link(page, "SQL").click();
   await runSql(page, "SELECT count(*) FROM places");
@@ -46,7 +46,7 @@ test("an outage is red, names its tables, has no leaders on the map and is logge
   await expect(banner).toContainText(/Unavailable: [1-9]\d* of \d+ partitions\. Tables: .*places/);
   await expect(banner).not.toContainText("visits");
   await expect(page.locator(".serving-node:has(.dot.bad)")).toContainText("Unavailable");
-  await expect(page.locator(".notice.bad")).toContainText("node2");
+  await expect(page.locator(".notice.bad")).toContainText(["node2"]);
 
   await page.goto("/#/partitions?table=places");
   await expect(rowsOf(page, "Replicas")).toContainText(["unavailable", "unreachable", "unreachable"]);

@@ -5,6 +5,8 @@ import { button, expect, link, runSql, watch } from "../support/fixtures";
 const PASSWORD = "pässword of distdb";
 
 async function signIn(page: Page, user: string, password: string): Promise<void> {
+  // The form moves the focus when it sets the title. Text that is typed at that moment lands in the other field.
+  await expect(page).toHaveTitle("Sign in · distdb");
   await page.getByLabel("User").fill(user);
   await page.getByLabel("Password").fill(password);
   await button(page, "Sign in").click();
