@@ -113,6 +113,7 @@ fn a_pause_and_lost_writes_are_problems_of_nodes_that_stay_ready() {
     nodes.pop().unwrap().kill();
     let led_elsewhere = "SELECT count(*) FROM led";
     eventually("the failover", || first.simple_query(led_elsewhere).is_ok());
+    await_event(&nodes[0], "node_down", "node2");
     nodes.push(plan.start(2).join().unwrap());
     nodes.iter().for_each(|node| await_problem(node, "system.divergent_ops has 1 row"));
     eventually("the metric", || metric(&nodes[0], "distdb_divergent_rows") == 1.0);

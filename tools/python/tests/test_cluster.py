@@ -55,17 +55,25 @@ def test_a_cluster_is_resumed_with_its_members_and_never_wiped(tmp_path):
 def test_a_user_reads_their_writes_while_followers_lag():
     with ReplicationManager() as cluster:
         driver, leader, follower = Driver(cluster), cluster.leader, cluster.followers[0]
+        keys = []
 
         def on_follower():
-            return [it.value for it in follower.client.get("k", read_from="any")]
+            return [it.value for it in follower.client.get(keys[-1], read_from="any")]
 
         def pause(paused):
             follower.endpoint.call("POST", f"/nodes/{follower.node_id}/replication", {"paused": paused})
 
-        pause(True)
-        driver.put("ann", "k", "v")
-        assert on_follower() == [], "without the session, this read is stale"
-        assert {driver.get("ann", "k") for _ in range(20)} == {"v"}
+        def is_stale():
+            # The leader answers for a follower that was paused before it began to follow.
+            keys.append(f"k{len(keys)}")
+            pause(True)
+            driver.put("ann", keys[-1], "v")
+            if found := on_follower():
+                pause(False)
+            return not found
+
+        wait_until("a read without the session is stale", is_stale)
+        assert {driver.get("ann", keys[-1]) for _ in range(20)} == {"v"}
         pause(False)
         wait_until("the follower has caught up", on_follower)
         assert cluster.simulate_leader_failure() is not leader
