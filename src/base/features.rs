@@ -62,6 +62,16 @@ features! {
     CrdtDeltas = 11, "crdt_deltas";
     /// Record calls address the rows of any table, and take shared locks.
     TableRecords = 12, "table_records";
+    /// Zones, placement by size and load for every pool, and jobs that can be cancelled.
+    PlacementRules = 13, "placement_rules";
+    /// Tablets without a quorum are rebuilt or dropped, and single tables are restored.
+    TabletRecovery = 14, "tablet_recovery";
+    /// History is retained for reads and backups as of a past time.
+    HistoryReads = 15, "history_reads";
+    /// A table changes its replication factor or mode.
+    ReplicationChanges = 16, "replication_changes";
+    /// Multi-leader tables have checks, enums, generated columns and a conflict log.
+    MultiLeaderChecks = 17, "multi_leader_checks";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
