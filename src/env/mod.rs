@@ -368,6 +368,14 @@ impl Env {
         }
     }
 
+    /// The free bytes and the size of a folder's file system, if they are known.
+    pub async fn disk_space(&self, directory: &Path) -> Option<(u64, u64)> {
+        match self {
+            Env::Glommio(handle) => handle.disk_space(directory).await,
+            Env::Sim(handle) => handle.disk_space(),
+        }
+    }
+
     /// Makes creations, renames and removals in a folder durable.
     pub async fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         match self {

@@ -194,6 +194,13 @@ impl Handle {
         self.0.network.helper.run(move || file::list(&directory)).await
     }
 
+    pub(super) async fn disk_space(&self, directory: &Path) -> Option<(u64, u64)> {
+        let directory = directory.to_owned();
+        let space = self.0.network.helper.run(move || super::usage::disk_space(&directory)).await;
+        // Some network and user-space file systems report only zeros.
+        space.filter(|(_, size)| *size > 0)
+    }
+
     pub(super) async fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let directory = directory.to_owned();
         self.0.network.helper.run(move || std::fs::File::open(directory)?.sync_all()).await

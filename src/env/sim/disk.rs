@@ -115,6 +115,13 @@ pub(super) struct State {
     pub(super) folders: BTreeSet<PathBuf>,
     pub(super) next_inode: u64,
     pub(super) next_write: u64,
+    pub(super) size_bytes: Option<u64>,
+}
+
+impl State {
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.inodes.values().map(|inode| inode.live.len() as u64).sum()
+    }
 }
 
 /// A node's disk, shared by its cores. Clones share it; see [`Disk::copy`].
@@ -142,6 +149,17 @@ impl Disk {
     /// A disk of its own with the same content.
     pub fn copy(&self) -> Disk {
         Disk::from_state(self.0.state.borrow().clone())
+    }
+
+    /// Gives the file system a size. Unlike [`Faults::capacity_bytes`], the node can ask for it, and it outlasts a crash.
+    pub fn set_size(&self, bytes: u64) {
+        self.0.state.borrow_mut().size_bytes = Some(bytes);
+    }
+
+    /// The free bytes and the size, if it has one.
+    pub fn space(&self) -> Option<(u64, u64)> {
+        let state = self.0.state.borrow();
+        state.size_bytes.map(|size| (size.saturating_sub(state.used_bytes()), size))
     }
 
     /// How many operations have failed.

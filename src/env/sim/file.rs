@@ -142,6 +142,10 @@ impl Handle {
         Ok(())
     }
 
+    pub(in crate::env) fn disk_space(&self) -> Option<(u64, u64)> {
+        self.disk().space()
+    }
+
     pub(in crate::env) async fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         self.start(5, |_| {}).await;
         let state = self.disk().0.state.borrow();
@@ -245,9 +249,9 @@ impl File {
     }
 
     fn grows_too_far(&self, end: u64) -> bool {
-        let Some(capacity) = self.handle.faults().capacity_bytes else { return false };
         let state = self.handle.disk().0.state.borrow();
-        let used: u64 = state.inodes.values().map(|inode| inode.live.len() as u64).sum();
+        let Some(capacity) = self.handle.faults().capacity_bytes.or(state.size_bytes) else { return false };
+        let used = state.used_bytes();
         let own = state.inodes.get(&self.inode).map_or(0, |inode| inode.live.len() as u64);
         end > own && used + (end - own) > capacity
     }
