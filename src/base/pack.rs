@@ -99,7 +99,7 @@ impl Pack {
     }
 
     /// The writes in the order in which they were added.
-    pub fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = Entry<'_>> + Clone {
         let mut at = 0;
         std::iter::from_fn(move || {
             let (entry, length) = entry_at(&self.bytes, at)?;

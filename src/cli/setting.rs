@@ -64,6 +64,8 @@ enum Name {
     HotSpotInterval,
     /// Operations that a core keeps for multi-leader replicas that are behind [default: 1GiB]
     OpLogBytes,
+    /// Free disk space that each node keeps for DROP and TRUNCATE; 0 turns that off [default: 128MiB per core]
+    DiskReserve,
     /// Seconds between comparisons of multi-leader replicas [default: 86400]
     AntiEntropyInterval,
     /// Bytes per second at which a node verifies its files; 0 turns that off [default: 16MiB]
@@ -80,6 +82,7 @@ impl Name {
             Name::SplitBytes => "split_bytes",
             Name::HotSpotInterval => "hot_spot_interval",
             Name::OpLogBytes => "op_log_bytes",
+            Name::DiskReserve => "disk_reserve",
             Name::AntiEntropyInterval => "anti_entropy_interval",
             Name::ScrubRate => "scrub_rate",
             Name::ScrubInterval => "scrub_interval",
@@ -96,6 +99,10 @@ impl Name {
                 let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
+            }),
+            Name::DiskReserve => config::parse_bytes(&text).ok_or_else(|| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("disk-reserve cannot be \"{text}\""))
+                    .with_hint("Give a size, for example 2GiB, or 0 to keep no reserve.")
             }),
             Name::ScrubRate => config::parse_bytes(&text).ok_or_else(|| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("scrub-rate cannot be \"{text}\""))
@@ -119,6 +126,8 @@ impl Name {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
             (Name::OpLogBytes, bytes) => HumanBytes(bytes.unwrap_or(OP_LOG_BYTES)).to_string(),
+            (Name::DiskReserve, Some(bytes)) => HumanBytes(bytes).to_string(),
+            (Name::DiskReserve, None) => "128 MiB per core, at most a quarter of the disk".into(),
             (Name::AntiEntropyInterval, seconds) => {
                 format!("{} s", seconds.unwrap_or(ANTI_ENTROPY_SECONDS))
             }

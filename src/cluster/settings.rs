@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 /// What `hot_spot_interval` may be.
 const HOT_SPOT_INTERVAL_SECONDS: std::ops::RangeInclusive<u64> = 1..=86_400;
 
+/// The default reserve has room for a log segment, a flush and the rewrite of an SSTable on each core.
+const DISK_RESERVE_BYTES_PER_CORE: u64 = 128 << 20;
+
 /// How a leader makes sure that it still is one, before it answers a read. It never changes: a lease holds only if all replicas
 /// keep to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +47,9 @@ pub struct Settings {
     /// The bytes of operations that a core keeps for multi-leader replicas that are behind; `None` is 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub op_log_bytes: Option<u64>,
+    /// The free bytes of a node's file systems that rows may not take; `None` depends on its cores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_reserve: Option<u64>,
     /// Seconds between two comparisons of a multi-leader replica with each peer; `None` is a day.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anti_entropy_interval: Option<u64>,
@@ -69,6 +75,7 @@ impl Default for Settings {
             split_bytes: None,
             hot_spot_interval: None,
             op_log_bytes: None,
+            disk_reserve: None,
             anti_entropy_interval: None,
             scrub_rate: None,
             scrub_interval: None,
@@ -90,6 +97,11 @@ impl Settings {
         self.op_log_bytes.unwrap_or(OP_LOG_BYTES)
     }
 
+    /// The reserve of a node on a file system of this size.
+    pub fn disk_reserve(&self, cores: usize, size_bytes: u64) -> u64 {
+        self.disk_reserve.unwrap_or((DISK_RESERVE_BYTES_PER_CORE * cores as u64).min(size_bytes / 4))
+    }
+
     /// The time between two rounds of anti-entropy.
     pub fn anti_entropy_interval(&self) -> std::time::Duration {
         std::time::Duration::from_secs(self.anti_entropy_interval.unwrap_or(ANTI_ENTROPY_SECONDS))
@@ -109,6 +121,7 @@ impl Settings {
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
             "hot_spot_interval" => (&mut self.hot_spot_interval, HOT_SPOT_INTERVAL_SECONDS),
             "op_log_bytes" => (&mut self.op_log_bytes, 1 << 20..=u64::MAX),
+            "disk_reserve" => (&mut self.disk_reserve, 0..=i64::MAX as u64),
             "anti_entropy_interval" => (&mut self.anti_entropy_interval, 1..=365 * 86_400),
             "scrub_rate" => (&mut self.scrub_rate, 0..=u64::MAX),
             "scrub_interval" => (&mut self.scrub_interval, 1..=365 * 86_400),
@@ -116,7 +129,7 @@ impl Settings {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
                 return Err(error.with_hint(
                     "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
-                     anti_entropy_interval, scrub_rate and scrub_interval.",
+                     disk_reserve, anti_entropy_interval, scrub_rate and scrub_interval.",
                 ));
             }
         };

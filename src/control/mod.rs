@@ -29,6 +29,7 @@ mod bootstrap;
 mod catalog_file;
 mod catalog_sync;
 mod compaction;
+pub(crate) mod disk_watch;
 mod epochs;
 mod failover;
 mod fences;

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{PartitionId, Seat, ShardId},
         key,
         sqlstate::SqlState,
@@ -98,6 +99,9 @@ impl TopologyStore {
             let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("To grow it into one, restart it with --certs-dir and --join naming its own address."));
+        }
+        if matches!(&change, Change::Set { name, .. } if name == "disk_reserve") {
+            self.router.require_feature(Feature::PlacementRules)?;
         }
         if let Change::Replace { name, .. } = &change {
             // An old leader could not decode it. The lost node itself need not have the feature.

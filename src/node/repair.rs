@@ -27,7 +27,7 @@ const FIGURES: &[Figure] = &[
     ("damaged_files", "SSTables in use that are known to be damaged", |it| it.damaged_files),
     ("replicas_damaged", "Replicas that wait for a sound copy", |it| it.damaged_replicas),
     ("replica_repairs_total", "Damaged replicas that were rebuilt", |it| it.repairs),
-    ("disk_full", "1 while the core cannot write for lack of disk space", |it| it.is_disk_full.into()),
+    ("disk_full", "1 while the core's disk is full, or has only its reserve left", |it| it.is_disk_full.into()),
 ];
 
 /// Asks the cores that have given these statuses.
@@ -57,6 +57,9 @@ pub async fn add_health(facts: &mut Value, shard: &Shard, statuses: &[Status]) {
 
 /// Brings the metrics up to date.
 pub async fn update_metrics(registry: &Registry, shard: &Shard, statuses: &[Status]) {
+    let reserve = shard.tablets().reserve().headroom().map_or(0, |headroom| headroom.reserve_bytes);
+    let help = "Free disk space below which rows are refused";
+    registry.shard(0).gauge("distdb_disk_reserve_bytes", help, &[]).set(reserve as i64);
     for (core, status) in collect(shard, statuses).await {
         let metrics = registry.shard(core.0);
         for (name, help, value) in FIGURES {

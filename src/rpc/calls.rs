@@ -320,6 +320,8 @@ family! {
     229 RequestCopy { request: Proto<CopyRequest> } -> Proto<CopyProgress>, idempotent;
     /// Says that the disk of a node is full. It is repeated as long as that lasts.
     230 ReportFullDisk { node: NodeId } -> (), idempotent;
+    /// Says that a node has only its disk reserve left. It is repeated as long as that lasts.
+    163 ReportReserveUse { node: NodeId, is_half_used: bool } -> (), idempotent;
     /// The state of the core's scrub, repairs and disk.
     231 GetRepairStatus -> Proto<RepairStatus>, idempotent;
     /// Asks whether the core's replica will take a tablet over. If so, it fetches the leader's transactions once it is elected.

@@ -7,6 +7,7 @@ use crate::{
         Topology,
         proto::{CoreMetrics, CoreReport, Proto, RowCounts, StorageRowCounts},
     },
+    control::disk_watch,
     env::{TaskClass, queue::Receiver, signal::Signal},
     error::{Effect, Error, Result},
     rpc::{
@@ -223,14 +224,6 @@ impl Shard {
             CoreRequest::OfferLeadership(call) => {
                 CoreReply::OfferLeadership(self.control().consider_offer(&call.offer.0))
             }
-            CoreRequest::AnnounceStop(call) => {
-                self.router().avoid(call.node);
-                CoreReply::AnnounceStop(())
-            }
-            CoreRequest::ReportFullDisk(call) => {
-                self.tablets().raft().iter().for_each(|replicas| replicas.note_full_disk(call.node));
-                CoreReply::ReportFullDisk(())
-            }
             CoreRequest::GetRepairStatus(_) => CoreReply::GetRepairStatus(Proto(self.tablets().repair_status())),
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
@@ -258,6 +251,26 @@ impl Shard {
                 let holding = self.tablets().clone().hold_files(call.orders.0, call.reports.0);
                 self.env().spawn(TaskClass::Log, holding).detach();
                 CoreReply::HoldFiles(())
+            }
+            other => return self.take_peer_report(other),
+        };
+        Handling::done(Response::Core(reply))
+    }
+
+    /// Records what another node says of itself. All remaining calls have to wait for something.
+    fn take_peer_report(self, request: CoreRequest) -> Handling<Response> {
+        let reply = match request {
+            CoreRequest::AnnounceStop(call) => {
+                self.router().avoid(call.node);
+                CoreReply::AnnounceStop(())
+            }
+            CoreRequest::ReportFullDisk(call) => {
+                self.tablets().raft().iter().for_each(|replicas| replicas.note_full_disk(call.node));
+                CoreReply::ReportFullDisk(())
+            }
+            CoreRequest::ReportReserveUse(call) => {
+                disk_watch::receive(self.router(), &call);
+                CoreReply::ReportReserveUse(())
             }
             other => return Handling::pending(self.finish_core_call(other), Response::Core),
         };

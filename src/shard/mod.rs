@@ -65,7 +65,7 @@ use crate::{
     },
     catalog::Catalog,
     cluster::Topology,
-    control::Control,
+    control::{Control, disk_watch},
     env::{Env, TaskClass, Tasks},
     error::Result,
     fragment::{Fragments, scratch::Scratch},
@@ -165,6 +165,7 @@ impl Shard {
         let router = shard.router().clone();
         let scrubbing = shard.tablets().clone().scrub(move || router.topology().settings, shard.count());
         shard.tasks().spawn(TaskClass::Background, scrubbing);
+        shard.tasks().spawn(TaskClass::Replication, disk_watch::run(shard.router().clone()));
         Ok(shard)
     }
 

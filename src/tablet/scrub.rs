@@ -7,7 +7,7 @@ use crate::{
     cluster::{Settings, proto::RepairStatus},
     env::Env,
     error::{Error, Result},
-    storage::lsm::Lsm,
+    storage::{lsm::Lsm, reserve::ReserveUse},
 };
 use std::{cell::Cell, time::Duration};
 
@@ -59,7 +59,9 @@ impl TabletSet {
     /// What the scrub has done, and the state of repairs and of the disk.
     pub fn repair_status(&self) -> RepairStatus {
         let (scrub, trees) = (self.scrub_state(), self.trees());
-        let is_full = self.log().failure().is_some() || trees.iter().any(|tree| tree.failure().is_some());
+        let is_full = self.reserve().own_use() >= ReserveUse::Reached
+            || self.log().failure().is_some()
+            || trees.iter().any(|tree| tree.failure().is_some());
         RepairStatus {
             scrub_passes: scrub.passes.get(),
             scrub_read_bytes: scrub.read_bytes.get(),

@@ -5,7 +5,10 @@ use crate::{
     base::sqlstate::SqlState,
     env::TaskClass,
     error::Error,
-    storage::lsm::{Backlog, Lsm, Statistics},
+    storage::{
+        lsm::{Backlog, Lsm, Statistics},
+        reserve::{DiskReserve, ReserveUse},
+    },
     tablet::raft::{Ailing, Replicas, Turn},
     txn::Transactions,
 };
@@ -45,6 +48,16 @@ impl TabletSet {
         std::iter::once(self.own().lsm().clone()).chain(self.modes().iter().flat_map(Replication::trees)).collect()
     }
 
+    /// The disk reserves of this node and its peers.
+    pub fn reserve(&self) -> &DiskReserve {
+        self.own().lsm().memory().disk_reserve()
+    }
+
+    /// Starts a flush of every tree that has none in flight.
+    pub fn flush_memtables(&self) {
+        self.trees().iter().filter(|tree| tree.holds_unflushed()).for_each(Lsm::write_out);
+    }
+
     /// The unhealthy replicas here, and those that follow a leader here.
     pub fn unhealthy_replicas(&self) -> Vec<Ailing> {
         self.raft().map(Replicas::ailing).unwrap_or_default()
@@ -57,7 +70,8 @@ impl TabletSet {
         let full = self.log().failure().into_iter().chain(trees.iter().find_map(Lsm::failure));
         let mut troubles: Vec<Error> = full.collect();
         if troubles.is_empty() {
-            troubles.extend(self.raft().and_then(Replicas::disk_failure));
+            let reserve = || self.reserve().own_refusal(ReserveUse::Reached);
+            troubles.extend(self.raft().and_then(Replicas::disk_failure).or_else(reserve));
         }
         troubles.extend(self.own().lsm().damage());
         for replica in self.raft().map(Replicas::damaged).unwrap_or_default() {

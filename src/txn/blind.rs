@@ -45,6 +45,7 @@ impl Transactions {
         keep_last(&mut writes);
         let bytes: usize = writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
         self.check_space()?;
+        self.check_reserve(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
         let mut deadline = None;
@@ -185,6 +186,7 @@ impl Transactions {
             return Ok(false);
         }
         self.check_space()?;
+        self.check_reserve(changes.clone())?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
         if let Some(gate) = self.changing(changes.clone().map(|(key, _)| key)) {

@@ -267,6 +267,7 @@ impl Transactions {
         allowed: impl Fn(&Ownership) -> Option<Span>,
     ) -> Result<Timestamp, Failure> {
         self.check_space()?;
+        self.check_reserve(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
         // After the last wait, so that the row cannot change between this check and the commit.

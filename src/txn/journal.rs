@@ -8,10 +8,12 @@
 //! group has come.
 
 use crate::{
-    base::{limits, sqlstate::SqlState},
+    base::{key, limits, sqlstate::SqlState},
+    catalog::SYSTEM_STORAGE,
     env::signal::Signal,
     error::{Effect, Error, Result},
     storage::log::{Log, LogPosition, Waiters},
+    storage::reserve::{DiskReserve, ReserveUse},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -114,6 +116,22 @@ impl Journal {
         if let Journal::Replicated(replicated) = self { replicated.group.check_followers() } else { Ok(()) }
     }
 
+    /// Fails with 53100 if the writes would take space that is reserved.
+    #[cold]
+    pub(super) fn check_reserve<'w>(
+        &self,
+        reserve: &DiskReserve,
+        writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>,
+    ) -> Result<()> {
+        let rows = writes.filter(|(key, _)| key::split(key).is_none_or(|(storage, ..)| storage != SYSTEM_STORAGE));
+        let limits = rows.map(|(_, value)| if value.is_some() { ReserveUse::Reached } else { ReserveUse::HalfUsed });
+        match (limits.min(), self) {
+            (None, _) => Ok(()),
+            (Some(from), Journal::Replicated(replicated)) => replicated.group.check_reserve(from),
+            (Some(from), _) => reserve.own_refusal(from).map_or(Ok(()), Err),
+        }
+    }
+
     /// See [`Group::takes_sstables`].
     pub fn takes_sstables(&self) -> bool {
         matches!(self, Journal::Replicated(replicated) if replicated.group.takes_sstables())
@@ -139,6 +157,10 @@ pub trait Group {
     fn hurry(&self);
     /// Fails if it is known that too few followers would confirm a commit.
     fn check_followers(&self) -> Result<()> {
+        Ok(())
+    }
+    /// Fails if too many replicas have used so much of their disk reserves.
+    fn check_reserve(&self, _from: ReserveUse) -> Result<()> {
         Ok(())
     }
     /// Whether all replicas can read records with SSTables.

@@ -194,7 +194,7 @@ impl Transactions {
         for entry in pack.iter() {
             self.check_size(entry.key, entry.value).map_err(|failure| failure.of_row(entry.row))?;
         }
-        self.check_resident(pack.iter().map(|entry| (entry.key, entry.value)))?;
+        self.check_budgets(pack.iter().map(|entry| (entry.key, entry.value)))?;
         let (transaction, journal) = (writer.transaction, &self.0.journal);
         let _counted = self.0.handover.packs.clone();
         self.check_space()?;

@@ -347,6 +347,13 @@ impl Transactions {
         &self.0.lsm
     }
 
+    /// Fails with 53100 if the writes would use a disk reserve.
+    #[inline]
+    fn check_reserve<'w>(&self, writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>) -> Result<(), Failure> {
+        let reserve = self.0.lsm.memory().disk_reserve();
+        if reserve.is_any_reached() { Ok(self.0.journal.check_reserve(reserve, writes)?) } else { Ok(()) }
+    }
+
     /// Where records go.
     pub fn journal(&self) -> &Journal {
         &self.0.journal

@@ -55,7 +55,7 @@ impl UnlockedWriter<'_> {
     /// Fails if a client may not write this row: it is too long (54000), or its memory table is full (53200).
     pub fn check_row(&self, key: &[u8], row: Option<&[u8]>) -> Result<(), Failure> {
         self.transactions.check_size(key, row)?;
-        self.transactions.check_resident(std::iter::once((key, row)))
+        self.transactions.check_budgets(std::iter::once((key, row)))
     }
 
     /// Appends the commit. `None` if the ownership has changed: nothing was done, and the writer must start over.

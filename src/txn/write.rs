@@ -162,7 +162,7 @@ impl Transactions {
     pub(super) fn check_writes(&self, writes: &[Write]) -> Result<(), Failure> {
         writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
-        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))
+        self.check_budgets(writes.iter().map(|write| (write.key.as_slice(), write.value())))
     }
 
     /// The rest of [`Transactions::write`]. `first` is the newest version of the first key, if the caller has just locked and read it.
@@ -512,13 +512,14 @@ impl Transactions {
         self.0.lsm.failure().map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Fails with 53200 if the writes would take the core's memory tables beyond their bound.
+    /// Fails if the writes would take the core's memory tables beyond their bound (53200), or use a disk reserve (53100).
     #[inline]
-    pub(super) fn check_resident<'w>(
+    pub(super) fn check_budgets<'w>(
         &self,
-        writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>,
+        writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)> + Clone,
     ) -> Result<(), Failure> {
         let memory = self.0.lsm.memory();
+        self.check_reserve(writes.clone())?;
         if memory.has_resident() { Ok(memory.admit_writes(writes)?) } else { Ok(()) }
     }
 }

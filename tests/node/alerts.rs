@@ -12,7 +12,7 @@ use std::{
 const RULES: &str = include_str!("../../tools/monitoring/alerts.yml");
 const RUNBOOK: &str = include_str!("../../docs/runbook.md");
 /// The names in the rules that look like a metric's, and are PromQL's.
-const FUNCTIONS: [&str; 2] = ["max_over_time", "min_over_time"];
+const FUNCTIONS: [&str; 3] = ["group_left", "max_over_time", "min_over_time"];
 
 /// Metrics in the rules or the runbook that are not on the page, and alerts or sections that lack their counterpart.
 fn mismatches(rules: &str, runbook: &str, page: &str) -> Vec<String> {

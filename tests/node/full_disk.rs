@@ -1,6 +1,10 @@
 //! A real file system that fills up. Needs the right to mount one; without it the test says so and does nothing.
 
-use crate::harness::{Folder, Node};
+use crate::{
+    backup::done,
+    cluster::{PATIENCE, Plan, start_all},
+    harness::{Folder, Node},
+};
 use postgres::{Client, error::SqlState};
 use std::{
     fs,
@@ -104,6 +108,63 @@ fn check(client: &mut Client, acknowledged: i64) {
     assert_eq!(client.query_one(&wrong, &[]).unwrap().get::<_, i64>(0), 0);
 }
 
+pub fn set_reserve(node: &Node, size: &str) {
+    done(&["setting", "set", "disk-reserve", size, "--http-port", &node.http_port.to_string()]);
+}
+
+/// Fills the disk twice, and frees it with SQL alone.
+fn fill_and_free(node: &Node) {
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE filler (a int PRIMARY KEY, b bytea); CREATE TABLE other (b bytea)").unwrap();
+    let mut noise = vec![0; 100_000];
+    std::io::Read::read_exact(&mut fs::File::open("/dev/urandom").unwrap(), &mut noise).unwrap();
+    for freeing in ["TRUNCATE filler", "DROP TABLE filler"] {
+        let (mut rows, mut refusals) = (0, 0);
+        // The node first gives back what its log has taken.
+        while refusals < 20 {
+            match client.execute("INSERT INTO filler VALUES ($1, $2)", &[&rows, &noise]) {
+                Ok(_) => (rows, refusals) = (rows + 1, 0),
+                Err(error) => {
+                    told_full(&error);
+                    refusals += 1;
+                    std::thread::sleep(Duration::from_millis(100));
+                }
+            }
+            assert!(rows < 5000, "the disk does not fill up");
+        }
+        assert_eq!(client.query_one("SELECT count(*)::int FROM filler", &[]).unwrap().get::<_, i32>(0), rows);
+        client.batch_execute(freeing).unwrap();
+        let (freed, mut written) = (Instant::now(), 0);
+        while written < 20 {
+            match client.execute("INSERT INTO other VALUES ($1)", &[&noise]) {
+                Ok(_) => written += 1,
+                Err(error) => {
+                    assert!(freed.elapsed() < PATIENCE, "{freeing} of {rows} rows frees nothing: {error:?}");
+                    std::thread::sleep(Duration::from_millis(100));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn truncate_and_drop_free_the_disk_of_a_node() {
+    let folder = Folder::new();
+    let Some(disk) = Disk::mount(folder.path()) else { return eprintln!("{NO_DISK}") };
+    fill_and_free(&Node::start(disk.at.join("data"), &[]).unwrap());
+}
+
+#[test]
+fn truncate_and_drop_free_the_disk_of_a_cluster() {
+    let plan = Plan::new();
+    let Some(disk) = Disk::mount(plan.folder.path()) else { return eprintln!("{NO_DISK}") };
+    for name in ["data0", "data1", "data2"] {
+        fs::create_dir(disk.at.join(name)).unwrap();
+        std::os::unix::fs::symlink(disk.at.join(name), plan.folder.path().join(name)).unwrap();
+    }
+    fill_and_free(&start_all(&plan)[0]);
+}
+
 #[test]
 fn a_full_disk_stops_writes_until_there_is_room_and_loses_nothing() {
     let folder = Folder::new();
@@ -116,6 +177,7 @@ fn a_full_disk_stops_writes_until_there_is_room_and_loses_nothing() {
     let mut node = start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b text)").unwrap();
+    set_reserve(&node, "0");
     let allocated = Command::new("fallocate").args(["-l", &BALLAST_BYTES.to_string()]).arg(disk.ballast()).status();
     assert!(allocated.is_ok_and(|status| status.success()));
 

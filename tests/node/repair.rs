@@ -3,7 +3,7 @@
 use crate::{
     backup::{done, files, flip, refused},
     cluster::{PATIENCE, Plan, start_all},
-    full_disk::{Disk, NO_DISK},
+    full_disk::{Disk, NO_DISK, set_reserve},
     harness::{Folder, Node},
 };
 use postgres::{Client, error::SqlState};
@@ -144,6 +144,7 @@ fn a_cluster_with_full_disks_serves_reads_and_recovers_without_a_restart() {
     let mut nodes = start_all(&plan);
     let mut client = nodes[0].connect();
     await_that("all replicas are there", || may_stop(&nodes[0]));
+    set_reserve(&nodes[0], "0");
     let mut ballast = fs::File::create(disk.at.join("ballast")).unwrap();
     while ballast.write_all(&[1; 64 << 10]).is_ok() {}
     let insert =

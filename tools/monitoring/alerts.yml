@@ -235,12 +235,14 @@ groups:
           runbook: docs/runbook.md#distdbmemoryhigh
 
       - alert: DistdbDiskSpaceLow
-        expr: distdb_disk_free_bytes < 0.1 * distdb_disk_size_bytes
-        for: 10m
+        expr: >-
+          distdb_disk_free_bytes < 0.1 * distdb_disk_size_bytes
+          or distdb_disk_free_bytes < ignoring (directory) group_left 2 * distdb_disk_reserve_bytes
+        for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "The {{ $labels.directory }} disk of {{ $labels.instance }} is over 90 % full"
+          summary: "The {{ $labels.directory }} disk of {{ $labels.instance }} is over 90 % full, or near its reserve"
           runbook: docs/runbook.md#distdbdiskspacelow
 
       - alert: DistdbClockOffset

@@ -41,3 +41,14 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 100m
         exp_samples: [{ labels: "{}", value: 28 }]
+  # On a small disk, the reserve is reached before 90 % are used.
+  - interval: 1m
+    input_series:
+      - { series: 'distdb_disk_size_bytes{instance="a",directory="data"}', values: 1000x40 }
+      - { series: 'distdb_disk_free_bytes{instance="a",directory="data"}', values: 600x20 400x19 }
+      - { series: 'distdb_disk_reserve_bytes{instance="a"}', values: 250x40 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DistdbDiskSpaceLow"}', eval_time: 19m, exp_samples: [] }
+      - expr: count(ALERTS{alertname="DistdbDiskSpaceLow",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: "{}", value: 1 }]

@@ -215,6 +215,8 @@ struct Inner {
     next_file: Cell<u64>,
     /// Since when the device is full: no spare segment can be made.
     full_since: Cell<Option<Duration>>,
+    /// See [`Log::save_space`].
+    saves_space: Cell<bool>,
     /// Records may take half of what is left free for starts and stops.
     is_starting: Cell<bool>,
     /// Those who want nothing more to become durable for now.
@@ -276,6 +278,7 @@ impl Log {
             outdated: RefCell::default(),
             next_file: Cell::new(found.next_file),
             full_since: Cell::new(None),
+            saves_space: Cell::new(false),
             is_starting: Cell::default(),
             halts: Cell::new(0),
             writing: Cell::new(false),
@@ -383,10 +386,21 @@ impl Log {
         }
     }
 
-    /// Whether the device is full and old segments are kept that could be used again: whoever needs them should write out what
-    /// he has, and release them.
+    /// Whether space is short and the log has old segments. Their users should flush, and release them.
     pub fn wants_release(&self) -> bool {
-        self.0.inner.full_since.get().is_some() && self.0.inner.keeps_old_segments()
+        (self.is_full() || self.0.inner.saves_space.get()) && self.0.inner.keeps_old_segments()
+    }
+
+    /// While this is on, the log asks for its old segments, and removes them instead of recycling them.
+    pub fn save_space(&self, is_on: bool) {
+        if !self.0.inner.saves_space.replace(is_on) && is_on {
+            self.0.inner.prepare_wanted.set();
+        }
+    }
+
+    /// The settings.
+    pub fn options(&self) -> &Options {
+        &self.0.inner.options
     }
 
     /// Why records are refused, now or soon: the device is full, and nothing was released.

@@ -199,7 +199,8 @@ impl Inner {
         let outdated = self.outdated.borrow_mut().pop();
         let path = outdated.or_else(|| {
             let mut free = self.free.borrow_mut();
-            if free.len() > self.options.free_segments_max { free.pop().map(|free| free.path) } else { None }
+            let free_max = if self.saves_space.get() { 0 } else { self.options.free_segments_max };
+            if free.len() > free_max { free.pop().map(|free| free.path) } else { None }
         });
         let Some(path) = path else { return false };
         if let Err(error) = self.env.remove(&path).await {

@@ -2,13 +2,13 @@
 //!
 //! Ordinary compaction waits for writes. A cleanup starts without them, for one of three reasons:
 //! - Cursors have skipped so many dead entries that removing them is cheaper than skipping them again.
-//! - Writes have paused, and most of the memtable is dead.
+//! - Writes have paused, and most of the memtable is dead, or its tombstones hide many bytes in SSTables.
 //! - Resident data is near its bound and may hold garbage.
 //!
 //! It waits until the horizon has passed all that was written by then, flushes the memtable, and compacts the affected key ranges.
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
-use super::{engine::Engine, head::head_of, resident::storage_range};
+use super::{engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key};
 use crate::{env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
@@ -19,6 +19,12 @@ use std::{
 
 /// Fewer dead entries than this are not worth a flush.
 const DEAD_ENTRIES_MIN: u64 = 1024;
+/// Nor are fewer dead bytes.
+pub(super) const DEAD_BYTES_MIN: u64 = 256 << 10;
+/// A cleanup may rewrite so many bytes for each that it frees.
+const REWRITES_PER_DEAD_BYTE: u64 = 4;
+/// Tombstones whose rows are looked up to estimate the bytes that all hide.
+const PROBES_MAX: usize = 32;
 /// Key ranges that are tracked at once.
 const RANGES_MAX: usize = 64;
 /// A range is compacted only if it accounts for one in so many of the skipped entries.
@@ -79,6 +85,8 @@ pub struct Cleanup {
     /// Bytes written to resident storages since the last cleanup of them.
     resident_written: Cell<usize>,
     is_resident_due: Cell<bool>,
+    /// Tombstones were written since the memtable was last examined.
+    has_new_deletes: Cell<bool>,
     /// The task waits without a timer.
     is_parked: Cell<bool>,
     wanted: Signal,
@@ -98,9 +106,16 @@ impl Cleanup {
         self.skipped.get() >= self.skipped_max.get().max(DEAD_ENTRIES_MIN)
     }
 
-    /// The active memtable has grown to this many entries.
-    pub fn note_growth(&self, entries: usize) {
-        if entries as u64 >= DEAD_ENTRIES_MIN && self.is_parked.replace(false) {
+    /// A tombstone was written. Even one may hide a long row.
+    pub fn note_delete(&self) {
+        if !self.has_new_deletes.replace(true) && self.is_parked.replace(false) {
+            self.wanted.set();
+        }
+    }
+
+    /// The active memtable has grown to this size.
+    pub fn note_growth(&self, entries: usize, bytes: usize) {
+        if is_worth_a_flush(entries, bytes) && self.is_parked.replace(false) {
             self.wanted.set();
         }
     }
@@ -119,6 +134,10 @@ impl Cleanup {
     }
 }
 
+fn is_worth_a_flush(entries: usize, bytes: usize) -> bool {
+    entries as u64 >= DEAD_ENTRIES_MIN || bytes as u64 >= DEAD_BYTES_MIN
+}
+
 type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Runs until it is cancelled. It holds no files, so that may happen at any point.
@@ -129,7 +148,8 @@ pub async fn run(engine: Rc<Engine>) {
         let (wanted, written) = (cleanup.wanted.wait(), engine.applied_bytes.get());
         let mut due = resident_ranges(&engine).or_else(|| skipped_ranges(&engine));
         if due.is_none() {
-            if written == examined_at || (engine.current().active.len() as u64) < DEAD_ENTRIES_MIN {
+            let is_large = is_worth_a_flush(engine.current().active.len(), engine.current().active.bytes());
+            if !cleanup.has_new_deletes.get() && (written == examined_at || !is_large) {
                 cleanup.is_parked.set(true);
                 wanted.await;
                 cleanup.is_parked.set(false);
@@ -137,7 +157,7 @@ pub async fn run(engine: Rc<Engine>) {
                 && (engine.applied_bytes.get() - written) * 100 < engine.options.memtable_bytes
             {
                 examined_at = engine.applied_bytes.get();
-                due = deleted_in_memtable(&engine);
+                due = Box::pin(deleted_in_memtable(&engine)).await;
             }
         }
         // Boxed: a core may have thousands of trees whose tasks only wait.
@@ -175,12 +195,17 @@ fn skipped_ranges(engine: &Engine) -> Option<Ranges> {
     cleanup.is_worth_a_look().then(|| ranges.iter().map(|range| (range.start.clone(), range.end.clone())).collect())
 }
 
-/// If two thirds of the active memtable are dead: the ranges of its tombstones. The flush alone drops its old versions.
-fn deleted_in_memtable(engine: &Engine) -> Option<Ranges> {
-    let memtable = engine.current().active.clone();
+/// The ranges of the active memtable's tombstones, if two thirds of its entries or bytes are dead, or if they hide much. The flush
+/// alone drops its old versions.
+async fn deleted_in_memtable(engine: &Engine) -> Option<Ranges> {
+    let (memtable, has_new_deletes) = (engine.current().active.clone(), engine.cleanup.has_new_deletes.take());
     let samples = memtable.sample(&[], KEY_MAX, MEMTABLE_SAMPLES);
     let dead = samples.iter().filter(|sample| sample.is_superseded || sample.entry.value.is_none());
-    if samples.is_empty() || dead.count() * 3 < samples.len() * 2 {
+    let (bytes, dead_bytes) =
+        (samples.iter().map(Sample::bytes).sum::<u64>(), dead.clone().map(Sample::bytes).sum::<u64>());
+    let is_mostly_dead = memtable.len() as u64 >= DEAD_ENTRIES_MIN && dead.count() * 3 >= samples.len() * 2
+        || dead_bytes >= DEAD_BYTES_MIN.max(bytes / 3 * 2);
+    if !(is_mostly_dead || has_new_deletes && hides_many_bytes(engine, &samples).await) {
         return None;
     }
     let mut ranges = DeadRanges::default();
@@ -188,6 +213,27 @@ fn deleted_in_memtable(engine: &Engine) -> Option<Ranges> {
         ranges.add(sample.entry.key, sample.entry.key, 1);
     }
     Some(ranges.0.into_values().map(|range| (range.start, range.end)).collect())
+}
+
+/// Whether the sampled tombstones hide a good part of the SSTables that they lie over.
+async fn hides_many_bytes(engine: &Engine, samples: &[Sample<'_>]) -> bool {
+    let tombstones: Vec<_> = samples.iter().filter(|it| it.entry.value.is_none() && !it.is_superseded).collect();
+    let step = tombstones.len().div_ceil(PROBES_MAX).max(1);
+    let (version, mut hidden, mut rewritten) = (engine.current().version.clone(), 0, 0);
+    if version.tables().map(|table| table.meta.properties.raw_bytes).sum::<u64>() < DEAD_BYTES_MIN {
+        return false;
+    }
+    for table in version.tables() {
+        let is_covered = |it: &&&Sample<'_>| table.meta.overlaps(it.entry.key, it.entry.key);
+        if tombstones.iter().any(|it| is_covered(&it)) {
+            rewritten += table.meta.properties.raw_bytes;
+        }
+        for probe in tombstones.iter().step_by(step).filter(is_covered) {
+            // A table that cannot be read cannot be compacted either.
+            hidden += bytes_of_key(table, probe.entry.key).await.unwrap_or(0) * probe.weight * step as u64;
+        }
+    }
+    hidden >= DEAD_BYTES_MIN.max(rewritten / REWRITES_PER_DEAD_BYTE)
 }
 
 async fn clean(engine: &Engine, ranges: Ranges) -> Result<()> {

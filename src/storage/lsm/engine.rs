@@ -210,6 +210,9 @@ impl Engine {
             }
             for (key, value) in writes {
                 active.insert(key, at, value);
+                if value.is_none() {
+                    self.cleanup.note_delete();
+                }
                 self.applied_bytes.update(|bytes| bytes + key.len() + value.map_or(0, <[u8]>::len));
                 if !resident.is_empty() {
                     let bytes = resident::entry_bytes(&resident, key, value);
@@ -227,7 +230,7 @@ impl Engine {
         let has_grown = (bytes != usage.active || resident_bytes > 0) && !self.closing.get();
         if has_grown {
             self.account.set(Usage { active: bytes, resident: usage.resident + resident_bytes, ..usage });
-            self.cleanup.note_growth(entries);
+            self.cleanup.note_growth(entries, bytes);
         }
         if resident_bytes > 0 {
             let written = self.cleanup.note_resident_write(resident_bytes);

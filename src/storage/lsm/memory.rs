@@ -10,6 +10,7 @@ use super::{cache::Cache, engine::Engine, options::Options, spare::Spare, thrott
 use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
     error::{Error, Result},
+    storage::reserve::DiskReserve,
 };
 use std::{
     cell::{Cell, Ref, RefCell},
@@ -58,6 +59,7 @@ pub struct SharedMemory {
     resident: RefCell<BTreeSet<StorageId>>,
     trees: RefCell<Vec<Weak<Engine>>>,
     next_tree: Cell<u64>,
+    disk_reserve: DiskReserve,
     reads: ReadCounts,
 }
 
@@ -69,6 +71,7 @@ impl SharedMemory {
             ahead_bytes: Cell::new(0),
             cache_bytes: options.cache_bytes,
             memtable_bytes: options.memtable_bytes,
+            disk_reserve: DiskReserve::default(),
             memtables_max: options.memtables_max,
             resident_bytes_max: options.resident_bytes_max,
             usage: Cell::default(),
@@ -238,6 +241,17 @@ impl SharedMemory {
 
     pub(super) fn memtable_bytes_max(&self) -> usize {
         self.memtable_bytes * self.memtables_max
+    }
+
+    /// The budget of the disk that the trees share.
+    #[inline]
+    pub fn disk_reserve(&self) -> &DiskReserve {
+        &self.disk_reserve
+    }
+
+    /// The size of all memtables.
+    pub fn unflushed_bytes(&self) -> usize {
+        self.usage.get().active + self.usage.get().sealed
     }
 
     /// The data of resident storages in all trees.

@@ -62,6 +62,11 @@ impl Lsm {
     }
 }
 
+/// About how many bytes the versions of one key take in an SSTable.
+pub(super) async fn bytes_of_key(table: &Table, key: &[u8]) -> Result<u64> {
+    Ok(Slice::of(table, key, &[key, &[0]].concat()).await?.bytes)
+}
+
 /// Merges sorted samples into one for each `step` bytes, named by the key in its middle.
 fn thin_out(mut samples: Vec<KeySample>, step: u64) -> Vec<KeySample> {
     samples.dedup_by(|next, kept| {

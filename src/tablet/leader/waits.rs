@@ -18,6 +18,7 @@ use crate::{
     },
     error::{Effect, Error, Result},
     replication::raft::{FollowerProgress, Index, Term},
+    storage::reserve::ReserveUse,
     tablet::raft::{Proposer, WeakReplicas},
     txn,
 };
@@ -178,6 +179,10 @@ impl txn::Group for LeaderJournal {
 
     fn takes_sstables(&self) -> bool {
         self.proposer.takes_sstables()
+    }
+
+    fn check_reserve(&self, from: ReserveUse) -> Result<()> {
+        self.proposer.check_reserve(from)
     }
 
     fn check_followers(&self) -> Result<()> {

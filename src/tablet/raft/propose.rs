@@ -5,6 +5,7 @@ use crate::{
     base::{features::Feature, sqlstate::SqlState},
     error::{Error, Result},
     replication::raft::{self, Term},
+    storage::reserve::ReserveUse,
     txn,
 };
 use bytes::Bytes;
@@ -44,6 +45,11 @@ impl txn::Group for Proposer {
     fn takes_sstables(&self) -> bool {
         let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
         link.is_some_and(|link| link.is_enabled(Feature::BatchedCalls))
+    }
+
+    fn check_reserve(&self, from: ReserveUse) -> Result<()> {
+        let owners = self.replicas.upgrade().zip(self.replica.upgrade());
+        owners.map_or(Ok(()), |(replicas, replica)| replicas.check_reserve(replica.tablet, from))
     }
 
     fn check_followers(&self) -> Result<()> {

@@ -20,6 +20,7 @@ use crate::{
     env::signal::Signal,
     error::{Effect, Error, Result},
     replication::raft::{Entry, Payload, ReplicaId, WriteNumber},
+    storage::reserve::{self, ReserveUse},
     txn::{self, Follower},
 };
 use std::{
@@ -118,6 +119,22 @@ impl Replicas {
             Some(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the partition's leader is changing: {error}")),
             None => error,
         })
+    }
+
+    /// Fails with 53100 if a replica has used so much of its disk reserve, and a DROP would need that replica's node: because
+    /// this tablet or the system tablet has no majority with room. A minority may fill its disks.
+    pub(super) fn check_reserve(&self, tablet: TabletId, from: ReserveUse) -> Result<()> {
+        let Some(link) = self.0.link.borrow().clone() else { return Ok(()) };
+        let (known, own) = (self.0.home.lsm().memory().disk_reserve(), self.0.options.node);
+        let is_short = |node: &NodeId| from <= if *node == own { known.own_use() } else { known.use_of_peer(*node) };
+        let nodes_of = |tablet| link.seats(tablet).iter().map(|seat| seat.node).partition::<Vec<_>, _>(is_short);
+        let ((short, others), system) = (nodes_of(tablet), nodes_of(CLUSTER_SYSTEM_TABLET));
+        let harms_system = system.0.len() >= system.1.len() && short.iter().any(|node| system.0.contains(node));
+        if short.is_empty() || short.len() < others.len() && !harms_system {
+            return Ok(());
+        }
+        let names: Vec<String> = short.into_iter().map(|node| self.name_of(node)).collect();
+        Err(reserve::refusal(&names.join(" and ")))
     }
 
     /// The error for a request that has met a full disk, maybe before the periodic check has.

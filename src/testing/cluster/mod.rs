@@ -84,6 +84,8 @@ mod record_batch_tests;
 #[cfg(test)]
 mod repair_tests;
 mod repartition;
+#[cfg(test)]
+mod reserve_tests;
 mod restarts;
 #[cfg(test)]
 mod roles_tests;

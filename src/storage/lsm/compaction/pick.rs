@@ -16,6 +16,7 @@
 
 use crate::base::time::Timestamp;
 use crate::base::{key, limits::DELETED_RANGES_MAX};
+use crate::storage::lsm::cleanup::DEAD_BYTES_MIN;
 use crate::storage::lsm::manifest::edit::{LEVELS, State, TableMeta};
 use crate::storage::lsm::options::Options;
 use crate::storage::lsm::retention::Gone;
@@ -73,6 +74,8 @@ pub struct Situation {
     pub settled: BTreeSet<u64>,
     /// Nothing has been written out for a while, and nothing will be soon.
     pub at_rest: bool,
+    /// A large merge may not fit on the disk, so dropped data goes first.
+    pub is_short_of_space: bool,
     /// Tables that cannot be read as they should.
     pub damaged: BTreeSet<u64>,
 }
@@ -82,6 +85,7 @@ pub fn pick(state: &State, situation: &Situation, options: &Options) -> Option<C
     wholly_gone(state, situation)
         .or_else(|| sink(state, situation))
         .or_else(|| level_zero_moves(state, options))
+        .or_else(|| situation.is_short_of_space.then(|| rewrite(state, situation, |_, it| has_gone(it, situation)))?)
         .or_else(|| forget_ranges(state, situation))
         .or_else(|| largest_need(state, situation, options))
         .or_else(|| rewrite(state, situation, |level, table| gains_by_rewriting(state, level, table, situation)))
@@ -342,12 +346,15 @@ fn has_deleted(state: &State, table: &TableMeta, situation: &Situation) -> bool 
     deleted.any(|range| table.may_have(range) && !table.rid_of.contains(&range.at))
 }
 
+/// Whether a table has rows of a dropped storage. Entries of dropped indexes are not tracked, and go with any rewrite.
+fn has_gone(table: &TableMeta, situation: &Situation) -> bool {
+    table.properties.storages.iter().any(|storage| situation.gone.storages.contains(storage))
+}
+
 /// Whether much of a table would go.
 fn gains_by_rewriting(state: &State, level: usize, table: &TableMeta, situation: &Situation) -> bool {
     let properties = &table.properties;
-    // Of indexes alone it is not known which tables have entries; they go when something else is written anew.
-    let has_gone = properties.storages.iter().any(|storage| situation.gone.storages.contains(storage));
-    if situation.settled.contains(&table.number) || has_gone || has_deleted(state, table, situation) {
+    if situation.settled.contains(&table.number) || has_gone(table, situation) || has_deleted(state, table, situation) {
         return true;
     }
     let is_bottom =
@@ -381,13 +388,23 @@ fn hidden(state: &State, situation: &Situation) -> Option<Choice> {
         // Each version may hide one below, and a tombstone goes with what it hides.
         let hidden = properties.entries + properties.tombstones;
         let all = properties.entries + below.iter().map(|table| table.properties.entries).sum::<u64>();
-        if hidden * VERSIONS_PER_HIDDEN < all || is_damaged(table) || below.iter().any(is_damaged) {
+        let hides_much = hidden * VERSIONS_PER_HIDDEN >= all || may_hide_many_bytes(table, below);
+        if !hides_much || is_damaged(table) || below.iter().any(is_damaged) {
             return None;
         }
         let mut inputs = vec![(level, table.number)];
         inputs.extend(numbers(target, below));
         Some(Choice { reason: Reason::Hidden, inputs, target: Some(target), is_move: false })
     })
+}
+
+/// Whether a table's tombstones would free much of a merge if they were all for one of the tables below, as for that with the longest rows.
+fn may_hide_many_bytes(table: &TableMeta, below: &[TableMeta]) -> bool {
+    let below = below.iter().map(|table| &table.properties);
+    let hidden =
+        below.clone().map(|it| table.properties.tombstones.min(it.entries) * (it.raw_bytes / it.entries.max(1)));
+    let all = table.properties.raw_bytes + below.map(|it| it.raw_bytes).sum::<u64>();
+    hidden.max().is_some_and(|hidden| hidden >= DEAD_BYTES_MIN.max(all / VERSIONS_PER_HIDDEN))
 }
 
 impl fmt::Display for Choice {

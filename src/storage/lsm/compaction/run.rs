@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::storage::lsm::deleted::Deleted;
 use crate::storage::lsm::engine::Engine;
 use crate::storage::lsm::file::Table;
+use crate::storage::lsm::flush;
 use crate::storage::lsm::manifest::edit::{Edit, LEVELS, State, TableMeta};
 use crate::storage::lsm::merge::{Merge, Source};
 use crate::storage::lsm::output::{Cuts, Output};
@@ -121,6 +122,7 @@ fn may_gain_by_waiting(engine: &Engine) -> bool {
         gone: engine.gone(),
         settled: BTreeSet::new(),
         at_rest: true,
+        is_short_of_space: false,
         damaged: engine.store.damaged(),
     };
     let waits_for_memory = engine.current().version.tables().any(|table| table.resident.borrow().is_partial());
@@ -169,6 +171,8 @@ fn choose(engine: &Engine) -> Option<Choice> {
             gone: engine.gone(),
             settled: of_use.collect(),
             at_rest: engine.at_rest.get(),
+            is_short_of_space: engine.store.memory.disk_reserve().available_bytes() == Some(0)
+                || engine.compaction_failure.borrow().as_ref().is_some_and(flush::is_passing),
             damaged: engine.store.damaged(),
         };
         pick(state, &situation, &engine.options)

@@ -82,6 +82,30 @@ fn a_memtable_of_live_rows_is_left_alone() {
     });
 }
 
+#[test]
+fn a_few_long_rows_are_freed_soon_after_their_deletion() {
+    // The last is the control: as many short rows are not worth a compaction.
+    for (is_flushed, storage, entries) in [(false, 1, 5000), (true, 1, 5000), (true, 2, 5100)] {
+        simulated(|env| async move {
+            let options = options();
+            let lsm = open(&env, &options).await;
+            let mut long = vec![0; 10_000];
+            env.fill_random(&mut long);
+            write_rows(&lsm, 1, 0..100, Some(&long), 2);
+            write_rows(&lsm, 2, 0..5000, Some(b"short"), 2);
+            if is_flushed {
+                lsm.flush().await.unwrap();
+            }
+            env.sleep(MINUTE).await;
+            write_rows(&lsm, storage, 0..100, None, 3);
+            options.retention.horizon.set(Timestamp(3));
+            env.sleep(MINUTE).await;
+            assert_eq!(lsm.statistics().entries, entries, "flushed: {is_flushed}, storage {storage}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// The memtable is mostly live and the tombstones hide little of the tree, so only the readers can tell.
 #[test]
 fn readers_have_an_emptied_queue_compacted() {
