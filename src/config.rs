@@ -26,7 +26,11 @@ mod sources;
 mod tests;
 pub(crate) mod time_zones;
 
-use crate::{Error, Result, base::sqlstate::SqlState, cluster::Reads};
+use crate::{
+    Error, Result,
+    base::{sqlstate::SqlState, zone::Zone},
+    cluster::Reads,
+};
 use std::{
     fs::{File, OpenOptions},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -223,6 +227,14 @@ pub const SETTINGS: &[Setting] = &[
         default: "--host",
     },
     Setting {
+        key: "zone",
+        flag: "zone",
+        value: "NAME",
+        help: "Availability zone or rack of this node. The replicas of a partition go to different zones; \
+               it takes three to survive the loss of one",
+        default: "none",
+    },
+    Setting {
         key: "token",
         flag: "token",
         value: "TOKEN",
@@ -289,6 +301,8 @@ pub struct NodeConfig {
     /// What `advertise` resolves to. The node fills it in when it starts.
     #[doc(hidden)]
     pub advertised_ip: Option<IpAddr>,
+    /// Its availability zone or rack: 1 to 31 letters, digits, `-`, `_` or `.`.
+    pub zone: Option<String>,
     /// First UDP port of peers and drivers; core n listens on `port + n`.
     pub port: u16,
     /// TCP port of the PostgreSQL protocol. In a program that embeds a node, 0 leaves this door shut.
@@ -479,6 +493,11 @@ impl NodeConfig {
         SocketAddr::new(self.advertised_ip.unwrap_or(self.host), self.port)
     }
 
+    /// The zone of a configuration that has been checked.
+    pub(crate) fn parsed_zone(&self) -> Option<Zone> {
+        self.zone.as_deref().and_then(Zone::parse)
+    }
+
     /// The folder of the logs.
     pub fn wal_dir(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("wal"))
@@ -512,6 +531,7 @@ impl Default for NodeConfig {
             host: IpAddr::from([127, 0, 0, 1]),
             advertise: None,
             advertised_ip: None,
+            zone: None,
             port: 5000,
             pg_port: 5433,
             socket_dir: None,

@@ -40,3 +40,4 @@ pub mod types;
 pub mod value;
 pub(crate) mod varint;
 pub mod write;
+pub mod zone;

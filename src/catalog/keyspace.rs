@@ -8,6 +8,7 @@ use crate::base::{
     ids::{KeyspaceId, TabletId},
     modes::{Failover, Links, is_default},
     position::Intervals,
+    zone::Zone,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,6 +47,9 @@ pub struct Replication {
     pub sync_followers: u8,
     #[serde(default, skip_serializing_if = "is_default")]
     pub failover: Failover,
+    /// Raft and leader-follower: the zone that should have the leaders.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leader_zone: Option<Zone>,
 }
 
 /// The partitioning that a new table asks for.

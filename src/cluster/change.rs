@@ -8,6 +8,7 @@ use crate::{
         ids::{ClusterId, NodeId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
+        zone::Zone,
     },
     error::{Error, Result},
 };
@@ -31,6 +32,8 @@ pub enum Change {
     Relocate { node: NodeId, host: IpAddr, port: u16, folder: u64 },
     /// A member runs another program, or advertises another name. Only the leader's own node asks for it.
     Describe { node: NodeId, build: Box<Build>, hostname: Option<String> },
+    /// A member has restarted with another `--zone`.
+    SetZone { node: NodeId, zone: Option<Zone> },
     /// These features are enabled, as far as all members have them. Only the leader's own node asks for it.
     Enable(Features),
     /// A member gives its replicas to others, and then is none any more.
@@ -39,7 +42,7 @@ pub enum Change {
     Replace { name: String, until: u64 },
     /// These replicas have forgotten what they had acknowledged. Each gives way to an empty one on the same core.
     Renew(Vec<(TabletId, Place)>),
-    /// The system tablet does without its replica on a dead node. Only the leader's own node asks for it.
+    /// The system tablet does without its replica on a dead node or in a crowded zone. Only the leader's own node asks for it.
     ShrinkSystem { node: NodeId },
     /// A replica goes to another core, of the same node or of another.
     Move { tablet: TabletId, from: Seat, to: Seat },
@@ -104,6 +107,7 @@ impl Topology {
                 let member = next.members.get_mut(node).ok_or_else(|| no_member(&format!("number {node}")))?;
                 (member.build, member.hostname) = (Build::clone(build), hostname.clone());
             }
+            Change::SetZone { node, zone } => super::zones::set(&mut next, *node, *zone)?,
             Change::Enable(features) => next.enable(*features),
             Change::Set { name, value } => next.settings.set(name, *value)?,
             Change::ClaimPool(pool) => next.claim_pool(*pool)?,
@@ -232,7 +236,8 @@ impl Topology {
         let number = (self.next_node..).take(Timestamp::NODES_MAX as usize).find(is_free);
         let number = number.ok_or_else(|| refused("the cluster has as many nodes as it can", "Remove one first."))?;
         self.next_node = number + 1;
-        self.members.insert(NodeId(number), Member { is_replacement, ..member.clone() });
+        let zone = member.zone.filter(|_| self.is_enabled(super::Feature::PlacementRules));
+        self.members.insert(NodeId(number), Member { is_replacement, zone, ..member.clone() });
         Ok(())
     }
 

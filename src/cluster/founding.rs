@@ -5,12 +5,13 @@
 //! nobody has to decide. Before that nobody has promised or stored anything. So nodes with different settings, and a folder
 //! that is left from an earlier cluster, do no harm: they only keep the new one from beginning.
 
-use super::{Member, Reads, Topology, change::digest};
+use super::{Member, Reads, Topology, change::digest, zones};
 use crate::{
     base::{
         features::Build,
         ids::{ClusterId, NodeId},
         sqlstate::SqlState,
+        zone::Zone,
     },
     error::{Error, Result},
 };
@@ -26,6 +27,7 @@ pub struct Met {
     /// It waits for the same cluster to begin.
     pub is_waiting: bool,
     pub build: Build,
+    pub zone: Option<Zone>,
 }
 
 impl Topology {
@@ -65,13 +67,15 @@ impl Topology {
         }
         let mut begun = Topology { version: 1, ..self.clone() };
         for (node, met) in met {
-            begun
-                .members
-                .entry(*node)
-                .and_modify(|member| (member.folder, member.build) = (met.folder, met.build.clone()));
+            begun.members.entry(*node).and_modify(|member| {
+                (member.folder, member.build, member.zone) = (met.folder, met.build.clone(), met.zone)
+            });
         }
         begun.features = begun.common_features();
-        let folders: String = begun.members.values().map(|member| format!(" {:x}", member.folder)).collect();
+        zones::place_founders(&mut begun);
+        // Nodes that have seen other zones have chosen other voters, and must not take each other for one cluster.
+        let zone = |member: &Member| member.zone.map(|zone| format!("@{zone}")).unwrap_or_default();
+        let folders: String = begun.members.values().map(|it| format!(" {:x}{}", it.folder, zone(it))).collect();
         let digest = digest(&(self.terms() + &folders));
         begun.id = ClusterId(digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)));
         if met.values().all(|met| met.is_waiting || met.cluster == begun.id) {
@@ -82,7 +86,8 @@ impl Topology {
             return Ok(None);
         }
         let own = self.members.values().find(|member| member.folder != 0).map_or("", |member| &member.name);
-        Err(other_folder(own).with_detail(format!("This directory is new: {}.", self.awaited(met))))
+        let or_zone = if zones::are_used(&begun) { ", or a --zone has changed during the bootstrap" } else { "" };
+        Err(other_folder(own).with_detail(format!("This directory is new{or_zone}: {}.", self.awaited(met))))
     }
 
     /// Whom a new cluster waits for, in words.
@@ -146,11 +151,11 @@ mod tests {
     }
 
     fn waiting(folder: u64) -> Met {
-        Met { folder, cluster: ClusterId(0), is_waiting: true, build: Build::current() }
+        Met { folder, cluster: ClusterId(0), is_waiting: true, build: Build::current(), zone: None }
     }
 
     fn member_of(cluster: ClusterId, folder: u64) -> Met {
-        Met { folder, cluster, is_waiting: false, build: Build::current() }
+        Met { folder, cluster, is_waiting: false, build: Build::current(), zone: None }
     }
 
     fn met<const N: usize>(others: [(u32, Met); N]) -> BTreeMap<NodeId, Met> {

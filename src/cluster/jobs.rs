@@ -37,6 +37,7 @@ impl Topology {
             Change::Settle { tablet, .. } => format!("partition {tablet} has its replicas"),
             Change::Relocate { node, .. } => format!("{} listens elsewhere", self.name_of(*node)),
             Change::Describe { node, .. } => format!("{} announces its version", self.name_of(*node)),
+            Change::SetZone { node, .. } => format!("{} announces its zone", self.name_of(*node)),
             Change::Enable(features) => format!("the cluster enables {features}"),
             Change::Join(newcomer) => format!("{} joins", newcomer.member.name),
             Change::Leave { name } => format!("{name} leaves"),

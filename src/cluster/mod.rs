@@ -10,7 +10,7 @@
 //!
 //! Invariants: a replica that was taken away never comes back under the same name, since its node may have forgotten what it
 //! promised; a node's number is not given to another; a tablet never has fewer replicas than before a change, but for that of
-//! the system when nodes leave or are dead.
+//! the system when nodes leave or are dead, or when one zone would hold its majority.
 //!
 //! Start with [`Topology`], then `founding.rs`, `change.rs`, `plan.rs`, `step.rs`.
 
@@ -32,6 +32,7 @@ pub mod tablet_count;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod zones;
 
 pub use crate::base::{features::Feature, ids::Seat};
 pub use change::{Change, Newcomer};
@@ -49,6 +50,7 @@ use crate::{
         limits::PARTITIONS_PER_TABLET,
         modes::is_default,
         sqlstate::SqlState,
+        zone::Zone,
     },
     error::{Error, Result},
 };
@@ -126,6 +128,9 @@ pub struct Member {
     /// The name that it advertises, which is resolved again when it does not answer at `host`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
+    /// Its `--zone`, with the feature `placement_rules`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub zone: Option<Zone>,
     /// Its data folder is lost. It is never contacted again, and is listed only until its replicas are rebuilt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_lost: bool,
@@ -147,6 +152,7 @@ impl Member {
             folder: 0,
             build: Build::current(),
             hostname: None,
+            zone: None,
             is_lost: false,
             is_replacement: false,
         }
@@ -434,9 +440,9 @@ impl Topology {
 
     /// Replicas that a tablet shall have as soon as there are nodes for them.
     fn copies_of(&self, tablet: TabletId) -> usize {
-        let staying = self.members.values().filter(|member| !member.is_leaving).count();
+        let nodes = if tablet == TabletId::FIRST_REPLICATED { zones::system_candidates(self) } else { 0 };
         let own = self.tablets.get(&tablet).and_then(|tablet| tablet.pool.copies);
-        copies_of(tablet, own.map_or(self.copies, usize::from), staying)
+        copies_of(tablet, own.map_or(self.copies, usize::from), nodes)
     }
 
     /// How many replicas each core will have once all moves are through.

@@ -7,7 +7,7 @@
 //! out, and then who leads. A replica moves only if that makes things better for good, so nothing moves for ever; a node that
 //! joins n others thus gets one of n + 1 replicas.
 
-use super::{Change, Place, Pool, Seat, Tablet, Topology, tablet_count};
+use super::{Change, Place, Pool, Seat, Tablet, Topology, tablet_count, zones};
 use crate::base::{
     ids::{NodeId, TabletId},
     limits::REPLICAS_PER_CORE_MAX,
@@ -37,7 +37,10 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
         else {
             continue;
         };
-        let to = load.lightest(|seat| may_take(tablet, place, seat)).or_else(|| load.way_back(tablet));
+        let others = tablet.wanted.iter().filter(|other| *other != place).map(|other| other.seat.node);
+        let to = load
+            .least_crowded(topology, others, |seat| may_take(tablet, place, seat))
+            .or_else(|| load.way_back(tablet));
         if let Some(to) = to {
             return Some(Change::Move { tablet: *id, from: place.seat, to });
         }
@@ -50,6 +53,7 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
     }
     let copy = || load.copy(topology);
     copy()
+        .or_else(|| zones::correction(topology, &|accepts: &dyn Fn(Seat) -> bool| load.lightest(accepts)))
         .or_else(|| load.reshape(topology))
         .or_else(|| load.even_out(topology))
         .or_else(|| spread_leaders(topology, &load))
@@ -123,12 +127,27 @@ impl Load {
         seat.map(|(seat, _)| *seat)
     }
 
+    /// The lightest core in the zones that have fewest of a tablet's other replicas.
+    fn least_crowded(
+        &self,
+        topology: &Topology,
+        others: impl Iterator<Item = NodeId> + Clone,
+        may_take: impl Fn(Seat) -> bool,
+    ) -> Option<Seat> {
+        let crowding = |seat: Seat| zones::crowding(topology, others.clone(), seat.node);
+        let least = self.cores.keys().copied().filter(|seat| may_take(*seat)).map(crowding).min()?;
+        self.lightest(|seat| may_take(seat) && crowding(seat) == least)
+    }
+
     /// One more replica of a tablet that has fewer than it shall have.
     fn copy(&self, topology: &Topology) -> Option<Change> {
         let lacks_some = |id: TabletId, tablet: &Tablet| tablet.wanted.len() < topology.copies_of(id);
         let few = topology.tablets.iter().filter(|(id, tablet)| !tablet.is_moving() && lacks_some(**id, tablet));
         let mut copies = few.filter_map(|(id, tablet)| {
-            let to = self.lightest(|seat| tablet.wanted.iter().all(|place| place.seat.node != seat.node))?;
+            let others = tablet.wanted.iter().map(|place| place.seat.node);
+            let to = self.least_crowded(topology, others, |seat| {
+                tablet.wanted.iter().all(|place| place.seat.node != seat.node)
+            })?;
             Some(Change::Copy { tablet: *id, to })
         });
         copies.next()
@@ -156,7 +175,9 @@ impl Load {
         let (id, tablet) = largest?;
         let mut to: Vec<Seat> = Vec::new();
         while to.len() < tablet.wanted.len() {
-            to.push(self.lightest(|seat| to.iter().all(|taken| taken.node != seat.node))?);
+            let others = to.iter().map(|taken| taken.node);
+            let next = self.least_crowded(topology, others, |seat| to.iter().all(|taken| taken.node != seat.node))?;
+            to.push(next);
         }
         let has_room = |seat: &Seat| topology.places_at(*seat).count() < REPLICAS_PER_CORE_MAX;
         to.iter().all(has_room).then_some(Change::Split { tablet: *id, to })
@@ -190,7 +211,12 @@ impl Load {
         let replicas = settled.flat_map(|(id, tablet)| tablet.wanted.iter().map(move |place| (*id, tablet, place)));
         let candidates = replicas.filter(|(_, _, place)| from(place.seat)).filter_map(|(id, tablet, place)| {
             let keeps_anchor = |seat: Seat| tablet.anchor != Some(place.seat.node) || seat.node == place.seat.node;
-            let seat = self.lightest(|seat| to(seat) && may_take(tablet, place, seat) && keeps_anchor(seat))?;
+            let seat = self.lightest(|seat| {
+                to(seat)
+                    && may_take(tablet, place, seat)
+                    && keeps_anchor(seat)
+                    && zones::allows_move(topology, tablet, place.seat.node, seat.node)
+            })?;
             Some((self.cores.get(&place.seat).copied(), std::cmp::Reverse(id), place.seat, seat))
         });
         let (_, std::cmp::Reverse(tablet), from, to) = candidates.max()?;
@@ -220,7 +246,8 @@ fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
     let may_move = |tablet: &Tablet| tablet.anchor.is_none() && !tablet.is_pinned && tablet.leadership.is_none();
     let gains = settled().filter(|(_, tablet)| may_move(tablet)).filter_map(|(id, tablet)| {
         let (first, others) = tablet.wanted.split_first()?;
-        let (more, node) = others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
+        let others = others.iter().filter(|place| zones::may_lead(topology, tablet, place.seat.node));
+        let (more, node) = others.filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
         let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
         Some((gain, std::cmp::Reverse(*id), node))
     });

@@ -4,13 +4,14 @@
 //! cores and not the number of tables. The default pool always exists; others are added for the first table that needs them and
 //! removed after the last. A single node has only the default pool.
 
-use super::{Mode, Place, Seat, Tablet, Topology, change::refused};
+use super::{Mode, Place, Seat, Tablet, Topology, change::refused, zones};
 use crate::{
     base::{
         ids::{NodeId, TabletId},
         limits::REPLICAS_PER_CORE_MAX,
         modes::{Failover, Links, is_default},
         sqlstate::SqlState,
+        zone::Zone,
     },
     error::{Error, Result},
 };
@@ -34,6 +35,9 @@ pub struct Pool {
     /// The table option `topology`, in mode [`Mode::Multi`]. Tablets count their pushes, so tables with other links need other tablets.
     #[serde(default, skip_serializing_if = "is_default")]
     pub links: Links,
+    /// The zone that should have the leaders. Never in a ring or in mode [`Mode::Multi`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leader_zone: Option<Zone>,
 }
 
 impl Topology {
@@ -90,7 +94,7 @@ impl Topology {
 
     /// The cores that lack a tablet of a pool, which has one for each.
     pub fn missing_tablets(&self, pool: Pool) -> Vec<Seat> {
-        let mut seats = self.usable_seats();
+        let mut seats = zones::leader_seats(self, pool, self.usable_seats());
         // Consecutive tablets lie on different nodes, so that a table with few partitions is spread too.
         seats.sort_by_key(|seat| (seat.core, seat.node));
         let members = self.tablets.values().filter(|tablet| tablet.pool == pool && !self.is_retiring(tablet));
@@ -117,7 +121,8 @@ impl Topology {
             let (load, usable, mut seats) = (self.load(), self.usable_seats(), vec![first]);
             while seats.len() < copies {
                 let free = usable.iter().filter(|seat| seats.iter().all(|taken| taken.node != seat.node));
-                let Some(next) = free.min_by_key(|seat| load.get(seat)) else { break };
+                let crowding = |node| zones::crowding(self, seats.iter().map(|taken| taken.node), node);
+                let Some(next) = free.min_by_key(|seat| (crowding(seat.node), load.get(seat))) else { break };
                 seats.push(*next);
             }
             let anchor = pool.is_ring.then_some(first.node);

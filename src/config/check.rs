@@ -58,6 +58,10 @@ fn names(config: &NodeConfig) -> Vec<Rule> {
         rule(key, is_name, format!("\"{name}\" is not a valid node name"), hint)
     };
     let mut rules = vec![name("node_id", &config.node_id)];
+    if let Some(zone) = &config.zone {
+        let complaint = format!("\"{zone}\" is not a valid zone name");
+        rules.push(rule("zone", config.parsed_zone().is_some(), complaint, super::Zone::HINT));
+    }
     if let Some(host) = &config.advertise {
         let is_name = (1..=253).contains(&host.len()) && host.chars().all(is_name_character);
         let is_host = literal(host).map_or(is_name, |address| !address.is_unspecified());

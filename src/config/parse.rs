@@ -127,6 +127,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         host: values.get("host").map_or(Ok(defaults.host), host)?,
         advertise: advertised(values),
         advertised_ip: None,
+        zone: text("zone"),
         port: port("port", defaults.port)?,
         pg_port: port("pg_port", defaults.pg_port)?,
         socket_dir: folder("socket_dir")?,

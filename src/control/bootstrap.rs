@@ -87,6 +87,7 @@ fn greetings(network: &Network, counts: impl Fn(&LinkStatus) -> bool) -> BTreeMa
                 cluster: peer.affiliation.cluster,
                 is_waiting,
                 build: Build::clone(&peer.build),
+                zone: peer.affiliation.zone,
             },
         ))
     });

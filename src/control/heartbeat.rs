@@ -9,7 +9,7 @@ use crate::{
         ids::{NodeId, Seat, ShardId},
     },
     catalog::CLUSTER_SYSTEM_TABLET,
-    cluster::Topology,
+    cluster::{Change, Topology, zones},
     error::Result,
     rpc::{Heartbeat, Network, NodeOptions, Router, calls},
     tablet::Tablet,
@@ -112,6 +112,11 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
         if let Err(error) = async { store.install(send(router, heartbeat).await?).await }.await {
             tracing::debug!(%error, "the cluster does not say which nodes there are");
+        }
+        let zone = network.options.zone;
+        if zones::zone_of(&router.topology(), own) != zone && router.is_enabled(Feature::PlacementRules) {
+            // The next round repeats a request that has failed.
+            let _ = router.env().timeout(INTERVAL, Box::pin(store.request(Change::SetZone { node: own, zone }))).await;
         }
         router.env().sleep(INTERVAL).await;
     }

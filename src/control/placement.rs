@@ -289,6 +289,14 @@ async fn plan(store: &TopologyStore, network: &Network) -> Result<()> {
         tracing::info!("all nodes are upgraded: the cluster enables {new_features}");
         return store.apply(&system, &Change::Enable(new_features)).await.map(drop);
     }
+    // A new leader has not had a heartbeat from every zone yet, and would crowd replicas into the first that report.
+    if cluster::zones::are_used(&topology) && store.heartbeats.expects_some(&topology, network.own(), now) {
+        return Ok(());
+    }
+    let mut topology = topology;
+    if store.router.tablets().own().is_broken(crate::txn::Broken::IgnoresZones) {
+        std::sync::Arc::make_mut(&mut topology).members.values_mut().for_each(|member| member.zone = None);
+    }
     let silent = store.heartbeats.silent(&topology, network.own(), now);
     let replace_after = replace_after(network);
     let others = topology.members.keys().copied().filter(|node| *node != network.own());

@@ -212,6 +212,7 @@ pub fn shard_options(
     shard::Options {
         id,
         node_name: config.node_id.clone(),
+        zone: config.parsed_zone(),
         mailbox,
         sequencer: sequencer.clone(),
         log: log::Options {

@@ -51,6 +51,7 @@ pub struct NodeOptions {
     pub build: Build,
     /// The name that it advertises, if that is no address.
     pub hostname: Option<String>,
+    pub zone: Option<crate::base::zone::Zone>,
     /// The hosts and ports of `--join`.
     pub seeds: Vec<(String, u16)>,
 }
@@ -105,9 +106,12 @@ impl Network {
     pub fn install(&self, topology: Arc<Topology>) {
         let before = self.topology.replace(topology.clone());
         let transport = &self.transport;
+        let zone = self.options.zone;
         transport.set_affiliation(match topology.has_begun() {
-            true => Affiliation { cluster: topology.id, terms: "".into(), features: topology.features },
-            false => Affiliation { cluster: topology.id, terms: topology.terms().into(), ..Affiliation::default() },
+            true => Affiliation { cluster: topology.id, terms: "".into(), features: topology.features, zone },
+            false => {
+                Affiliation { cluster: topology.id, terms: topology.terms().into(), zone, ..Affiliation::default() }
+            }
         });
         for node in before.members.keys().filter(|node| !topology.members.contains_key(node)) {
             transport.remove_peer(*node);

@@ -95,6 +95,7 @@ pub struct Options {
     pub id: ShardId,
     /// The node's name in the topology of a single node.
     pub node_name: String,
+    pub zone: Option<crate::base::zone::Zone>,
     /// Its ends of the queues that [`connect`] made for all cores.
     pub mailbox: Mailbox,
     /// One for all cores of the node.
@@ -147,8 +148,9 @@ impl Shard {
         let budget = Budget::new(options.statements_bytes_max);
         let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;
         // A member gets its topology in `join`.
-        let topology =
+        let mut topology =
             tablets.local_id().map(|_| Topology::single(&node_name, requests_to.len() as u16)).unwrap_or_default();
+        topology.members.values_mut().for_each(|member| member.zone = options.zone);
         let shard = Shard(Rc::new_cyclic(|parts: &Weak<Parts>| {
             let (queues, dispatcher) = (requests_to.into_iter().zip(answers_to), parts.clone() as Weak<dyn Dispatcher>);
             let router = Router::new(tablets.clone(), queues, options.encode_all, topology, dispatcher);

@@ -47,6 +47,7 @@ async fn open(env: &Env, id: u16, mailbox: Mailbox, node: &Node) -> Shard {
     let options = Options {
         id: ShardId(id),
         node_name: "test".into(),
+        zone: None,
         mailbox,
         sequencer: node.sequencer.clone(),
         log,

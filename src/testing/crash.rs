@@ -146,6 +146,7 @@ pub fn boot(simulation: &Simulation, node: &Node, plan: &Plan, folder: &str) -> 
             let options = shard::Options {
                 id: ShardId(id as u16),
                 node_name: "test".into(),
+                zone: None,
                 mailbox,
                 sequencer,
                 log: log::Options { segment_bytes: 64 << 10, ..log::Options::new(dir.join("log")) },

@@ -8,6 +8,7 @@ use super::{ANYBODY, Affiliation, Options, Peer, frame::Hello};
 use crate::base::{
     features::{Build, Features},
     ids::{ClusterId, NodeId, ShardId},
+    zone::Zone,
 };
 
 /// Why a connection is not wanted.
@@ -35,6 +36,7 @@ pub(super) fn hello(options: &Options, boot: u64, own: &Affiliation, to: (NodeId
         enabled_features: own.features.0,
         encoding_min: u32::from(*options.build.encodings.start()),
         encoding_max: u32::from(*options.build.encodings.end()),
+        zone: own.zone.map(String::from).unwrap_or_default(),
     }
 }
 
@@ -160,6 +162,7 @@ fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<
             cluster: ClusterId(hello.cluster_id),
             terms: theirs.into(),
             features: Features(hello.enabled_features),
+            zone: Zone::parse(&hello.zone),
         },
         build: build_of(hello).into(),
     })

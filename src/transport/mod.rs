@@ -93,6 +93,8 @@ pub struct Affiliation {
     pub terms: Rc<str>,
     /// Those that the cluster has enabled.
     pub features: Features,
+    /// The node's own `--zone`.
+    pub zone: Option<crate::base::zone::Zone>,
 }
 
 /// The number of a node that has none yet, and of whoever listens at an address whose node is not known.

@@ -61,6 +61,8 @@ pub enum Broken {
     TrustsLeadership,
     /// A node takes itself for the only member of its cluster.
     IgnoresPeers,
+    /// The planner moves replicas as if no node had a zone.
+    IgnoresZones,
     /// A query by keys combines rows that have changed after its snapshot.
     IgnoresNewerRows,
     /// A pipeline uses all rows that it has read ahead, and reads them without its own writes.

@@ -161,6 +161,10 @@ fn from_the_future() -> Error {
 
 /// A keyspace of the backup on this cluster's tablets. It keeps its bounds, but for a ring, whose bounds follow from the nodes.
 async fn place(core: &Core, keyspace: &Keyspace) -> Result<Keyspace> {
+    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
+    if keyspace.replication.leader_zone.is_some() {
+        core.shard.router().require_feature(Feature::PlacementRules)?;
+    }
     let pool = pool_of(&core.shard.control().topology(), keyspace);
     let topology = claim_pool(core, pool).await?;
     let mut tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();

@@ -20,6 +20,7 @@ pub(crate) mod fill;
 pub(crate) mod from_query;
 mod index;
 mod keyspace;
+mod leader_zone;
 pub(crate) mod like;
 mod lock;
 mod older_definitions;

@@ -38,7 +38,9 @@ pub fn pool_for(topology: &Topology, replication: &Replication, is_ring: bool) -
         ReplicationMode::Leader => Mode::Leader,
         ReplicationMode::Multi => Mode::Multi,
     };
-    match topology.pool_for(mode, replication.factor, is_ring) {
+    let leader_zone = replication.leader_zone.filter(|_| topology.is_replicated());
+    let pool = Pool { leader_zone, ..topology.pool_for(mode, replication.factor, is_ring) };
+    match pool {
         pool if pool.mode == Mode::Leader => {
             Pool { sync_followers: replication.sync_followers, failover: replication.failover, ..pool }
         }

@@ -26,6 +26,7 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::{Keyspace, Table},
+    cluster::zones,
     error::{Error, Result},
     rpc::Router,
     txn::stale_snapshot,
@@ -110,6 +111,10 @@ impl<'a> Quorums<'a> {
         let first = (tablet.0 as usize).checked_rem(seats.len()).unwrap_or(0);
         seats.rotate_left(first);
         seats.retain(|seat| self.router().is_reachable(*seat));
+        if zones::are_used(&topology) {
+            let holders = replicas.iter().filter(|seat| self.router().is_reachable(**seat)).map(|seat| seat.node);
+            zones::order_substitutes(&topology, holders.collect(), &mut seats, replicas.len());
+        }
         seats
     }
 

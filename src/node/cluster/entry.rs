@@ -76,8 +76,8 @@ pub fn listed(config: &NodeConfig, folder: u64, settings: Settings) -> Result<To
     }
     let members = config.cluster_nodes.iter().map(|node| {
         let (name, address) = (node.node_id.clone(), look_up(config, &node.address)?);
-        let folder = if name == config.node_id { folder } else { 0 };
-        Ok(Member { name, host: address.ip(), port: address.port(), ..own(config, folder) })
+        let (folder, zone) = if name == config.node_id { (folder, config.parsed_zone()) } else { (0, None) };
+        Ok(Member { name, host: address.ip(), port: address.port(), zone, ..own(config, folder) })
     });
     plan(config, members.collect::<Result<_>>()?, settings)
 }
@@ -201,7 +201,11 @@ async fn open(env: &Env, config: &NodeConfig, identity: &Identity, port: u16) ->
 
 /// This node as a member.
 pub fn own(config: &NodeConfig, folder: u64) -> Member {
-    Member { folder, ..Member::new(&config.node_id, config.peer_address(), config.cores as u16) }
+    Member {
+        folder,
+        zone: config.parsed_zone(),
+        ..Member::new(&config.node_id, config.peer_address(), config.cores as u16)
+    }
 }
 
 /// The address of a node, if it and this one can reach each other at all.

@@ -234,6 +234,7 @@ impl Cluster {
             identity: self.identity.folder,
             host: config.peer_address().ip(),
             hostname: config.advertise.clone().filter(|host| env::resolver::literal(host).is_none()),
+            zone: config.parsed_zone(),
             seeds: names::seeds(config).map(|seed| (seed.host.clone(), seed.port)).collect(),
             port: config.port,
             folder: config.data_dir.clone(),

@@ -96,6 +96,7 @@ fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
         Partitioner::Range => options.extend(bounds(table, keyspace).map(|bounds| format!("bounds = {bounds}"))),
     }
     options.extend(keyspace.replication.factor.map(|factor| format!("replication_factor = {factor}")));
+    options.extend(keyspace.replication.leader_zone.map(|zone| format!("leader_zone = '{zone}'")));
     options.extend(mode_options(table, &keyspace.replication).into_iter().map(|(name, value)| match name {
         "sloppy" | "sync_followers" => format!("{name} = {value}"),
         _ => format!("{name} = '{}'", value.replace('\'', "''")),

@@ -104,6 +104,7 @@ impl Cluster {
         let options = shard::Options {
             id: ShardId(0),
             node_name: "test".into(),
+            zone: None,
             mailbox: mailbox.remove(0),
             sequencer: sequencer.clone(),
             log: log::Options { segment_bytes: 64 << 10, ..log::Options::new(PathBuf::from("/data/log")) },

@@ -79,6 +79,9 @@ pub struct Hello {
     pub encoding_min: u32,
     #[prost(uint32, tag = "18")]
     pub encoding_max: u32,
+    /// The speaker's --zone, by which a new cluster places its first replicas. Empty if it has none.
+    #[prost(string, tag = "48")]
+    pub zone: ::prost::alloc::string::String,
 }
 /// The class of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,6 +8,7 @@ use crate::{
         text,
         types::{DataType, TypeKind},
         value::Value,
+        zone::Zone,
     },
     catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table},
     error::{Error, Result},
@@ -54,7 +55,8 @@ pub(super) fn replicate(options: &PlacementOptions<'_>, is_namespace: bool, tabl
         _ => Failover::Freshest,
     };
     let (links, graph) = topology(options)?;
-    table.placement.replication = Replication { mode, factor, links, sync_followers, failover };
+    let leader_zone = options.value("leader_zone", Zone::HINT, Zone::parse)?;
+    table.placement.replication = Replication { mode, factor, links, sync_followers, failover, leader_zone };
     if mode == ReplicationMode::Multi {
         let has_crdt = table.columns.iter().any(|column| column.crdt.is_some());
         let named = options.word("conflict", &Conflict::ALL.map(Conflict::name))?;

@@ -19,8 +19,16 @@ use crate::{
 };
 use sqlparser::ast;
 
-const OPTIONS: &[&str] =
-    &["replication", "replication_factor", "partitioning", "partitions", "partitions_per_node", "bounds", "engine"];
+const OPTIONS: &[&str] = &[
+    "replication",
+    "replication_factor",
+    "partitioning",
+    "partitions",
+    "partitions_per_node",
+    "bounds",
+    "engine",
+    "leader_zone",
+];
 
 /// The options that belong to one partitioning.
 const PARTITIONING_OPTIONS: [(&str, &str); 3] =
