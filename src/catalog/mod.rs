@@ -61,7 +61,7 @@ pub use footprint::{Footprint, Resource};
 pub use header::{Header, IdKind, IdSlot};
 pub use index::{Index, IndexColumn, IndexExpression, IndexMethod, IndexState, KeyExpression, KeyOptions};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
-pub use multi::{HiddenColumn, MultiOptions};
+pub use multi::{HiddenColumn, MultiOptions, RowRules};
 pub use partitioner::Partitioner;
 pub use rebase::{rebase, remove_unused_keyspaces};
 #[cfg(test)]

@@ -4,10 +4,10 @@ use super::{Column, Table};
 use crate::{
     base::{
         ids::ColumnId,
-        merge,
-        modes::{Conflict, Graph, Quorum},
+        modes::{Conflict, Graph, Quorum, is_default},
         row::RowReader,
         types::{DataType, TypeKind},
+        value::Value,
     },
     error::Result,
 };
@@ -25,6 +25,24 @@ pub struct MultiOptions {
     pub graph: Option<Graph>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub salting: Option<super::Salting>,
+    /// The losers of last-write-wins conflicts are kept.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub conflict_log: bool,
+}
+
+/// The bound CHECK constraints and generated columns of a multi-leader table. Values are by stored position.
+pub trait RowRules: Send + Sync {
+    /// Sets the generated columns of a new row.
+    fn generate(&self, values: &mut [Value]) -> Result<()>;
+
+    /// Fails with 23514 if a new row violates a constraint. The error's detail has the row.
+    fn check_new(&self, values: &[Value]) -> Result<()>;
+
+    /// Fails with 23514 if a stored row violates a validated constraint.
+    fn check_stored(&self, row: &[u8]) -> Result<()>;
+
+    /// A stored row with its [computed columns](Table::is_computed). A merge cannot be refused, so a failed expression gives NULL.
+    fn complete(&self, row: &[u8]) -> Result<Vec<u8>>;
 }
 
 /// A column that is computed from a row's merge state. `*` leaves it out.
@@ -108,9 +126,46 @@ impl Table {
         Ok(None)
     }
 
-    /// The same for all siblings of a record.
-    pub fn forbidden_null_in_record(&self, record: &[u8]) -> Result<Option<&Column>> {
-        merge::versions(record)?.iter().find_map(|version| self.forbidden_null(version.row).transpose()).transpose()
+    /// The values of a stored row by position, with NULL for dropped and hidden columns.
+    pub fn row_values(&self, row: &[u8]) -> Result<Vec<Value>> {
+        let (reader, mut values) = (RowReader::new(row)?, vec![Value::Null; self.columns.len()]);
+        for (position, column) in self.live_columns() {
+            values[position] = reader.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+        }
+        Ok(values)
+    }
+
+    /// Whether it has a CHECK constraint or a generated column.
+    pub fn has_row_rules(&self) -> bool {
+        !self.checks.is_empty() || self.live_columns().any(|(_, column)| column.generated.is_some())
+    }
+
+    /// Whether a generated column is computed whenever the row is read or indexed, because its writers cannot store it: rows merge by
+    /// column, or the column was added after the hidden ones, when cut-off nodes may have gone on writing without it.
+    pub fn is_computed(&self, position: usize) -> bool {
+        let is_added = || self.columns[..position].iter().any(|column| column.hidden.is_some());
+        self.columns.get(position).is_some_and(|column| column.generated.is_some() && !column.dropped)
+            && self.conflict().is_some_and(|conflict| conflict == Conflict::Crdt || is_added())
+    }
+
+    /// Whether its stored rows need [`RowRules::complete`].
+    pub fn has_computed_columns(&self) -> bool {
+        (0..self.columns.len()).any(|position| self.is_computed(position))
+    }
+
+    /// Whether a column is an enum or an array of one.
+    pub fn has_enums(&self) -> bool {
+        self.live_columns().any(|(_, column)| matches!(column.data_type.kind, TypeKind::Enum(_)))
+    }
+
+    /// The option `conflict_log`.
+    pub fn has_conflict_log(&self) -> bool {
+        self.multi.as_ref().is_some_and(|options| options.conflict_log)
+    }
+
+    /// Whether a node without the feature `multi_leader_checks` would mishandle the table.
+    pub fn needs_multi_leader_checks(&self) -> bool {
+        self.is_multi() && (self.has_row_rules() || self.has_enums() || self.has_conflict_log())
     }
 
     /// How many columns `pg_attribute` has. Their numbers must have no gaps, so hidden columns that others follow show as dropped.

@@ -119,7 +119,7 @@ impl Catalog {
         Table {
             columns: vec![column(0, "salt"), column(1, "row")],
             primary_key: Some(PrimaryKey::new(format!("{name}_pkey"), self.next_oid(), vec![ColumnId(0)])),
-            multi: Some(MultiOptions { sloppy: false, ..options.clone() }),
+            multi: Some(MultiOptions { sloppy: false, conflict_log: false, ..options.clone() }),
             ..table
         }
     }

@@ -20,6 +20,7 @@ mod position;
 mod producer;
 pub(crate) mod range;
 mod ranges;
+pub mod records;
 mod reread;
 mod row;
 mod row_change;

@@ -116,7 +116,7 @@ impl Source {
         let tablet = parts.first().ok_or_else(|| Error::internal("a scan of no tablet"))?.tablet.clone();
         let keyspace = keyspace_of(&tablet, &plan.table, context)?;
         let wanted = wanted(&plan)?;
-        let reader = || RecordReader::new(&plan.table, plan.columns.clone(), tablet.fragments.router().topology());
+        let reader = || super::records::reader(tablet.fragments.router(), &plan.table, plan.columns.clone());
         let records = plan.table.is_multi().then(reader).transpose()?;
         Ok(Source {
             records,
@@ -265,6 +265,9 @@ impl Source {
         };
         self.position.release_permit();
         read?;
+        if let Some(records) = &self.records {
+            records.check_labels(&batch.columns, Some(&self.context.session.style.types))?;
+        }
         self.is_filtered = late.as_ref().is_some_and(|late| late.is_filtered);
         self.late = late;
         let rows_read = gauge.read.max(batch.rows);

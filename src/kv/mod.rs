@@ -6,6 +6,7 @@
 //! (`deadlocks.rs`). [`quorum`] coordinates multi-leader tables, and [`records`] has the key-value calls. It does not know SQL.
 
 pub mod closed;
+pub mod conflicts;
 mod deadlocks;
 pub mod followers;
 mod in_doubt;

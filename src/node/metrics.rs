@@ -155,6 +155,8 @@ pub async fn show_usage(registry: &Registry, shard: &Shard, statuses: &[Status])
             counter.set(metrics.busy_micros(class).unwrap_or(0).max(counter.get()));
         }
         shown.counter("distdb_stalls", "Turns of the event loop that took 50 ms or more", &[]).set(value("stalls"));
+        let help = "Multi-leader writes that have lost a last-write-wins conflict";
+        shown.counter("distdb_lww_losers", help, &[]).set(value("lww_losers"));
         for (name, help, source) in CORE_GAUGES {
             shown.gauge(name, help, &[]).set(value(source) as i64);
         }

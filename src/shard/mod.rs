@@ -71,7 +71,7 @@ use crate::{
     fragment::{Fragments, scratch::Scratch},
     kv::Kv,
     rpc::{Dispatcher, NodeOptions, Router, calls},
-    sql::{execute::memory::Budget, modify::Layout},
+    sql::{bind::multi_rules::bind_rules, execute::memory::Budget, modify::Layout},
     storage::{
         log::{self, Log},
         lsm,
@@ -142,8 +142,17 @@ impl Shard {
             true => Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry),
             false => Layout::new(table, keyspace).long_index_entry(index, key, values),
         };
-        let storage =
-            tablet::Options { index_key, core: id, sequencer, log, lsm, transactions, raft: replication, catalog };
+        let storage = tablet::Options {
+            index_key,
+            bind_rules,
+            core: id,
+            sequencer,
+            log,
+            lsm,
+            transactions,
+            raft: replication,
+            catalog,
+        };
         let tablets = TabletSet::open(env.clone(), storage).await?;
         let budget = Budget::new(options.statements_bytes_max);
         let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;

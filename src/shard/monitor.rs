@@ -64,6 +64,7 @@ pub(super) fn metrics(shard: &Shard, of_clients: Option<CoreMetrics>) -> Result<
         ("stalls", usage.stalls),
         ("replication_lag", tablets.replication_lag()),
         ("replication_paused", tablets.multi().is_paused().into()),
+        ("lww_losers", tablets.multi().losers()),
         ("op_log", tablets.multi().logged_operations()),
         ("hints", shard.kv().hints().counts().counts.iter().map(|count| count.ops).sum()),
     ];

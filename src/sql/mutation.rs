@@ -14,33 +14,42 @@ use crate::{
         value::Value,
         write::{Write, WriteKind},
     },
-    catalog::{Column, HiddenColumn, Table},
+    catalog::{Column, HiddenColumn, RowRules, Table},
     error::{Error, Result},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Makes the mutations of one table.
 pub struct Mutator<'a> {
     table: &'a Table,
     layout: Layout<'a>,
+    rules: Option<Arc<dyn RowRules>>,
+    shows_rows: bool,
 }
 
 impl<'a> Mutator<'a> {
     /// `layout` is that of `table`.
     pub fn new(table: &'a Table, layout: Layout<'a>) -> Mutator<'a> {
-        Mutator { table, layout }
+        Mutator { table, layout, rules: None, shows_rows: false }
     }
 
-    /// The mutation that adds a row. In a vector table it replaces no sibling.
-    pub fn insert(&self, values: &[Value]) -> Result<Mutation> {
+    /// For a table with CHECK constraints or generated columns. `shows_rows` says whether a violation may show its row.
+    pub fn with_rules(self, rules: Arc<dyn RowRules>, shows_rows: bool) -> Mutator<'a> {
+        Mutator { rules: Some(rules), shows_rows, ..self }
+    }
+
+    /// The mutation that adds a row, whose generated columns it sets. In a vector table it replaces no sibling.
+    pub fn insert(&self, values: &mut [Value]) -> Result<Mutation> {
         let (key, row) = self.checked(values)?;
         let change = match self.table.conflict().unwrap_or_default() {
             Conflict::Lww => Change::Put(row),
             Conflict::Vector => Change::PutVersion { row, context: VersionVector::default() },
             Conflict::Crdt => {
-                let cells = self.table.columns.iter().zip(values).map(|(column, value)| match column.dropped {
-                    true => Ok(Cell::keep(&Value::Null)),
-                    false => self.cell(column, value),
+                let cells = self.table.columns.iter().zip(&*values).map(|(column, value)| {
+                    match column.dropped || column.generated.is_some() {
+                        true => Ok(Cell::keep(&Value::Null)),
+                        false => self.cell(column, value),
+                    }
                 });
                 Change::Update { version: self.table.version, cells: cells.collect::<Result<_>>()? }
             }
@@ -49,7 +58,7 @@ impl<'a> Mutator<'a> {
     }
 
     /// The mutation that assigns values to a row that was read, and the row as it should then be. For a CRDT column the value is
-    /// an operand: a number or an array to add, or a text to remove.
+    /// an operand: a number or an array to add, or a text to remove. A set may have several.
     pub fn update(&self, old: &[Value], assigned: &[(usize, Value)]) -> Result<(Mutation, Vec<Value>)> {
         let columns = &self.table.columns;
         let visible = |(column, value): (&Column, &Value)| if column.dropped { Value::Null } else { value.clone() };
@@ -63,10 +72,16 @@ impl<'a> Mutator<'a> {
                 new[*position] = value.clone();
                 continue;
             };
-            *cell = self.cell(&columns[*position], value)?;
+            match (&mut *cell, self.cell(&columns[*position], value)?) {
+                (Cell::Elements { remove, add }, Cell::Elements { remove: removed, add: added }) => {
+                    remove.extend(removed);
+                    add.extend(added);
+                }
+                (cell, assigned) => *cell = assigned,
+            }
             new[*position] = applied(cell, &old[*position])?.unwrap_or_else(|| value.clone());
         }
-        let (key, row) = self.checked(&new)?;
+        let (key, row) = self.checked(&mut new)?;
         let change = match self.table.conflict().unwrap_or_default() {
             Conflict::Lww => Change::Put(row),
             Conflict::Vector => Change::PutVersion { row, context: self.replaced(&key, old, assigned)? },
@@ -93,16 +108,24 @@ impl<'a> Mutator<'a> {
             Some(_) => Ok(applied(&nothing, value)?.unwrap_or_else(|| value.clone())),
             None => Ok(value.clone()),
         };
-        let values = self.table.columns.iter().zip(values).map(merged).collect::<Result<Vec<_>>>()?;
-        self.checked(&values).map(|(_, row)| row)
+        let mut values = self.table.columns.iter().zip(values).map(merged).collect::<Result<Vec<_>>>()?;
+        self.checked(&mut values).map(|(_, row)| row)
     }
 
-    /// The user key and the stored form of a row that meets NOT NULL and the limits of rows and index entries.
-    fn checked(&self, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)> {
-        match self.layout.insert(values, 0)?.into_iter().next() {
-            Some(Write { key, kind: WriteKind::Insert(row) }) => Ok((key, row)),
-            _ => Err(Error::internal("an insertion does not begin with its row")),
+    /// Sets the generated columns. Gives the user key and the stored form of a row that meets the constraints, and the limits of rows
+    /// and index entries.
+    fn checked(&self, values: &mut [Value]) -> Result<(Vec<u8>, Vec<u8>)> {
+        if let Some(rules) = &self.rules {
+            rules.generate(values)?;
         }
+        let Some(Write { key, kind: WriteKind::Insert(row) }) = self.layout.insert(values, 0)?.into_iter().next()
+        else {
+            return Err(Error::internal("an insertion does not begin with its row"));
+        };
+        if let Some(rules) = &self.rules {
+            rules.check_new(values).map_err(|error| if self.shows_rows { error } else { error.without_detail() })?;
+        }
+        Ok((key, row))
     }
 
     fn hidden<'v>(&self, values: &'v [Value], wanted: HiddenColumn) -> Option<&'v Value> {
@@ -155,6 +178,7 @@ fn element(value: &Value) -> Option<String> {
 /// The cell of a column that an UPDATE does not assign.
 fn untouched(column: &Column, value: &Value) -> Cell {
     match column.crdt.filter(|_| !column.dropped) {
+        None if column.generated.is_some() => Cell::keep(&Value::Null),
         None => Cell::keep(value),
         Some(kind) if kind.is_counter() => Cell::Count(0),
         Some(_) => Cell::Elements { remove: Vec::new(), add: Vec::new() },

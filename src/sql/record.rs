@@ -7,10 +7,11 @@ use crate::{
         json::{self, Json},
         merge::{self, Version},
         row::{self, RowReader},
+        sqlstate::SqlState,
         types::{DataType, TypeKind, Types},
         value::Value,
     },
-    catalog::{HiddenColumn, Table},
+    catalog::{HiddenColumn, RowRules, Table},
     cluster::Topology,
     error::{Error, Result},
 };
@@ -37,6 +38,10 @@ pub struct RecordReader {
     hidden: Vec<(usize, HiddenColumn)>,
     /// Names the nodes in version vectors.
     topology: Arc<Topology>,
+    /// Empty unless the table has enums or computed columns.
+    types: Types,
+    /// Present if it reads a computed column.
+    rules: Option<Arc<dyn RowRules>>,
 }
 
 impl RecordReader {
@@ -48,12 +53,58 @@ impl RecordReader {
             wanted.push((column.data_type, column.missing_value()?));
             hidden.extend(column.hidden.map(|kind| (place, kind)));
         }
-        Ok(RecordReader { table: table.clone(), positions, wanted, hidden, topology })
+        Ok(RecordReader {
+            table: table.clone(),
+            positions,
+            wanted,
+            hidden,
+            topology,
+            types: Types::default(),
+            rules: None,
+        })
     }
 
-    /// Whether it needs more of a record than the visible row.
+    /// For a table with enums or computed columns. It needs the rules if it [reads such a column](RecordReader::reads_computed).
+    pub fn with_definitions(self, types: Types, rules: Option<Arc<dyn RowRules>>) -> RecordReader {
+        RecordReader { types, rules, ..self }
+    }
+
+    /// Whether it shows a generated column that rows do not store.
+    pub fn reads_computed(&self) -> bool {
+        self.positions.iter().any(|position| self.table.is_computed(*position))
+            || self.hidden.iter().any(|(_, it)| *it == HiddenColumn::Versions) && self.table.has_computed_columns()
+    }
+
+    /// Whether it needs more of a record than the stored values of the visible row.
     pub fn reads_hidden(&self) -> bool {
-        !self.hidden.is_empty()
+        !self.hidden.is_empty() || self.rules.is_some()
+    }
+
+    /// Fails with 40001 if columns that were read have an enum label that is newer than the statement's types, or without those
+    /// than this node's. Rows spread between replicas whatever catalogs these have.
+    pub fn check_labels(&self, columns: &[Column], statement: Option<&Types>) -> Result<()> {
+        for ((data_type, _), column) in self.wanted.iter().zip(columns) {
+            if matches!(data_type.kind, TypeKind::Enum(_)) {
+                let types = statement.filter(|types| types.labels(*data_type).is_ok()).unwrap_or(&self.types);
+                column.values().try_for_each(|value| self.check_label(&value, *data_type, types))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_label(&self, value: &Value, data_type: DataType, types: &Types) -> Result<()> {
+        let labels = types.labels(data_type).unwrap_or_default();
+        match value {
+            Value::Array(array) => array.values.iter().try_for_each(|value| self.check_label(value, data_type, types)),
+            Value::Bytea(key) if labels.binary_search_by(|label| label.key.as_slice().cmp(&key[..])).is_err() => {
+                let message =
+                    format!("table \"{}\" has an enum label that this node does not know yet", self.table.name);
+                let error =
+                    Error::new(SqlState::SERIALIZATION_FAILURE, message).with_stale_snapshot().with_stale_catalog();
+                Err(error.with_hint("Run the statement again, on a node that reaches a majority."))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Empty columns of the types that it reads.
@@ -65,7 +116,8 @@ impl RecordReader {
     pub fn push(&self, key: &[u8], record: &[u8], columns: &mut [Column]) -> Result<bool> {
         let header = merge::header(record)?;
         let Some(row) = header.row else { return Ok(false) };
-        let mut next = 0;
+        let completed = self.rules.as_ref().map(|rules| rules.complete(row)).transpose()?;
+        let (row, mut next) = (completed.as_deref().unwrap_or(row), 0);
         for &(place, hidden) in &self.hidden {
             row::decode_columns(
                 row,
@@ -96,8 +148,14 @@ impl RecordReader {
     }
 
     fn version(&self, version: &Version<'_>, has_siblings: bool) -> Result<Json> {
-        // A multi-leader table has no user-defined types.
-        let columns = json_members(&self.table, version.row, &Types::default())?;
+        let completed = self.rules.as_ref().map(|rules| rules.complete(version.row)).transpose()?;
+        let row = completed.as_deref().unwrap_or(version.row);
+        if self.table.has_enums() {
+            let values = self.table.columns.iter().zip(self.table.row_values(row)?);
+            let mut enums = values.filter(|(column, _)| matches!(column.data_type.kind, TypeKind::Enum(_)));
+            enums.try_for_each(|(column, value)| self.check_label(&value, column.data_type, &self.types))?;
+        }
+        let columns = json_members(&self.table, row, &self.types)?;
         let stamps = version.vector.stamps().iter();
         let vector =
             stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
@@ -106,7 +164,7 @@ impl RecordReader {
             ("timestamp".into(), Json::String(version.stamp.0.to_string())),
             ("vector".into(), Json::object(vector.collect())),
         ];
-        let texts = if has_siblings { self.exact_texts(version.row)? } else { Vec::new() };
+        let texts = if has_siblings { self.exact_texts(row)? } else { Vec::new() };
         if !texts.is_empty() {
             members.push(("text".into(), Json::object(texts)));
         }
@@ -126,7 +184,7 @@ impl RecordReader {
                 if value.is_null() && is_nested && !data_type.array {
                     members.push((column.name.clone(), Json::Null));
                 }
-                let text = (!value.is_null()).then(|| Types::default().text_of(&value, data_type));
+                let text = (!value.is_null()).then(|| self.types.text_of(&value, data_type));
                 let text = text.filter(|text| is_nested || text == "-0" || text == "0");
                 members.extend(text.map(|text| (column.name.clone(), Json::String(text))));
             }

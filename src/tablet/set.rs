@@ -4,7 +4,7 @@ use super::{
     Clock, Replication, Tablet,
     handle::client_error,
     leader::Appointee,
-    multi::{IndexKey, Multi},
+    multi::{BindRules, IndexKey, Multi},
     raft::{self, Replicas, Turn},
     recovery,
     scrub::Scrub,
@@ -40,6 +40,8 @@ pub struct Options {
     pub catalog: Arc<Catalog>,
     /// How multi-leader replicas derive index entries.
     pub index_key: IndexKey,
+    /// Binds the CHECK constraints and generated columns of a multi-leader table.
+    pub bind_rules: BindRules,
 }
 
 /// The tablets of one core. Cheap to clone.
@@ -63,14 +65,14 @@ struct Inner {
 impl TabletSet {
     /// Opens the log and the trees, and replays the log. In-doubt transactions stay undecided.
     pub async fn open(env: Env, options: Options) -> Result<TabletSet> {
-        let Options { core, sequencer, log, lsm, transactions, raft, catalog, index_key } = options;
+        let Options { core, sequencer, log, lsm, transactions, raft, catalog, index_key, bind_rules } = options;
         let broken = transactions.broken;
         let clock = Clock { sequencer: sequencer.clone(), env: env.clone() };
         let common = Common::new(env.clone(), core, transactions, sequencer, catalog);
         let (log, own, recovered) = recovery::read(&common, log, lsm, raft.as_ref()).await?;
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
-        let multi = Multi::new(storage, clock.sequencer.clone(), index_key, broken);
+        let multi = Multi::new(storage, clock.sequencer.clone(), index_key, bind_rules, broken);
         let (scrub, unused_storages) = Default::default();
         Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, unused_storages })))
     }

@@ -91,6 +91,10 @@ pub enum Broken {
     ForgetsRetiredStorages,
     /// An origin stamps a write without reading the clocks of its quorum.
     StampsAlone,
+    /// A last-write-wins record does not name the writes that it has replaced, so overwrites look like conflicts.
+    ForgetsReplacedWrites,
+    /// A multi-leader replica merges late writes whatever constraints the table has got meanwhile.
+    TrustsLateWrites,
     /// A schema change moves onto a newer catalog without comparing the footprints.
     IgnoresFootprints,
     /// Every schema change draws its ids from the first slot, whichever it has locked.

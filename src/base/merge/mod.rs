@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! lww             flags | stamp | row
+//!                 flags | stamp | history length | history (history.rs) | row
 //! vector, crdt    flags | stamp | row length | row | state (siblings.rs, crdt.rs)
 //! ```
 //!
@@ -16,12 +17,14 @@
 //! seen a stamp has seen all earlier ones of that node.
 
 mod crdt;
+mod history;
 mod mutation;
 mod restamp;
 mod siblings;
 mod vector;
 
 pub use crdt::Cell;
+pub use history::{add_history, loses_conflict, remove_history};
 pub use mutation::{Change, Mutation, decode_mutations, encode_mutations};
 pub use restamp::with_stamps_up_to;
 pub use siblings::Version;
@@ -37,6 +40,8 @@ use crate::error::{Error, Result};
 
 /// The flag of a record that is no tombstone. The other bits are the conflict mode.
 const LIVE: u8 = 0x80;
+/// The mode of a last-write-wins record with a history. It needs the feature `multi_leader_checks`.
+const LWW_WITH_HISTORY: u8 = 3;
 
 /// A shorter record is always sent whole.
 pub const LONG_RECORD_BYTES: usize = 512;
@@ -61,6 +66,10 @@ impl<'a> Header<'a> {
             0 => (Conflict::Lww, std::mem::take(&mut reader.0)),
             1 => (Conflict::Vector, reader.bytes()?),
             2 => (Conflict::Crdt, reader.bytes()?),
+            LWW_WITH_HISTORY => {
+                let history = reader.bytes()?;
+                (Conflict::Lww, std::mem::replace(&mut reader.0, history))
+            }
             _ => return None,
         };
         let row = match flags & LIVE != 0 {

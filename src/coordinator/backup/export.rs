@@ -286,9 +286,10 @@ async fn read_on_all_replicas(kv: &Kv, table: &Table, request: &PageRequest) -> 
     let consistency = Consistency { read: Some(Quorum::Count(read as u8)), write: None, sloppy: Some(false) };
     let session = RefCell::default();
     let quorums = Quorums { kv, table, consistency, session: &session };
-    let page = quorums.scan_page(request.tablet, request.keys.clone(), request.limit).await.map_err(|error| {
+    let mut page = quorums.scan_page(request.tablet, request.keys.clone(), request.limit).await.map_err(|error| {
         // Its own hint is for sessions, which can ask for another quorum.
         error.with_hint("Start the missing nodes, and run the backup again.")
     })?;
+    page.0.iter_mut().for_each(|((_, record), _)| crate::base::merge::remove_history(record));
     Ok((page, read + write > replicas.len()))
 }

@@ -118,6 +118,9 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     if backup.has_application_sql() {
         kv.router().require_feature(Feature::ApplicationSql)?;
     }
+    if backup.tables().any(|table| table.needs_multi_leader_checks()) {
+        kv.router().require_feature(Feature::MultiLeaderChecks)?;
+    }
     if backup.has_secured_functions() || backup.header().has_several_slots() {
         kv.router().require_feature(Feature::ObjectLocks)?;
     }

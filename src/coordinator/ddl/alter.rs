@@ -65,7 +65,9 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         A::ValidateConstraint(name) => constraint::validate(execution, table, name).await,
         A::SetDeferral { name, deferral } => constraint::set_deferral(execution, table, name, *deferral).await,
         A::SetTriggers { triggers, firing } => set_triggers(execution, table, triggers, *firing),
-        A::SetQuorums { write, read, sloppy } => quorums::change(execution, table, (*write, *read), *sloppy),
+        A::SetQuorums { write, read, sloppy, conflict_log } => {
+            quorums::change(execution, table, (*write, *read), *sloppy, *conflict_log)
+        }
         A::SetParameters { set, reset } => {
             annotate_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset))
         }

@@ -179,7 +179,7 @@ pub(super) async fn install(
             check_no_pending_events(execution, old, "DROP TABLE")?;
             continue;
         };
-        if old.schema != new.schema && super::edit::has_other_writers(&after, &new) && new.needs_application_sql() {
+        if old.schema != new.schema && after.is_namespace(&new) && new.needs_application_sql() {
             return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", new.name))
                 .with_hint("The key-value calls know no constraints, triggers or computed columns and indexes. Drop those first."));
         }

@@ -16,7 +16,7 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Column, Identity, Node, Sequence, StoredSql, Table},
-    coordinator::{execution::Execution, state::not_null},
+    coordinator::{execution::Execution, state::replica_constraints},
     error::{Error, Result},
     sql::{
         bind::{
@@ -127,6 +127,9 @@ pub async fn add(execution: &mut Execution<'_>, old: &Arc<Table>, definition: &C
     let value = bound(execution, |bind| added_value(&new, &new.columns[position], bind)).await?;
     let is_constant = definition.generation.is_none() && expr::volatility(&value) != Volatility::Volatile;
     let checked = bound(execution, |bind| within_domain(value.clone(), declared, bind)).await?;
+    if new.is_computed(position) {
+        return fill::check_computable(execution, (old, &new), (position, checked)).await;
+    }
     if !is_constant {
         return rewrite(execution, old, vec![(position, checked)]).await;
     }
@@ -140,7 +143,7 @@ pub async fn add(execution: &mut Execution<'_>, old: &Arc<Table>, definition: &C
     }
     if definition.not_null && missing.is_null() {
         if new.is_multi() {
-            check_replicas(execution, &new).await?;
+            replica_constraints::validate(execution.connection, &new).await?;
         } else if !is_empty(execution, old).await? {
             return Err(contains_nulls(old, &definition.name));
         }
@@ -289,7 +292,7 @@ pub async fn check_nullability(
     if table.is_multi() {
         let mut new = Table::clone(table);
         new.columns[position].not_null = true;
-        return check_replicas(execution, &new).await;
+        return replica_constraints::validate(execution.connection, &new).await;
     }
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
     let mut query = fill::scan_at(execution, Scan::whole(table.clone(), vec![position], false), snapshot)?;
@@ -300,12 +303,6 @@ pub async fn check_nullability(
         }
     }
     Ok(())
-}
-
-/// Checks the rows of a multi-leader table against the NOT NULL constraints of its new definition.
-async fn check_replicas(execution: &Execution<'_>, new: &Table) -> Result<()> {
-    let (connection, own) = (&*execution.connection, execution.connection.replicas().own);
-    connection.cancel.race(Box::pin(not_null::check_rows(connection.core.shard.kv(), new, &own))).await
 }
 
 fn misuse(state: SqlState, table: &Table, column: &str, problem: &str) -> Error {

@@ -11,7 +11,10 @@ use crate::{
     catalog::{Catalog, IndexState, Table},
     coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
-    sql::{BindContext, bind::index_zones::current_rules},
+    sql::{
+        BindContext,
+        bind::{index_zones::current_rules, multi_rules::check_definition},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -35,6 +38,9 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
+    if table.needs_multi_leader_checks() {
+        execution.connection.core.shard.router().require_feature(Feature::MultiLeaderChecks)?;
+    }
     if execution.connection.core.shard.router().is_enabled(Feature::BoundDefinitions) {
         record_zone_rules(execution, &mut table);
     }
@@ -84,9 +90,13 @@ pub fn has_other_writers(catalog: &Catalog, table: &Table) -> bool {
     table.is_multi() || catalog.is_namespace(table)
 }
 
-/// Those writers evaluate no stored SQL, and know only indexes on columns and fields.
+/// Fails unless those writers can keep to a definition. The key-value calls evaluate no stored SQL, and know only indexes on columns
+/// and fields.
 pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
-    if !has_other_writers(catalog, table) {
+    if table.is_multi() {
+        check_definition(catalog, table)?;
+    }
+    if !catalog.is_namespace(table) {
         return Ok(());
     }
     let feature = if !table.checks.is_empty() {
@@ -95,19 +105,13 @@ pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
         "a trigger"
     } else if table.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries()) {
         "this kind of index"
-    } else if table.is_multi() && table.live_columns().any(|(_, column)| column.data_type.kind.user_oid().is_some()) {
-        "a column of an enum or composite type"
     } else if table.needs_pipeline() {
         "a generated column, domain, foreign key or deferrable constraint"
     } else {
         return Ok(());
     };
-    let (kind, detail) = match table.is_multi() {
-        true => ("multi-leader", "Its replicas merge rows without evaluating SQL, and may have an outdated catalog."),
-        false => ("key-value", "The key-value calls write its rows without evaluating SQL."),
-    };
-    Err(Error::unsupported(format_args!("{feature} on {kind} table \"{}\"", table.name))
-        .with_detail(detail)
+    Err(Error::unsupported(format_args!("{feature} on key-value table \"{}\"", table.name))
+        .with_detail("The key-value calls write its rows without evaluating SQL.")
         .with_hint("Use an ordinary table with replication = 'raft'."))
 }
 

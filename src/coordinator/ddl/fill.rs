@@ -7,7 +7,7 @@ use super::{
     edit::{bound, change_table, current_table, new_storage},
     restricted::Restriction,
 };
-pub use crate::coordinator::state::not_null::contains_nulls;
+pub use crate::coordinator::state::replica_constraints::contains_nulls;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -144,6 +144,23 @@ pub async fn rewrite(execution: &mut Execution<'_>, old: &Arc<Table>, assignment
         Some(column) if error.state() == SqlState::NOT_NULL_VIOLATION => contains_nulls(&new, column),
         _ => could_not_create(error),
     })
+}
+
+/// Evaluates a new generated column for the rows of a multi-leader table, only to raise the errors that a rewrite would.
+pub async fn check_computable(
+    execution: &mut Execution<'_>,
+    (old, new): (&Arc<Table>, &Arc<Table>),
+    assignment: (usize, Expr),
+) -> Result<()> {
+    let maker = RowMaker::new(execution, old, new, vec![assignment]).await?;
+    let (mut query, core) = (scan_table(execution, old)?, execution.connection.core.clone());
+    let cancel = execution.connection.cancel.clone();
+    while let Some(batch) = cancel.race(query.next(&core)).await? {
+        for start in (0..batch.rows).step_by(ROWS_AT_ONCE) {
+            maker.rows(execution, &batch.slice(start, ROWS_AT_ONCE.min(batch.rows - start))).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Stores the rows by a hidden row id if the table has lost its primary key since `old`, and that was not done yet.

@@ -34,12 +34,14 @@ pub fn change(
     table: &Table,
     (write, read): (Option<Quorum>, Option<Quorum>),
     sloppy: Option<bool>,
+    conflict_log: Option<bool>,
 ) -> Result<()> {
     let mut changed = table.clone();
     if let Some(options) = &mut changed.multi {
         options.write_quorum = write.unwrap_or(options.write_quorum);
         options.read_quorum = read.unwrap_or(options.read_quorum);
         options.sloppy = sloppy.unwrap_or(options.sloppy);
+        options.conflict_log = conflict_log.unwrap_or(options.conflict_log);
     }
     let replication = execution.connection.catalog().keyspace(table.keyspace).map(|keyspace| keyspace.replication);
     check(execution, &changed, &replication.unwrap_or_default())?;

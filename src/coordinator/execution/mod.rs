@@ -6,6 +6,7 @@
 pub(crate) mod backend;
 pub(crate) mod batched;
 pub mod catch_up;
+mod conflict_views;
 pub(crate) mod current_of;
 pub(crate) mod domains;
 pub mod explain;

@@ -21,6 +21,7 @@ use crate::{
         shared::Core,
     },
     error::{Error, Result},
+    fragment::records,
     kv::Level,
     shard::Shard,
     sql::{
@@ -29,7 +30,6 @@ use crate::{
         expr::{Context, Expr},
         plan::{Body, Bound, Gather, MultiUse, Node, Scan, Statement, Targets, logical::scan_types},
         point::locate,
-        record::RecordReader,
     },
 };
 use std::{cell::RefCell, collections::VecDeque, sync::Arc};
@@ -168,9 +168,11 @@ pub fn row_of_record(
     record: Option<Vec<u8>>,
 ) -> Result<Option<Batch>> {
     let Some(record) = &record else { return Ok(None) };
-    let reader = RecordReader::new(table, positions.to_vec(), shard.control().topology())?;
+    let reader = records::reader(shard.router(), table, positions.to_vec())?;
     let mut columns = reader.empty_columns();
-    Ok(reader.push(key, record, &mut columns)?.then_some(Batch { rows: 1, columns }))
+    let is_live = reader.push(key, record, &mut columns)?;
+    reader.check_labels(&columns, None)?;
+    Ok(is_live.then_some(Batch { rows: 1, columns }))
 }
 
 /// A fragment that reads one row of a multi-leader table. It runs on the coordinator, over a quorum read.

@@ -1,6 +1,6 @@
 //! Scans of system relations, and the rows of the views of schema `system`, whose columns are in `sql/system/placement.rs`.
 
-use super::{multi_views, node_views, statistics_views};
+use super::{conflict_views, multi_views, node_views, statistics_views};
 use crate::{
     base::{
         batch::Batch,
@@ -111,6 +111,8 @@ async fn rows(
         "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
         "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
         "links" => Ok(multi_views::link_rows(core).await),
+        "conflicts" => Box::pin(conflict_views::count_rows(core, catalog, (database, role))).await,
+        "conflict_log" => Box::pin(conflict_views::log_rows(core, catalog, (database, role), held)).await,
         "hints" => Ok(multi_views::hint_rows(core).await),
         // The table that takes its place comes with the first leader-follower table.
         crate::catalog::DIVERGENT_OPS => Ok(Vec::new()),

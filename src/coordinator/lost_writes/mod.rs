@@ -2,6 +2,7 @@
 //!
 //! These jobs write that table with SQL, so they are clients of `session`. Those of `jobs` need no session, and statements call them.
 
+mod conflicts;
 mod divergent;
 mod salvage;
 
@@ -13,5 +14,6 @@ use std::rc::Rc;
 pub(super) fn start(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, conflicts::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, salvage::run(Rc::downgrade(core))).detach();
 }

@@ -2,7 +2,7 @@
 //! its commit.
 
 use super::{
-    not_null::contains_nulls,
+    replica_constraints::Constraints,
     replicas::{ReplicaAccess, for_client},
 };
 use crate::{
@@ -68,12 +68,9 @@ impl Buffer {
         Some(OwnRow { key, row: row.map(Vec::as_slice), context: change.context() })
     }
 
-    /// Fails with 23502 if a row has a NULL that this definition of its table forbids.
-    pub fn check_not_null(&self, table: &Table) -> Result<()> {
-        for row in self.rows(table).filter_map(|own| own.row) {
-            table.forbidden_null(row)?.map_or(Ok(()), |column| Err(contains_nulls(table, &column.name)))?;
-        }
-        Ok(())
+    /// Fails if a row violates the constraints of its table.
+    pub fn check(&self, constraints: &Constraints<'_>) -> Result<()> {
+        self.rows(constraints.table).filter_map(|own| own.row).try_for_each(|row| constraints.check(row))
     }
 
     /// The same for the tables that have changed since they were written.
@@ -83,7 +80,7 @@ impl Buffer {
             let current = catalog.table_of_storage(written.storage).filter(|table| table.version > written.version);
             changed.extend(current.map(|table| (table.id, table)));
         }
-        changed.values().try_for_each(|table| self.check_not_null(table))
+        changed.values().try_for_each(|table| self.check(&Constraints::of(&catalog, table)?))
     }
 }
 
@@ -133,7 +130,7 @@ impl DeferredWrites {
     }
 
     /// Fails before the commit if the writes are known to fail after it: with 57P03 if too few replicas are live, with 23502
-    /// if another session has made a column NOT NULL, and with 40001 if it has truncated or dropped a table.
+    /// or 23514 if another session has added a constraint, and with 40001 if it has truncated or dropped a table.
     pub fn check(&self, kv: &Kv) -> Result<()> {
         let Some(buffer) = self.buffer() else { return Ok(()) };
         let committed = kv.router().catalog();

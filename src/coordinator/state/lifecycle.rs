@@ -1,6 +1,8 @@
 //! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
 
-use super::{connection::Connection, not_null::Tightened, notifications::Action, transaction::SessionTransaction};
+use super::{
+    connection::Connection, notifications::Action, replica_constraints::Tightened, transaction::SessionTransaction,
+};
 use crate::{
     base::{features::Feature, ids::TableId},
     catalog::{Object, Privileges},

@@ -139,7 +139,7 @@ async fn holder_of(
 ) -> Result<Option<String>> {
     let (table, Some(key)) = (&*checker.part.table, key) else { return Ok(None) };
     let Some(stored) = checker.source.get_one(&key).await? else { return Ok(None) };
-    let Ok(Some(row)) = Row::decode(table, &key, &stored) else { return Ok(None) };
+    let Ok(Some(row)) = Row::decode(checker, &key, &stored) else { return Ok(None) };
     let own = entries.of(checker, std::slice::from_ref(&row)).await?.pop();
     Ok(matches!(own, Some(Ok(Some((own, _)))) if own == entry).then(|| row.show(table)))
 }
@@ -194,7 +194,7 @@ async fn check_pointers<'p>(
     let (table, source, catalog) = (&*checker.part.table, checker.source, checker.catalog);
     let (mut rows, mut of_rows, mut strays, mut sound) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for ((entry, key), stored) in pointers.iter().zip(stored) {
-        match stored.as_deref().map_or(Ok(None), |stored| Row::decode(table, key, stored)) {
+        match stored.as_deref().map_or(Ok(None), |stored| Row::decode(checker, key, stored)) {
             Ok(Some(row)) => {
                 rows.push(row);
                 of_rows.push(*entry);

@@ -10,7 +10,7 @@ use super::{
     source::{Page, Source},
 };
 use crate::{
-    base::{batch::Batch, key, merge, row::RowReader, types::DataType, value::Value},
+    base::{batch::Batch, key, merge, types::DataType, value::Value},
     catalog::{Catalog, Index, Object, Table},
     coordinator::{
         ddl::{backfill::is_transient, duplicates::show_row},
@@ -50,14 +50,13 @@ pub(super) struct Row<'p> {
 
 impl<'p> Row<'p> {
     /// `None` for a tombstone of a multi-leader table.
-    pub fn decode(table: &Table, key: &'p [u8], stored: &'p [u8]) -> Result<Option<Row<'p>>> {
+    pub fn decode(checker: &Checker<'_>, key: &'p [u8], stored: &'p [u8]) -> Result<Option<Row<'p>>> {
+        let table = &*checker.part.table;
         let Some(bytes) = (if table.is_multi() { merge::header(stored)?.row } else { Some(stored) }) else {
             return Ok(None);
         };
-        let (reader, mut values) = (RowReader::new(bytes)?, vec![Value::Null; table.columns.len()]);
-        for (position, column) in table.live_columns() {
-            values[position] = reader.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
-        }
+        let multi = checker.connection.core.shard.tablets().multi();
+        let values = table.row_values(&multi.complete(checker.catalog, table, bytes)?)?;
         Ok(Some(Row { key, stored, values }))
     }
 
@@ -136,7 +135,7 @@ impl<'a> Checker<'a> {
         let (table, mut rows) = (&*self.part.table, Vec::with_capacity(page.entries.len()));
         let layout = Layout::new(table, &self.part.keyspace);
         for (key, stored) in &page.entries {
-            match Row::decode(table, key, stored) {
+            match Row::decode(self, key, stored) {
                 Ok(row) => rows.extend(row),
                 Err(error) => {
                     let message = format!("it cannot be decoded: {}", error.message());

@@ -379,7 +379,10 @@ impl Binder<'_> {
         let earlier = earlier.map(|place| assigned.values.remove(place).1);
         let expression = match (stored.crdt, value) {
             (Some(kind), Written::Tree(tree)) if !at.is_part => {
-                self.crdt_operand(table, (at.position, kind), tree, scope)?
+                let operands = self.crdt_operands(table, (at.position, kind), tree, scope)?;
+                assigned.whole.extend([at.position]);
+                assigned.values.extend(operands.into_iter().map(|operand| (at.position, operand)));
+                return Ok(());
             }
             (Some(_), _) => return Err(self.unsupported("this assignment to a CRDT column", at.span)),
             (None, Written::Tree(tree)) if is_default(tree) => {

@@ -56,6 +56,7 @@ pub(crate) mod lookup;
 pub(crate) mod merge;
 mod modify;
 mod multi;
+pub mod multi_rules;
 pub(crate) mod new_values;
 mod order;
 pub(crate) mod ordered_set;

@@ -1,7 +1,7 @@
 //! What UPDATE and ON CONFLICT may assign in a multi-leader table.
 //!
-//! An assignment to a CRDT column is bound as its operand instead of its result: the `bigint` to add to a counter, the `text[]`
-//! to add to a set, or the `text` to remove from it.
+//! An assignment to a CRDT column is bound as its operands instead of its result: the `bigint` to add to a counter, the `text[]`
+//! to add to a set, and each `text` to remove from the set before that.
 
 use super::{Binder, compare::unnested, relation::located, scope::Scope};
 use crate::{
@@ -33,35 +33,36 @@ impl Binder<'_> {
         }
     }
 
-    /// The operand of an assignment to the CRDT column at `position`.
-    pub(super) fn crdt_operand(
+    /// The operands of an assignment to the CRDT column at `position`.
+    pub(super) fn crdt_operands(
         &mut self,
         table: &Table,
         (position, kind): (usize, CrdtKind),
         tree: &ast::Expr,
         scope: Scope<'_>,
-    ) -> Result<Expr> {
+    ) -> Result<Vec<Expr>> {
         let column = &table.columns[position];
         let place = table.readable_columns().position(|(stored, _)| stored == position);
         let is_own = |expr: &Expr| matches!(expr, Expr::Column { position, .. } if Some(*position) == place);
-        if let (false, Some((name, [set, element]))) = (kind.is_counter(), call(tree))
-            && name == "array_remove"
-            && is_own(&self.expression(set, scope)?)
-        {
-            if kind == CrdtKind::GSet {
-                let message = format!("cannot remove from gset column \"{}\"", column.name);
-                let error = self.error(SqlState::INVALID_PARAMETER_VALUE, message, tree.span());
-                return Err(error.with_hint("Elements can be removed from an orset column."));
+        let mut own = None;
+        for term in terms(tree, kind) {
+            if own.is_none() && is_own(&self.expression(term.name, scope)?) {
+                own = Some(term);
             }
+        }
+        let own = own.ok_or_else(|| self.at(not_an_update(column, kind), tree.span()))?;
+        if kind == CrdtKind::GSet && !own.removed.is_empty() {
+            let message = format!("cannot remove from gset column \"{}\"", column.name);
+            let error = self.error(SqlState::INVALID_PARAMETER_VALUE, message, tree.span());
+            return Err(error.with_hint("Elements can be removed from an orset column."));
+        }
+        let mut operands = Vec::new();
+        for element in own.removed {
             let bound = self.expression(element, scope)?;
-            return self.assign(bound, &column.name, column.data_type.element(), element.span());
+            operands.push(self.assign(bound, &column.name, column.data_type.element(), element.span())?);
         }
-        let mut is_addition = false;
-        for term in added_terms(tree, kind) {
-            is_addition = is_addition || is_own(&self.expression(term, scope)?);
-        }
-        if !is_addition {
-            return Err(self.at(not_an_update(column, kind), tree.span()));
+        if !own.is_added_to {
+            return Ok(operands);
         }
         let (mut bound, mut reads) = (self.expression(tree, scope)?, 0);
         walk(&bound, &mut |part| reads += usize::from(is_own(part)));
@@ -75,27 +76,43 @@ impl Binder<'_> {
                 *part = Expr::Literal { value: neutral.clone(), data_type: column.data_type };
             }
         });
-        self.assign(bound, &column.name, column.data_type, tree.span())
+        operands.push(self.assign(bound, &column.name, column.data_type, tree.span())?);
+        Ok(operands)
     }
 }
 
-/// The column references that an expression adds to: it is a sum or a concatenation, and they are among its terms.
-fn added_terms(tree: &ast::Expr, kind: CrdtKind) -> Vec<&ast::Expr> {
+/// A column reference that an expression adds to or removes from.
+struct Term<'t> {
+    name: &'t ast::Expr,
+    is_added_to: bool,
+    removed: Vec<&'t ast::Expr>,
+}
+
+/// Those within any nesting of sums, or of concatenations and removals.
+fn terms(tree: &ast::Expr, kind: CrdtKind) -> Vec<Term<'_>> {
     let is_name = |tree: &ast::Expr| matches!(tree, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_));
-    let (mut terms, mut pending) = (Vec::new(), vec![tree]);
-    if is_name(unnested(tree)) {
-        return terms;
-    }
-    while let Some(tree) = pending.pop().map(unnested) {
+    // Each pending tree has the number of the removals around it, and whether an addition is.
+    let (mut terms, mut removed, mut pending) = (Vec::new(), Vec::new(), vec![(tree, 0, false)]);
+    while let Some((tree, removals, is_added_to)) = pending.pop() {
+        let (tree, added_to) = (unnested(tree), |operand| (operand, removals, true));
+        removed.truncate(removals);
         match (tree, kind.is_counter(), call(tree)) {
             (ast::Expr::BinaryOp { left, op: BinaryOperator::Plus, right }, true, _)
             | (ast::Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right }, false, _) => {
-                pending.extend([&**left, &**right]);
+                pending.extend([&**left, &**right].map(added_to));
             }
-            (ast::Expr::BinaryOp { left, op: BinaryOperator::Minus, right: _ }, true, _) => pending.push(left),
-            (_, false, Some((name, [set, _]))) if name == "array_append" => pending.push(set),
-            (_, false, Some((name, sets))) if name == "array_cat" => pending.extend(sets),
-            _ if is_name(tree) => terms.push(tree),
+            (ast::Expr::BinaryOp { left, op: BinaryOperator::Minus, right: _ }, true, _) => {
+                pending.push(added_to(&**left))
+            }
+            (_, false, Some((name, [set, _]))) if name == "array_append" => pending.push(added_to(set)),
+            (_, false, Some((name, sets))) if name == "array_cat" => pending.extend(sets.map(added_to)),
+            (_, false, Some((name, [set, element]))) if name == "array_remove" => {
+                removed.push(element);
+                pending.push((set, removals + 1, is_added_to));
+            }
+            _ if is_name(tree) && (is_added_to || removals > 0) => {
+                terms.push(Term { name: tree, is_added_to, removed: removed.clone() })
+            }
             _ => {}
         }
     }

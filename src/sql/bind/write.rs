@@ -206,11 +206,11 @@ impl Binder<'_> {
 
     /// Refuses what the writers of a multi-leader table cannot do.
     pub(super) fn check_multi_leader(&self, target: &Target) -> Result<()> {
-        if !self.always_needs_pipeline(target) && !self.has_rules(&target.table) && !target.is_view() {
+        if !self.always_needs_pipeline(target) && !target.is_view() {
             return Ok(());
         }
         Err(Error::unsupported(format_args!("this change of multi-leader table \"{}\"", target.table.name))
-            .with_detail("Its rows are written outside of transactions, without views, constraints or WITH changes.")
+            .with_detail("Its rows are written outside of transactions, without views or WITH changes.")
             .with_hint("Change the table itself, with a plain INSERT, UPDATE or DELETE."))
     }
 

@@ -111,6 +111,34 @@ pub const ALL: &[Relation] = &[
     ),
     view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),
     view(13_912, "hints", &[("node", TEXT), ("hinted_for", TEXT), ("tablet", INT8), ("ops", INT8)]),
+    view(
+        13_913,
+        "conflicts",
+        &[
+            ("schema_name", TEXT),
+            ("table_name", TEXT),
+            ("losers", INT8),
+            ("conflict_log", BOOL),
+            ("logged", INT8),
+            ("logged_bytes", INT8),
+        ],
+    ),
+    view(
+        13_914,
+        "conflict_log",
+        &[
+            ("schema_name", TEXT),
+            ("table_name", TEXT),
+            ("key", TEXT),
+            ("operation", TEXT),
+            ("data", DataType::of(TypeKind::Jsonb)),
+            ("node", TEXT),
+            ("written_at", DataType::of(TypeKind::Timestamptz)),
+            ("loser_timestamp", INT8),
+            ("winner_node", TEXT),
+            ("winner_timestamp", INT8),
+        ],
+    ),
     view(13_921, crate::catalog::DIVERGENT_OPS, crate::catalog::DIVERGENT_OPS_COLUMNS),
 ];
 

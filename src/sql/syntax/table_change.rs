@@ -65,6 +65,7 @@ pub enum AlterTable {
         write: Option<Quorum>,
         read: Option<Quorum>,
         sloppy: Option<bool>,
+        conflict_log: Option<bool>,
     },
     /// Storage parameters: `name=value` to set, and names to reset.
     SetParameters {

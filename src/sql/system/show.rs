@@ -98,7 +98,7 @@ fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
     options.extend(keyspace.replication.factor.map(|factor| format!("replication_factor = {factor}")));
     options.extend(keyspace.replication.leader_zone.map(|zone| format!("leader_zone = '{zone}'")));
     options.extend(mode_options(table, &keyspace.replication).into_iter().map(|(name, value)| match name {
-        "sloppy" | "sync_followers" => format!("{name} = {value}"),
+        "sloppy" | "conflict_log" | "sync_followers" => format!("{name} = {value}"),
         _ => format!("{name} = '{}'", value.replace('\'', "''")),
     }));
     match table.engine {
@@ -120,14 +120,16 @@ pub fn mode_options(table: &Table, replication: &Replication) -> Vec<(&'static s
                 Links::Star => "star".into(),
                 Links::Graph(_) => multi.graph.as_ref().map(Graph::to_json).unwrap_or_default(),
             };
-            vec![
+            let mut options = vec![
                 mode,
                 ("conflict", multi.conflict.name().into()),
                 ("write_quorum", multi.write_quorum.to_string()),
                 ("read_quorum", multi.read_quorum.to_string()),
                 ("sloppy", multi.sloppy.to_string()),
                 ("topology", topology),
-            ]
+            ];
+            options.extend(multi.conflict_log.then(|| ("conflict_log", true.to_string())));
+            options
         }
         (None, ReplicationMode::Leader) => {
             let followers = ("sync_followers", replication.sync_followers.to_string());

@@ -3,7 +3,7 @@
 use super::owned_type;
 use crate::{
     base::{limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState, types::EnumLabel},
-    catalog::{TypeDefinition, UserType},
+    catalog::{Table, TypeDefinition, UserType},
     error::{Error, Result},
     sql::{
         edit::{CatalogEdit, Editor},
@@ -62,6 +62,7 @@ impl CatalogEdit for AlterEnum {
                     position,
                     EnumLabel { oid: edit.catalog.next_oid_in(found.schema), label: label.clone(), key },
                 );
+                renew_multi_leader_tables(edit, found.oid);
             }
             EnumChange::Rename { from, to } => {
                 let position = position_of(&labels, from)?;
@@ -71,6 +72,15 @@ impl CatalogEdit for AlterEnum {
         }
         edit.catalog.put_type(UserType { definition: TypeDefinition::Enum(labels), ..found });
         Ok(())
+    }
+}
+
+/// Their replicas then refuse the coordinators that could not name a new label, and no row gets a label that may be rolled back.
+fn renew_multi_leader_tables(edit: &mut Editor<'_>, oid: u32) {
+    let has_type = |table: &Table| table.live_columns().any(|(_, it)| it.data_type.kind.user_oid() == Some(oid));
+    let tables = Vec::from_iter(edit.catalog.tables().filter(|table| table.is_multi() && has_type(table)).cloned());
+    for table in tables {
+        edit.catalog.put_table(Table { version: table.version + 1, ..Table::clone(&table) });
     }
 }
 

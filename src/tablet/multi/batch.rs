@@ -4,6 +4,7 @@
 
 use super::{
     index::{self, Indexes},
+    losers::{self, LostWrite},
     not_yet,
     oplog::Appender,
     order,
@@ -42,6 +43,8 @@ const OPERATION_BYTES_MAX: usize = 16 << 20;
 struct Row {
     stored: Option<Bytes>,
     new: Option<Bytes>,
+    /// In a draft, the writes that have lost conflicts in it.
+    lost: Vec<LostWrite>,
 }
 
 /// The new records of one job, before they enter the batch.
@@ -57,6 +60,7 @@ pub(super) struct Staged<'a> {
     pub changes: Changes,
     pub state: State,
     pub indexes: Indexes,
+    pub losers: u64,
 }
 
 /// The records, index entries and replica state that one commit will write.
@@ -76,6 +80,7 @@ pub(super) struct Batch<'a> {
     log: Appender,
     latest: View,
     bytes: usize,
+    losers: u64,
 }
 
 /// The storage of a row's user key.
@@ -113,6 +118,7 @@ impl<'a> Batch<'a> {
             log,
             latest: View::at(Timestamp::MAX),
             bytes: 0,
+            losers: 0,
         }
     }
 
@@ -154,7 +160,7 @@ impl<'a> Batch<'a> {
     async fn row<'d>(&self, draft: &'d mut Draft, key: &Bytes, mark: Timestamp) -> Result<&'d mut Row> {
         let mut row = match (draft.remove(key), self.rows.get(key)) {
             (Some(row), _) => row,
-            (None, Some(row)) => Row { stored: row.stored.clone(), new: row.new.clone() },
+            (None, Some(row)) => Row { stored: row.stored.clone(), new: row.new.clone(), lost: Vec::new() },
             (None, None) => {
                 self.replica.env().yield_if_needed().await;
                 let lsm = self.replica.transactions().lsm();
@@ -162,7 +168,7 @@ impl<'a> Batch<'a> {
                     Ok(position) => self.syncing[position].1.clone(),
                     Err(_) => lsm.get(&self.latest, key).await?.map(|record| Bytes::copy_from_slice(&record)),
                 };
-                Row { new: stored.clone(), stored }
+                Row { new: stored.clone(), stored, lost: Vec::new() }
             }
         };
         row.new.take_if(|record| merge::is_purgeable(record, mark));
@@ -184,6 +190,9 @@ impl<'a> Batch<'a> {
             None if latest <= oldest => return Ok(None),
             None => Some(entry.record.clone()),
         };
+        if let (Some(old), Some(new)) = (&row.new, &merged) {
+            row.lost.extend(losers::of_replaced(self, &entry.key, old, new));
+        }
         self.replica.host.sequencer.observe(latest);
         Ok(Some(merged.map(|merged| row.new = Some(merged)).is_some()))
     }
@@ -218,7 +227,8 @@ impl<'a> Batch<'a> {
                 Conflict::Vector => Change::DeleteVersions(merge::context(&record)?),
                 Conflict::Crdt => Change::Clear,
             };
-            let renewed = delete.apply(Some(&record), self.replica.transactions().draw())?;
+            let mut renewed = delete.apply(Some(&record), self.replica.transactions().draw())?;
+            losers::add_history(self, &mut renewed, Some(&record[..]), None);
             self.replica.host.sequencer.observe(merge::latest_stamp(&renewed)?);
             row.new = Some(renewed.into());
         }
@@ -226,8 +236,31 @@ impl<'a> Batch<'a> {
         Ok(merged)
     }
 
+    /// Whether a record that no replica has waited for violates a constraint. None of them had it when that was validated.
+    fn is_forbidden(&self, storage: StorageId, record: &[u8]) -> Result<bool> {
+        let host = &self.replica.host;
+        let table =
+            self.catalog.table_of_storage(storage).filter(|_| !Broken::TrustsLateWrites.is_selected(host.broken));
+        table.map_or(Ok(false), |table| Ok(!host.rules.allows(&self.catalog, table, record)?))
+    }
+
+    /// The write of such a record if it loses a conflict here. It has no origin that could count it.
+    async fn late_loser(&self, entry: &Entry, mark: Timestamp) -> Result<Option<LostWrite>> {
+        let current = self.row(&mut Draft::new(), &entry.key, mark).await?.new.take();
+        Ok(current.and_then(|current| losers::of_conflict(self, &entry.key, &entry.record, &current)))
+    }
+
+    fn note_losers(&mut self, all: Vec<LostWrite>) {
+        for lost in all {
+            self.bytes += lost.row.len();
+            self.losers += 1;
+            losers::note(self, &lost);
+        }
+    }
+
     fn take(&mut self, draft: Draft) {
-        for (key, row) in draft {
+        for (key, mut row) in draft {
+            self.note_losers(std::mem::take(&mut row.lost));
             self.bytes += key.len() + row.new.as_ref().map_or(0, Bytes::len);
             self.rows.insert(key, row);
         }
@@ -243,7 +276,10 @@ impl<'a> Batch<'a> {
 
     /// Removes a stored record that belongs to another tablet.
     pub fn remove(&mut self, key: &[u8], record: &[u8]) {
-        self.rows.insert(Bytes::copy_from_slice(key), Row { stored: Some(Bytes::copy_from_slice(record)), new: None });
+        self.rows.insert(
+            Bytes::copy_from_slice(key),
+            Row { stored: Some(Bytes::copy_from_slice(record)), new: None, lost: Vec::new() },
+        );
     }
 
     /// Whether a record that arrives is to be dropped: its table is gone, or its row has moved away.
@@ -318,6 +354,9 @@ impl<'a> Batch<'a> {
                 && self.replica.env().random_u64().is_multiple_of(64)
             {
                 record = change.apply(Some(&record), self.replica.transactions().draw())?;
+            }
+            if change.is_blind() {
+                losers::add_history(self, &mut record, row.new.as_deref(), Some(request));
             }
             self.replica.host.sequencer.observe(merge::latest_stamp(&record)?);
             bytes += record.len();
@@ -413,7 +452,9 @@ impl<'a> Batch<'a> {
             let mut draft = Draft::new();
             for entry in &operation.entries {
                 let storage = storage_of(&entry.key)?;
-                if !self.is_obsolete(storage, &entry.key) {
+                // The substitute sends an orphan's records again, and lists those that are refused then.
+                let is_refused = is_orphan && self.is_forbidden(storage, &entry.record)?;
+                if !is_refused && !self.is_obsolete(storage, &entry.key) {
                     let own = self.admit(storage)?;
                     let oldest = if is_orphan { own } else { Timestamp::MIN };
                     self.merge_entry(&mut draft, entry, own.max(Timestamp(operation.mark)), oldest).await?;
@@ -440,7 +481,7 @@ impl<'a> Batch<'a> {
         }
         let keys = entries.iter().map(|entry| &*entry.key);
         self.writer.admit(keys).await.map_err(|failure| self.replica.tablet.error(failure))?;
-        let (mut outcome, mut draft) = (Outcome::default(), Draft::new());
+        let (mut outcome, mut draft, mut lost) = (Outcome::default(), Draft::new(), Vec::new());
         for (position, entry) in (0..).zip(entries).filter(|(_, entry)| !entry.record.is_empty()) {
             let storage = storage_of(&entry.key)?;
             if !self.is_obsolete(storage, &entry.key) {
@@ -448,11 +489,8 @@ impl<'a> Batch<'a> {
                 if self.replica.is_ahead(merge::latest_stamp(&entry.record)?) {
                     return Err(unavailable("a record is more than a minute ahead of this replica's clock"));
                 }
-                // No replica had this row when a column became NOT NULL. The caller saves it like one that comes too late.
-                if let Some(table) =
-                    self.catalog.table_of_storage(storage).filter(|_| is_operation && request.token == 0)
-                    && table.forbidden_null_in_record(&entry.record)?.is_some()
-                {
+                // The caller saves it like one that comes too late.
+                if is_operation && request.token == 0 && self.is_forbidden(storage, &entry.record)? {
                     outcome.too_old.push(position);
                     continue;
                 }
@@ -468,6 +506,9 @@ impl<'a> Batch<'a> {
                     false => self.merge_entry(&mut draft, entry, mark, oldest).await?,
                 };
                 match merged {
+                    Some(false) if is_operation && request.token == 0 => {
+                        lost.extend(self.late_loser(entry, mark).await?)
+                    }
                     Some(has_changed) => outcome.changed += u32::from(has_changed),
                     None => outcome.too_old.push(position),
                 }
@@ -476,6 +517,7 @@ impl<'a> Batch<'a> {
                 outcome.too_old.push(position);
             }
         }
+        self.note_losers(lost);
         if is_operation && !(request.is_salvaged && draft.is_empty()) {
             outcome.operations.push(self.originate(draft, Timestamp::MIN));
         } else {
@@ -489,7 +531,7 @@ impl<'a> Batch<'a> {
         // No other replica can ever have a single node's rows, so it needs no tombstones.
         let keeps_tombstones = self.replica.host.raft.is_some();
         let mut written = Written::with_capacity(self.rows.len());
-        for (key, Row { stored, new }) in std::mem::take(&mut self.rows) {
+        for (key, Row { stored, new, .. }) in std::mem::take(&mut self.rows) {
             let new = new.filter(|record| keeps_tombstones || !merge::is_purgeable(record, Timestamp::MAX));
             if new == stored {
                 continue;
@@ -509,12 +551,12 @@ impl<'a> Batch<'a> {
             written.push((key, new));
             self.replica.env().yield_if_needed().await;
         }
-        let Batch { replica, writer, mut changes, state, indexes, log, .. } = self;
+        let Batch { replica, writer, mut changes, state, indexes, log, losers, .. } = self;
         changes.extend(log.into_rows().chain(indexes.rows()));
         if changes.is_empty() && state == *replica.state.borrow() {
             return Ok(None);
         }
         changes.push(state.to_row());
-        Ok(Some(Staged { writer, written, changes, state, indexes }))
+        Ok(Some(Staged { writer, written, changes, state, indexes, losers }))
     }
 }

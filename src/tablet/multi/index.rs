@@ -129,6 +129,11 @@ fn find(catalog: &Catalog, storage: StorageId, index: IndexId) -> Option<(&Table
     Some((table, table.index(index)?))
 }
 
+/// A table that is being restored gets its entries afterwards if they may need types that are not in the catalog yet.
+fn is_indexed(table: &Table) -> bool {
+    !table.is_companion() || !table.has_computed_columns()
+}
+
 fn outdated_catalog() -> Error {
     not_yet("this replica does not have the table's newest definition yet")
 }
@@ -142,6 +147,10 @@ pub(super) fn entry(
     is_limited: bool,
 ) -> Result<Vec<u8>> {
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
+    let is_computed = index.columns.iter().any(|part| table.is_computed(usize::from(part.column.0)));
+    let rules = if is_computed { replica.host.rules.get(catalog, table)? } else { None };
+    let completed = rules.map(|rules| rules.complete(row)).transpose()?;
+    let row = completed.as_deref().unwrap_or(row);
     let (reader, mut values) = (RowReader::new(row)?, vec![Value::Null; table.columns.len()]);
     for position in index.columns.iter().map(|part| usize::from(part.column.0)) {
         let column = &table.columns[position];
@@ -171,7 +180,9 @@ fn stored_entry(
 
 /// Fails if an origin must refuse a row because one of its entries would be too long (54000).
 pub(super) fn check_row(batch: &Batch<'_>, storage: StorageId, key: &[u8], row: Option<&[u8]>) -> Result<()> {
-    let Some((table, row)) = batch.catalog.table_of_storage(storage).zip(row) else { return Ok(()) };
+    let Some((table, row)) = batch.catalog.table_of_storage(storage).filter(|it| is_indexed(it)).zip(row) else {
+        return Ok(());
+    };
     table
         .indexes
         .iter()
@@ -185,7 +196,9 @@ pub(super) fn update(
     key: &[u8],
     [old, new]: [Option<&[u8]>; 2],
 ) -> Result<()> {
-    let Some(table) = batch.catalog.table_of_storage(storage).filter(|_| old != new) else { return Ok(()) };
+    let Some(table) = batch.catalog.table_of_storage(storage).filter(|it| old != new && is_indexed(it)) else {
+        return Ok(());
+    };
     for index in &table.indexes {
         if !batch.replica.indexes.borrow().progress.contains_key(&(storage, index.id)) {
             batch.indexes.progress.entry((storage, index.id)).or_insert_with(|| Some(Progress::unbuilt()));
@@ -247,7 +260,10 @@ pub(super) async fn build_all(replica: &Rc<Replica>) -> Result<()> {
     let catalog = replica.transactions().catalog();
     let is_here =
         |table: &Table| catalog.keyspace(table.keyspace).is_some_and(|it| !it.owned_by(replica.tablet.id).is_empty());
-    for table in catalog.tables().filter(|table| table.is_multi() && !table.indexes.is_empty() && is_here(table)) {
+    for table in catalog
+        .tables()
+        .filter(|table| table.is_multi() && !table.indexes.is_empty() && is_indexed(table) && is_here(table))
+    {
         for index in &table.indexes {
             ensure_built(replica, table.storage, index.id).await?;
         }

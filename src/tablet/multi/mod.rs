@@ -14,6 +14,8 @@
 //! | `read.rs` | reads |
 //! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
 //! | `collect.rs` | purges tombstones and truncates the op log |
+//! | `rules.rs` | CHECK constraints and generated columns |
+//! | `losers.rs` | the writes that lose last-write-wins conflicts |
 //! | `moves.rs` | when a replica move is complete |
 //! | `salvage.rs` | the writes of a replaced replica, and late writes to a truncated or dropped table |
 //! | `fence.rs` | the replica's part in moving rows to another tablet |
@@ -29,6 +31,7 @@ mod collect;
 mod fence;
 mod index;
 mod long_entries;
+mod losers;
 mod moves;
 mod oplog;
 mod order;
@@ -39,12 +42,15 @@ mod push_batch;
 mod read;
 mod repair;
 mod replica;
+mod rules;
 mod salvage;
 mod state;
 mod writer;
 
 pub use long_entries::marker as long_entry_marker;
+pub use losers::{LoserReport, LostWrite};
 pub use repair::records_of;
+pub use rules::BindRules;
 pub use salvage::{Salvage, StoredReplica};
 
 use self::{
@@ -66,7 +72,7 @@ use crate::{
         time::Timestamp,
         value::Value,
     },
-    catalog::{Catalog, Index, Keyspace, Table},
+    catalog::{Catalog, Index, Keyspace, RowRules, Table},
     cluster::{Topology, proto::Proto},
     env::Env,
     error::{Error, NotOwner, Result},
@@ -74,6 +80,7 @@ use crate::{
     txn::{Broken, PeerClocks, Sequencer, Snapshot},
 };
 use std::{
+    borrow::Cow,
     cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
@@ -123,6 +130,9 @@ struct Host {
     paused_nodes: RefCell<BTreeSet<NodeId>>,
     replica_count: Cell<usize>,
     index_key: IndexKey,
+    rules: rules::RuleCache,
+    /// The last-write-wins losers that were counted since the start.
+    losers: Cell<u64>,
     broken: Option<Broken>,
     salvage: salvage::Progress,
     pushes: push_batch::Gathered,
@@ -201,6 +211,7 @@ impl Multi {
         storage: Replication,
         node_sequencer: Arc<Sequencer>,
         index_key: IndexKey,
+        bind_rules: BindRules,
         broken: Option<Broken>,
     ) -> Multi {
         let env = storage.env().clone();
@@ -218,6 +229,8 @@ impl Multi {
             paused_nodes,
             replica_count,
             index_key,
+            rules: rules::RuleCache::new(bind_rules),
+            losers: Cell::new(0),
             broken,
             salvage,
             pushes: push_batch::Gathered::default(),
@@ -265,6 +278,22 @@ impl Multi {
     pub fn remove(&self, tablet: TabletId) {
         self.stop(tablet);
         self.host.salvage.forget(tablet);
+    }
+
+    /// The CHECK constraints and generated columns of a multi-leader table, if it has any. `catalog` must be a committed one.
+    pub fn rules(&self, catalog: &Catalog, table: &Table) -> Result<Option<Arc<dyn RowRules>>> {
+        self.host.rules.get(catalog, table)
+    }
+
+    /// A stored row of any table as readers see it: with its [computed columns](Table::is_computed).
+    pub fn complete<'r>(&self, catalog: &Catalog, table: &Table, row: &'r [u8]) -> Result<Cow<'r, [u8]>> {
+        let rules = if table.has_computed_columns() { self.rules(catalog, table)? } else { None };
+        rules.map_or(Ok(Cow::Borrowed(row)), |rules| rules.complete(row).map(Cow::Owned))
+    }
+
+    /// The last-write-wins losers that this core has counted since it started.
+    pub fn losers(&self) -> u64 {
+        self.host.losers.get()
     }
 
     /// Access to the writes that replication can no longer deliver.
@@ -344,6 +373,10 @@ impl Multi {
         read::prepare(&replica, None).await?;
         index::ensure_built(&replica, table.storage, index).await?;
         fence::await_open(&replica, table.storage).await?;
+        if table.has_enums() {
+            // The coordinator must know all labels that this node does.
+            read::check_table(&replica.transactions().catalog(), table.id.0, table.version, table.storage)?;
+        }
         let check =
             |catalog: &Catalog| replica.state.borrow().fences.check_scan(catalog, tablet, table.storage, positions);
         Ok((replica.transactions().begin_snapshot(), replica.transactions().with_catalog(check)?))

@@ -5,6 +5,7 @@ use super::{
     calls::MultiRequest,
     collect, fence,
     index::{self, Indexes},
+    losers,
     moves::{self, Handover},
     not_yet,
     order::{self, Arrivals},
@@ -34,6 +35,7 @@ use crate::{
 };
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -106,6 +108,8 @@ pub(super) struct Replica {
     needs_sync: Cell<bool>,
     pub read_repairs: Cell<u64>,
     pub held_back: Cell<u64>,
+    /// The counts of losers that the conflict log is known to have.
+    pub reported_losers: RefCell<BTreeMap<StorageId, u64>>,
     is_stopped: Cell<bool>,
     tasks: RefCell<Vec<Task<()>>>,
 }
@@ -142,6 +146,7 @@ impl Replica {
             needs_sync: Cell::new(false),
             read_repairs: Cell::new(0),
             held_back: Cell::new(0),
+            reported_losers: RefCell::default(),
             is_stopped: Cell::new(false),
             tasks: RefCell::default(),
         })
@@ -267,7 +272,8 @@ impl Replica {
             complete: self.stability.borrow().complete(&layout.peer_names(), promise).0,
             is_ready,
             is_paused: self.host.is_paused.get(),
-            is_retired: state.is_retired,
+            // A move waits for this, and so for the replica's losers.
+            is_retired: state.is_retired && !losers::has_unreported(self),
             newest_replica: layout.newest,
             topology: layout.topology.version,
             clock: self.host.clock().0,

@@ -6,6 +6,7 @@
 //! 2 · storage u32 · stamp u64 · hash u64   the user key of a tombstone, in the order in which they are purged
 //! 3 · storage u32 · index u16              nothing while the index is being built, then a timestamp (`index.rs`)
 //! 4 · storage u32 · index u16 · hash u128  the user key of a row whose entry is too long (`long_entries.rs`)
+//! 5 · stamp u64                            a LostWrite that is not in the conflict log yet (`losers.rs`)
 //! ```
 //!
 //! Integers are big-endian.
@@ -37,6 +38,7 @@ pub(super) enum Kind {
     Tombstone = 2,
     Index = 3,
     LongEntry = 4,
+    Loser = 5,
 }
 
 /// Bytes of a key before its parts.
@@ -79,6 +81,8 @@ pub(super) struct State {
     pub has_copied: bool,
     pub is_retired: bool,
     pub fences: Fences,
+    pub losers: BTreeMap<StorageId, u64>,
+    pub loser_bytes: u64,
     /// The row's own timestamp. Stamps come from the same clock, which recovery restores, so all later ones are above it.
     pub promise: Timestamp,
 }
@@ -98,18 +102,22 @@ impl State {
             has_copied: stored.has_copied,
             is_retired: stored.is_retired,
             fences: Fences::decode(&stored.fences)?,
+            losers: stored.losers.iter().map(|it| (StorageId(it.storage), it.count)).collect(),
+            loser_bytes: stored.loser_bytes,
             promise: row.timestamp(),
         })
     }
 
     pub fn to_row(&self) -> (Vec<u8>, Option<Vec<u8>>) {
-        let counts = self.tombstones.iter().map(|(storage, count)| StorageCount { storage: storage.0, count: *count });
+        let count = |(storage, count): (&StorageId, &u64)| StorageCount { storage: storage.0, count: *count };
         let stored = ReplicaState {
             applied: self.applied.runs().collect(),
             logged: self.logged.runs().collect(),
             logged_bytes: self.logged_bytes,
             mark: self.mark.0,
-            tombstones: counts.collect(),
+            tombstones: self.tombstones.iter().map(count).collect(),
+            losers: self.losers.iter().map(count).collect(),
+            loser_bytes: self.loser_bytes,
             has_copied: self.has_copied,
             is_retired: self.is_retired,
             fences: self.fences.encode(),

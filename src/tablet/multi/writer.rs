@@ -7,7 +7,7 @@ use super::{
     batch::{Batch, Staged},
     collect,
     fence::{self, Fences, Sweep},
-    index, not_yet, push,
+    index, losers, not_yet, push,
     replica::Replica,
 };
 use crate::{
@@ -65,6 +65,8 @@ pub(super) enum Work {
     Fence(Fence, bool),
     Sweep(Sweep),
     Retire(bool),
+    /// The conflict log has these rows of the queue of losers.
+    ForgetLosers(Vec<(Vec<u8>, u64)>),
     /// Indexes one more page of rows.
     BuildIndex(StorageId, IndexId),
     /// Purges and truncates one page.
@@ -245,6 +247,7 @@ async fn publish(replica: &Rc<Replica>, staged: Staged<'_>, commit: UnlockedComm
         jobs.into_iter().for_each(|(job, _)| job.reply.send(Err(error.clone())));
         return false;
     }
+    replica.host.losers.update(|count| count + staged.losers);
     replica.state.replace(staged.state);
     replica.indexes.borrow_mut().publish(staged.indexes);
     replica.active_at.set(replica.env().now());
@@ -271,6 +274,10 @@ async fn compute(batch: &mut Batch<'_>, work: &mut Work) -> Result<Outcome> {
         }
         Work::Sweep(sweep) => {
             Box::pin(fence::sweep_page(batch, sweep)).await.map(|next| Outcome { next, ..Outcome::default() })
+        }
+        Work::ForgetLosers(rows) => {
+            losers::forget(batch, rows);
+            Ok(Outcome::default())
         }
         Work::Retire(is_retired) => {
             batch.state.is_retired = *is_retired;

@@ -1,6 +1,6 @@
 //! Decides what becomes of the rows that INSERT and COPY propose, by reading their keys at R.
 
-use super::{read_values, writer::Writer};
+use super::{mutator_of, read_values, writer::Writer};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -14,7 +14,6 @@ use crate::{
         execution::{
             Execution,
             multi::{own_row, row_of_record},
-            write::layout,
         },
         state::replicas::for_client,
     },
@@ -78,14 +77,15 @@ impl Inserter {
 
     /// Turns the proposed rows into mutations.
     pub async fn decide(&mut self, execution: &mut Execution<'_>, on_conflict: Option<&OnConflict>) -> Result<()> {
-        let (proposed, _) = (std::mem::take(&mut self.proposed), std::mem::take(&mut self.bytes));
+        let (mut proposed, _) = (std::mem::take(&mut self.proposed), std::mem::take(&mut self.bytes));
         let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
         let table = self.writer.table.clone();
-        let mutator = Mutator::new(&table, layout(&catalog, &table)?);
+        let mutator = mutator_of(execution, &catalog, &table)?;
         let located = |error: Error, line: Option<u64>| line.into_iter().fold(error, Error::with_row);
-        let insert = |(values, line): &(Vec<Value>, _)| mutator.insert(values).map_err(|error| located(error, *line));
+        let insert =
+            |(values, line): &mut (Vec<Value>, _)| mutator.insert(values).map_err(|error| located(error, *line));
         let inserts: Vec<Mutation> =
-            execution.connection.preemptible().run(|| proposed.iter().map(insert).collect()).await?;
+            execution.connection.preemptible().run(|| proposed.iter_mut().map(insert).collect()).await?;
         inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
         let update = on_conflict.and_then(|on_conflict| on_conflict.update.as_ref());
         self.writer.reads_by_key = !update.is_some_and(|update| overwrites(&table, update));
@@ -145,6 +145,7 @@ fn overwrites(table: &Table, update: &ConflictUpdate) -> bool {
     let is_overwritten = |(place, (position, column)): (usize, (usize, &Column))| {
         let from_excluded = |value: &Expr| matches!(value, Expr::Column { position, .. } if *position == width + place);
         column.dropped
+            || column.generated.is_some()
             || table.key_positions().any(|key| key == position)
             || update.assignments.iter().any(|(target, value)| *target == position && from_excluded(value))
     };

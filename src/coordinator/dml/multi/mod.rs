@@ -12,7 +12,7 @@ use self::writer::Writer;
 use super::insert::{insert_input, stored_values};
 use crate::{
     base::{batch::Batch, value::Value},
-    catalog::Table,
+    catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
         kept::Kept,
@@ -72,7 +72,7 @@ async fn modify_rows(
 ) -> Result<()> {
     let mut query = execution.connection.preemptible().run(|| execution.main_query(&change.input, context)).await?;
     let (catalog, table) = (execution.connection.catalog(), &change.table);
-    let mutator = Mutator::new(table, layout(&catalog, table)?);
+    let mutator = mutator_of(execution, &catalog, table)?;
     let (own, updated) = (table.readable_columns().count(), change.updated.as_deref());
     let types = output_types(&change.input);
     let read_columns = types.len() - updated.map_or(0, <[usize]>::len);
@@ -97,7 +97,12 @@ async fn modify_rows(
                 None => (mutator.delete(&key, &old)?, old),
                 Some(positions) => {
                     let values = positions.iter().copied().zip(assigned.iter().map(|values| values.value(row)));
-                    mutator.update(&old, &values.collect::<Vec<_>>())?
+                    let update = || mutator.update(&old, &values.collect::<Vec<_>>());
+                    if table.has_row_rules() {
+                        execution.connection.preemptible().run(update).await?
+                    } else {
+                        update()?
+                    }
                 }
             };
             writer.push(&mutator, mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
@@ -106,6 +111,15 @@ async fn modify_rows(
     }
     execution.end_main_query(query);
     Ok(())
+}
+
+fn mutator_of<'a>(execution: &Execution<'_>, catalog: &'a Catalog, table: &'a Table) -> Result<Mutator<'a>> {
+    let (mutator, shard) = (Mutator::new(table, layout(catalog, table)?), &execution.connection.core.shard);
+    let rules = if table.has_row_rules() { shard.tablets().multi().rules(&shard.catalog(), table)? } else { None };
+    Ok(match rules {
+        Some(rules) => mutator.with_rules(rules, execution.connection.may_show_values(table.id)),
+        None => mutator,
+    })
 }
 
 /// A row whose first columns are the readable ones of a table, as one value per stored position.

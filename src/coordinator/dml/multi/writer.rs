@@ -20,14 +20,13 @@ use crate::{
         },
     },
     error::{Effect, Error, Result},
-    fragment::scratch::KeyMap,
+    fragment::{records, scratch::KeyMap},
     kv::quorum::WriteOptions,
     sql::{
         execute::memory::Held,
         expr::{Context, Expr},
         mutation::Mutator,
         plan::expressions::columns_of,
-        record::RecordReader,
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -226,7 +225,7 @@ impl Writer {
             return Ok(());
         }
         let positions = self.table.readable_columns().map(|(position, _)| position).collect();
-        let reader = RecordReader::new(&self.table, positions, core.shard.control().topology())?;
+        let reader = records::reader(core.shard.router(), &self.table, positions)?;
         let mut merged = reader.empty_columns();
         for (row, (key, receipt)) in keys.iter().zip(receipts).enumerate() {
             let is_read = receipt.record.map_or(Ok(false), |record| reader.push(key, &record, &mut merged))?;
@@ -234,6 +233,7 @@ impl Writer {
                 merged.iter_mut().zip(&self.shown.columns).for_each(|(column, known)| column.push(known.value(row)));
             }
         }
+        reader.check_labels(&merged, None)?;
         self.shown.columns.iter_mut().zip(merged).for_each(|(known, column)| *known = column);
         self.project(execution).await
     }
@@ -244,7 +244,8 @@ impl Writer {
         let read: BTreeSet<usize> = returning.iter().flat_map(columns_of).collect();
         let mut columns = self.table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
         !self.mutations.first().is_some_and(is_delete)
-            && columns.any(|(_, (_, column))| column.hidden.is_some() || column.crdt.is_some())
+            && columns
+                .any(|(_, (at, column))| column.hidden.is_some() || column.crdt.is_some() || self.table.is_computed(at))
     }
 
     async fn project(&mut self, execution: &mut Execution<'_>) -> Result<()> {

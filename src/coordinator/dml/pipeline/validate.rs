@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState, value::Value},
-    coordinator::execution::Execution,
+    coordinator::{execution::Execution, state::replica_constraints},
     error::{Error, Result},
     sql::bind::write_rules::check_condition,
 };
@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 pub async fn validate_check(execution: &mut Execution<'_>, table: TableId, oid: u32) -> Result<()> {
     let catalog = execution.connection.catalog();
     let table = catalog.table(table).ok_or_else(super::table_is_gone)?;
+    if table.is_multi() {
+        return replica_constraints::validate(execution.connection, table).await;
+    }
     let (name, condition) = bind(execution, |context| check_condition(table, oid, context)).await?;
     let columns: Vec<usize> = condition.inputs.iter().map(|(position, _)| *position).collect();
     let mut pipeline = Pipeline::without_statement(execution);

@@ -483,6 +483,11 @@ pub struct ReplicaState {
     pub is_retired: bool,
     #[prost(message, repeated, tag = "8")]
     pub fences: ::prost::alloc::vec::Vec<Fence>,
+    /// The last-write-wins losers that it has ever counted, and the bytes of those that wait for the conflict log.
+    #[prost(message, repeated, tag = "67")]
+    pub losers: ::prost::alloc::vec::Vec<StorageCount>,
+    #[prost(uint64, tag = "68")]
+    pub loser_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoggedOperation {

@@ -26,12 +26,13 @@ pub(super) const MODE_OPTIONS: &[(&str, ReplicationMode)] = &[
     ("write_quorum", ReplicationMode::Multi),
     ("read_quorum", ReplicationMode::Multi),
     ("sloppy", ReplicationMode::Multi),
+    ("conflict_log", ReplicationMode::Multi),
     ("topology", ReplicationMode::Multi),
     ("sync_followers", ReplicationMode::Leader),
     ("failover", ReplicationMode::Leader),
 ];
 
-const CHANGEABLE: [&str; 3] = ["write_quorum", "read_quorum", "sloppy"];
+const CHANGEABLE: [&str; 4] = ["write_quorum", "read_quorum", "sloppy", "conflict_log"];
 /// A graph is stored in the table's descriptor.
 const GRAPH_BYTES_MAX: usize = 16 << 10;
 const TOPOLOGIES: &str =
@@ -65,7 +66,8 @@ pub(super) fn replicate(options: &PlacementOptions<'_>, is_namespace: bool, tabl
             conflict: conflict.unwrap_or(if has_crdt { Conflict::Crdt } else { Conflict::Lww }),
             write_quorum: quorum(options, "write_quorum")?.unwrap_or_default(),
             read_quorum: quorum(options, "read_quorum")?.unwrap_or_default(),
-            sloppy: sloppy(options)?.unwrap_or(is_namespace),
+            sloppy: boolean(options, "sloppy")?.unwrap_or(is_namespace),
+            conflict_log: boolean(options, "conflict_log")?.unwrap_or(false),
             graph,
             salting: None,
         });
@@ -81,7 +83,12 @@ pub(super) fn change(options: &PlacementOptions<'_>, mode: ReplicationMode) -> R
         return Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."));
     }
     let (write, read) = (quorum(options, "write_quorum")?, quorum(options, "read_quorum")?);
-    let action = AlterTable::SetQuorums { write, read, sloppy: sloppy(options)? };
+    let action = AlterTable::SetQuorums {
+        write,
+        read,
+        sloppy: boolean(options, "sloppy")?,
+        conflict_log: boolean(options, "conflict_log")?,
+    };
     Ok(options.names().next().map(|_| action))
 }
 
@@ -97,8 +104,8 @@ fn quorum(options: &PlacementOptions<'_>, name: &str) -> Result<Option<Quorum>> 
     options.value(name, valid, Quorum::parse)
 }
 
-fn sloppy(options: &PlacementOptions<'_>) -> Result<Option<bool>> {
-    options.value("sloppy", "Valid values are true and false.", |value| {
+fn boolean(options: &PlacementOptions<'_>, name: &str) -> Result<Option<bool>> {
+    options.value(name, "Valid values are true and false.", |value| {
         text::parse(value, DataType::of(TypeKind::Bool)).ok().map(|truth| matches!(truth, Value::Bool(true)))
     })
 }
@@ -131,9 +138,7 @@ fn check_declarations(table: &CreateTable) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).with_hint("Use an ordinary column."));
     }
     if conflict.is_some() && table.primary_key.is_none() {
-        let message = format!("multi-leader table \"{}\" has no primary key", table.name);
-        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
-            .with_hint("Add a PRIMARY KEY: replicas merge the rows that have the same key."));
+        return Err(no_primary_key(&table.name));
     }
     let has_unique = table.steps.iter().any(|step| matches!(step, AlterTable::AddKey(_)));
     if conflict.is_some() && has_unique { Err(no_unique()) } else { Ok(()) }
@@ -149,7 +154,7 @@ pub(super) fn check_column(column: &ColumnDefinition, conflict: Option<Conflict>
 }
 
 /// Fails with 42701 for the name of a hidden column.
-pub(super) fn check_name(name: &str, conflict: Option<Conflict>) -> Result<()> {
+pub(crate) fn check_name(name: &str, conflict: Option<Conflict>) -> Result<()> {
     if !conflict.is_some_and(|conflict| HiddenColumn::of(conflict).iter().any(|hidden| hidden.name() == name)) {
         return Ok(());
     }
@@ -160,6 +165,7 @@ pub(super) fn check_name(name: &str, conflict: Option<Conflict>) -> Result<()> {
 /// Refuses the actions of ALTER TABLE that a multi-leader table or a CRDT column does not take.
 pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
     let is_crdt = |name: &str| table.column_by_name(name).is_some_and(|(_, column)| column.crdt.is_some());
+    let is_computed = |name: &str| table.column_by_name(name).is_some_and(|(position, _)| table.is_computed(position));
     let is_key = |name: &str| table.primary_key.as_ref().is_some_and(|key| key.name == name);
     let refused = |feature: &str, hint: &'static str| Err(Error::unsupported(feature).with_hint(hint));
     match action {
@@ -177,6 +183,13 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
         AlterTable::SetTypes(changes) if changes.iter().any(|change| is_crdt(&change.column)) => {
             refused("changing the type of a CRDT column", "Add a column of the new type, and fill it with UPDATE.")
         }
+        AlterTable::SetTypes(changes) if changes.iter().any(|change| is_computed(&change.column)) => {
+            refused("changing the type of a generated column that replicas compute", "Drop it, and add it again.")
+        }
+        AlterTable::Column { name, change: ColumnChange::DropExpression { .. } } if is_computed(name) => refused(
+            "DROP EXPRESSION of a generated column that replicas compute",
+            "Add an ordinary column, and fill it with UPDATE.",
+        ),
         AlterTable::DropConstraint { name, .. } if table.is_multi() && is_key(name) => refused(
             "dropping the primary key of a multi-leader table",
             "Create a table with another key, and fill it with INSERT … SELECT.",
@@ -188,6 +201,12 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// The error for a multi-leader table without a primary key.
+pub(crate) fn no_primary_key(table: &str) -> Error {
+    Error::new(SqlState::INVALID_TABLE_DEFINITION, format!("multi-leader table \"{table}\" has no primary key"))
+        .with_hint("Add a PRIMARY KEY: replicas merge the rows that have the same key.")
 }
 
 /// The error for a unique constraint or index on a multi-leader table.

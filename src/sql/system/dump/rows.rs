@@ -53,10 +53,12 @@ fn warn_of_oids(dump: &mut Dump<'_>, table: &Table, name: &str) {
 
 /// Writes that have the same context replace the version that it names, and are concurrent with each other.
 fn sibling_statements(table: &Table, name: &str) -> [String; 2] {
-    let parameters = Vec::from_iter((1..=table.live_columns().count()).map(|number| format!("${number}")));
+    let stored = || table.live_columns().filter(|(_, column)| column.generated.is_none());
+    let columns = column_list(table, stored().map(|(position, _)| position));
+    let parameters = Vec::from_iter((1..=stored().count()).map(|number| format!("${number}")));
     // The table itself may be named `excluded`.
-    let insert = format!("INSERT INTO {name} AS target VALUES ({})", parameters.join(", "));
-    let assignments = table.live_columns().map(|(_, column)| format!("{0} = excluded.{0}", quote(&column.name)));
+    let insert = format!("INSERT INTO {name} AS target ({columns}) VALUES ({})", parameters.join(", "));
+    let assignments = stored().map(|(_, column)| format!("{0} = excluded.{0}", quote(&column.name)));
     let (key, assignments) = (column_list(table, table.key_positions()), Vec::from_iter(assignments).join(", "));
     [
         format!(

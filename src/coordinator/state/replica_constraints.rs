@@ -1,13 +1,13 @@
-//! Adding NOT NULL to a multi-leader table.
+//! Adding NOT NULL or a validated CHECK constraint to a multi-leader table.
 //!
 //! Any replica may have a row that no other has, and no lock stops its writers. So the rows of all replicas are checked twice: by
 //! the statement, and after its commit, once every replica refuses writes under the old definition. If the second check fails, the
-//! constraint is dropped again. No acknowledged row is ever removed for it.
+//! constraint is taken back. No acknowledged row is ever removed for it.
 
-use super::{deferred::DeferredWrites, replicas::for_client};
+use super::{connection::Connection, deferred::DeferredWrites, replicas::for_client};
 use crate::{
-    base::{ids::TabletId, key, modes::Quorum, sqlstate::SqlState},
-    catalog::{Catalog, Table},
+    base::{ids::TabletId, key, merge, modes::Quorum, sqlstate::SqlState},
+    catalog::{Catalog, RowRules, Table},
     cluster::proto::Proto,
     error::{Effect, Error, Result},
     kv::{
@@ -16,6 +16,7 @@ use crate::{
         records::Retry,
     },
     rpc::calls,
+    sql::bind::multi_rules::bind_rules,
     tablet::multi::records_of,
 };
 use std::{cell::RefCell, future::pending, sync::Arc, time::Duration};
@@ -30,16 +31,40 @@ pub fn contains_nulls(table: &Table, column: &str) -> Error {
     Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table("public", &table.name).with_column(column)
 }
 
-/// Fails with 23502 if a row of any replica, or of the transaction, has a NULL that this new definition forbids. Fails with 57P03
-/// unless all replicas answer.
-pub async fn check_rows(kv: &Kv, table: &Table, own: &DeferredWrites) -> Result<()> {
-    own.buffer().map_or(Ok(()), |buffer| buffer.check_not_null(table))?;
+/// The constraints of one definition of a table, for rows that were written under another.
+pub struct Constraints<'a> {
+    pub table: &'a Table,
+    rules: Option<Arc<dyn RowRules>>,
+}
+
+impl<'a> Constraints<'a> {
+    pub fn of(catalog: &Catalog, table: &'a Table) -> Result<Constraints<'a>> {
+        Ok(Constraints { table, rules: (!table.checks.is_empty()).then(|| bind_rules(catalog, table)).transpose()? })
+    }
+
+    /// Fails with 23502 or 23514 if a stored row violates one.
+    pub fn check(&self, row: &[u8]) -> Result<()> {
+        match self.table.forbidden_null(row)? {
+            Some(column) => Err(contains_nulls(self.table, &column.name)),
+            None => self.rules.as_ref().map_or(Ok(()), |rules| rules.check_stored(row)),
+        }
+    }
+}
+
+/// Fails if a row of any replica, or of the transaction, violates this new definition. Fails with 57P03 unless all replicas answer.
+pub async fn validate(connection: &Connection, table: &Table) -> Result<()> {
+    let (constraints, own) = (Constraints::of(&connection.catalog(), table)?, connection.replicas().own);
+    connection.cancel.race(Box::pin(check_rows(connection.core.shard.kv(), &constraints, &own))).await
+}
+
+async fn check_rows(kv: &Kv, constraints: &Constraints<'_>, own: &DeferredWrites) -> Result<()> {
+    own.buffer().map_or(Ok(()), |buffer| buffer.check(constraints))?;
     let mut retry = Retry::default();
     loop {
         let (catalog, mut checked) = (kv.router().catalog(), Ok(()));
-        for tablet in tablets_of(&catalog, table) {
+        for tablet in tablets_of(&catalog, constraints.table) {
             if checked.is_ok() {
-                checked = check_tablet(kv, table, tablet, own).await;
+                checked = check_tablet(kv, constraints, tablet, own).await;
             }
         }
         match checked {
@@ -56,7 +81,8 @@ fn tablets_of(committed: &Catalog, table: &Table) -> Vec<TabletId> {
     keyspace.into_iter().flat_map(|keyspace| keyspace.tablets().map(|(tablet, _)| tablet)).collect()
 }
 
-async fn check_tablet(kv: &Kv, table: &Table, tablet: TabletId, own: &DeferredWrites) -> Result<()> {
+async fn check_tablet(kv: &Kv, constraints: &Constraints<'_>, tablet: TabletId, own: &DeferredWrites) -> Result<()> {
+    let table = constraints.table;
     let (consistency, session) =
         (Consistency { read: Some(Quorum::All), write: None, sloppy: Some(false) }, RefCell::default());
     let (quorums, keys) = (Quorums { kv, table, consistency, session: &session }, records_of(table.storage));
@@ -64,13 +90,12 @@ async fn check_tablet(kv: &Kv, table: &Table, tablet: TabletId, own: &DeferredWr
     while let Some(start) = next {
         let (page, has_more) = quorums.scan_page(tablet, start..keys.end.to_vec(), PAGE_ROWS).await?;
         next = page.last().filter(|_| has_more).map(|((last, _), _)| key::successor(last));
-        for ((key, record), _) in page {
-            if let Some(column) = table.forbidden_null_in_record(&record)?
-                && own.buffer().is_none_or(|buffer| buffer.row(&key).is_none())
-            {
-                return Err(contains_nulls(table, &column.name));
-            }
-        }
+        let is_replaced = |key: &[u8]| own.buffer().is_some_and(|buffer| buffer.row(key).is_some());
+        let check =
+            |record: &[u8]| merge::versions(record)?.iter().try_for_each(|version| constraints.check(version.row));
+        let check_page =
+            || page.iter().filter(|((key, _), _)| !is_replaced(key)).try_for_each(|((_, record), _)| check(record));
+        kv.router().env().run_preemptible(check_page).await?;
     }
     Ok(())
 }
@@ -78,16 +103,19 @@ async fn check_tablet(kv: &Kv, table: &Table, tablet: TabletId, own: &DeferredWr
 fn needs_all_replicas(error: Error) -> Error {
     match error.state() {
         SqlState::CANNOT_CONNECT_NOW => for_client(error).with_hint(
-            "Any replica of a multi-leader table may have a NULL, so NOT NULL needs all of them. Start or remove the missing nodes.",
+            "Any replica of a multi-leader table may have a violating row, so a new constraint needs all of them. Start or remove the missing nodes.",
         ),
         _ => error,
     }
 }
 
-/// A table whose rows may have a NULL in columns that a transaction makes NOT NULL.
+/// A table whose rows may violate the constraints that a transaction adds.
 pub struct Tightened {
     table: Arc<Table>,
+    /// The columns that become NOT NULL.
     positions: Vec<usize>,
+    /// The oids of the CHECK constraints that become valid, and whether each is new.
+    checks: Vec<(u32, bool)>,
 }
 
 impl Tightened {
@@ -101,8 +129,15 @@ impl Tightened {
             };
             let columns = table.live_columns().filter(|(position, column)| column.not_null && may_have_null(*position));
             let positions = Vec::from_iter(columns.map(|(position, _)| position));
-            (old.storage == table.storage && !positions.is_empty())
-                .then(|| Tightened { table: table.clone(), positions })
+            let was_validated =
+                |oid: u32| old.checks.iter().find(|check| check.oid == oid).map(|check| check.validated);
+            let checks = table.checks.iter().filter(|check| check.validated && was_validated(check.oid) != Some(true));
+            let checks = Vec::from_iter(checks.map(|check| (check.oid, was_validated(check.oid).is_none())));
+            (old.storage == table.storage && !(positions.is_empty() && checks.is_empty())).then(|| Tightened {
+                table: table.clone(),
+                positions,
+                checks,
+            })
         };
         current.tables_changed_since(base).into_iter().filter_map(of_table).collect()
     }
@@ -111,9 +146,11 @@ impl Tightened {
     pub async fn confirm(&self, kv: &Kv) -> Result<()> {
         let Err(error) = self.check_again(kv).await else { return Ok(()) };
         let detail = match self.drop_constraints(kv).await {
-            Ok(()) => "The check failed after the commit. The column allows NULL, and all other changes stay.".into(),
+            Ok(()) => {
+                "The check failed after the commit. The constraints are as before, and other changes stay.".into()
+            }
             Err(cause) => {
-                format!("The check failed after the commit, and NOT NULL could not be dropped again: {cause}.")
+                format!("The check failed after the commit, and the constraint could not be taken back: {cause}.")
             }
         };
         let error = if error.is_retryable() {
@@ -140,7 +177,7 @@ impl Tightened {
                 router.call_replica(seat, tablet, calls::MergeRecords { request: Proto::default() }).await?;
             }
         }
-        check_rows(kv, table, &DeferredWrites::default()).await
+        check_rows(kv, &Constraints::of(&catalog, table)?, &DeferredWrites::default()).await
     }
 
     async fn drop_constraints(&self, kv: &Kv) -> Result<()> {
@@ -150,6 +187,8 @@ impl Tightened {
         let catalog = transaction.catalog_mut()?;
         if let Some(mut table) = catalog.table_of_storage(self.table.storage).map(|table| Table::clone(table)) {
             self.positions.iter().for_each(|position| table.columns[*position].not_null = false);
+            table.checks.retain(|check| !self.checks.contains(&(check.oid, true)));
+            table.checks.iter_mut().for_each(|check| check.validated &= !self.checks.contains(&(check.oid, false)));
             table.version += 1;
             catalog.put_table(table);
         }
