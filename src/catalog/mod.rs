@@ -25,6 +25,7 @@ mod map;
 mod multi;
 mod objects;
 mod partitioner;
+pub mod past;
 mod rebase;
 mod records;
 mod redefinition;

@@ -20,6 +20,7 @@ Examples:
   distdb setting set replace-after 3600          before a node is taken down for an hour
   distdb setting set split-bytes 256MiB          partitions above this size are split
   distdb setting set hot-spot-interval 60        split hot partitions every minute
+  distdb setting set history-retention 3600      keep an hour for AS OF SYSTEM TIME
   distdb setting reset replace-after
 
 Send the command to any node. The cluster stores these settings, and they override each node's startup options.";
@@ -72,6 +73,8 @@ enum Name {
     ScrubRate,
     /// Seconds between two passes of the scrub [default: nine times the last pass, at least 20]
     ScrubInterval,
+    /// Seconds of history kept for AS OF SYSTEM TIME and `backup --as-of` [default: 0]
+    HistoryRetention,
 }
 
 impl Name {
@@ -85,6 +88,7 @@ impl Name {
             Name::DiskReserve => "disk_reserve",
             Name::AntiEntropyInterval => "anti_entropy_interval",
             Name::ScrubRate => "scrub_rate",
+            Name::HistoryRetention => "history_retention",
             Name::ScrubInterval => "scrub_interval",
         }
     }
@@ -108,7 +112,7 @@ impl Name {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("scrub-rate cannot be \"{text}\""))
                     .with_hint("Give bytes per second, for example 16MiB, or 0 to turn the scrub off.")
             }),
-            Name::AntiEntropyInterval | Name::ScrubInterval => text.parse().map_err(|_| {
+            Name::AntiEntropyInterval | Name::ScrubInterval | Name::HistoryRetention => text.parse().map_err(|_| {
                 let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Give a number of seconds.")
             }),
@@ -132,6 +136,7 @@ impl Name {
                 format!("{} s", seconds.unwrap_or(ANTI_ENTROPY_SECONDS))
             }
             (Name::HotSpotInterval, None) | (Name::ScrubRate, Some(0)) => "off".into(),
+            (Name::HistoryRetention, seconds) => format!("{} s", seconds.unwrap_or(0)),
             (Name::ScrubRate, bytes) => format!("{}/s", HumanBytes(bytes.unwrap_or(SCRUB_BYTES_PER_SECOND))),
             (Name::ScrubInterval, None) => "nine times the last pass, at least 20 s".into(),
             (_, None) => "not set: each node uses its startup option".into(),

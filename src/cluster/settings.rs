@@ -19,6 +19,9 @@ const HOT_SPOT_INTERVAL_SECONDS: std::ops::RangeInclusive<u64> = 1..=86_400;
 /// The default reserve has room for a log segment, a flush and the rewrite of an SSTable on each core.
 const DISK_RESERVE_BYTES_PER_CORE: u64 = 128 << 20;
 
+/// What `history_retention` may be: up to 30 days.
+const HISTORY_RETENTION_SECONDS: std::ops::RangeInclusive<u64> = 0..=30 * 86_400;
+
 /// How a leader makes sure that it still is one, before it answers a read. It never changes: a lease holds only if all replicas
 /// keep to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,12 @@ pub struct Settings {
     pub replace_after: Option<u64>,
     /// The size above which a partition is split; `None` is [`SPLIT_BYTES`].
     pub split_bytes: Option<u64>,
+    /// Seconds for which Raft tables can be read as of a past time; `None` is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_retention: Option<u64>,
+    /// Counts the times that history has begun anew. Earlier generations may have been collected.
+    #[serde(skip_serializing_if = "crate::base::modes::is_default")]
+    pub history_generation: u64,
     /// Seconds between two checks for hot and cold partitions; `None` turns them off.
     pub hot_spot_interval: Option<u64>,
     /// The bytes of operations that a core keeps for multi-leader replicas that are behind; `None` is 1 GiB.
@@ -73,6 +82,8 @@ impl Default for Settings {
             max_transfer_rate: None,
             replace_after: None,
             split_bytes: None,
+            history_retention: None,
+            history_generation: 0,
             hot_spot_interval: None,
             op_log_bytes: None,
             disk_reserve: None,
@@ -90,6 +101,21 @@ impl Settings {
     /// The size above which a partition is split.
     pub fn split_bytes(&self) -> u64 {
         self.split_bytes.unwrap_or(SPLIT_BYTES)
+    }
+
+    /// For how long history is kept.
+    pub fn history_retention(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(self.history_retention.unwrap_or(0))
+    }
+
+    /// The generation of the history that is kept, if any is.
+    pub fn history(&self) -> Option<u64> {
+        (!self.history_retention().is_zero()).then_some(self.history_generation)
+    }
+
+    /// Gives up the history so far, because a part of it is lost.
+    pub fn restart_history(&mut self) {
+        self.history_generation += u64::from(self.history().is_some());
     }
 
     /// The quota of a core's op logs.
@@ -115,7 +141,9 @@ impl Settings {
     /// Changes one by its name; fails with 22023 if there is none that can be changed, or the value makes no sense.
     pub(super) fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let refused = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        let had_history = self.history().is_some();
         let (setting, allowed) = match name {
+            "history_retention" => (&mut self.history_retention, HISTORY_RETENTION_SECONDS),
             "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
@@ -129,7 +157,8 @@ impl Settings {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
                 return Err(error.with_hint(
                     "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
-                     disk_reserve, anti_entropy_interval, scrub_rate and scrub_interval.",
+                     disk_reserve, anti_entropy_interval, history_retention, scrub_rate and scrub_interval.",
+
                 ));
             }
         };
@@ -138,6 +167,9 @@ impl Settings {
             return Err(refused(format!("{name} cannot be {value}")).with_hint(hint));
         }
         *setting = value;
+        if !had_history {
+            self.restart_history();
+        }
         Ok(())
     }
 }

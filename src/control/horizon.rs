@@ -107,27 +107,30 @@ impl Horizon {
         let exchanges = self.others().into_iter().map(|node| Box::pin(self.exchange(node)));
         let bounds = join_all(exchanges.collect()).await;
         let own = self.router.tablets().clock().shared().oldest_snapshot();
-        bounds.into_iter().try_fold(own, |least, bound| Some(least.min(bound.ok()?)))
+        bounds.into_iter().try_fold(own, |least, bound| Some(least.min(Timestamp(bound.ok()?.oldest))))
     }
 
-    /// The same for the nodes that are not known to be unreachable, with a short wait for their replies.
-    pub async fn exchange_with_reachable(&self) {
-        let Some(network) = self.router.network() else { return };
+    /// The same for the nodes that are not known to be unreachable, with a short wait for their replies. Returns their wall clocks.
+    pub async fn exchange_with_reachable(&self) -> Vec<(NodeId, i64)> {
+        let Some(network) = self.router.network() else { return Vec::new() };
         let reachable = self.others().into_iter().filter(|node| !network.misses(*node));
-        let exchanges = join_all(reachable.map(|node| Box::pin(self.exchange(node))).collect());
-        self.router.env().timeout(BRIEF_WAIT, exchanges).await;
+        let clock_of = |node: NodeId| async move {
+            let report = self.router.env().timeout(BRIEF_WAIT, self.exchange(node)).await?.ok()?;
+            Some((node, i64::try_from(report.serial).ok()?))
+        };
+        join_all(reachable.map(|node| Box::pin(clock_of(node))).collect()).await.into_iter().flatten().collect()
     }
 
     fn others(&self) -> Vec<NodeId> {
         self.router.topology().members.keys().copied().filter(|node| *node != self.router.node()).collect()
     }
 
-    /// Returns the other node's bound.
-    async fn exchange(&self, node: NodeId) -> Result<Timestamp> {
+    /// Returns the other node's own report, whose serial is its wall clock.
+    async fn exchange(&self, node: NodeId) -> Result<SnapshotReport> {
         let call = calls::ExchangeSnapshotReports { reports: Proto(self.reports()) };
         let Proto(reply) = self.router.call_urgent(Seat { node, core: ShardId(0) }, call).await??;
         self.record(&reply);
-        Ok(reply.nodes.first().map_or(Timestamp::MIN, |report| Timestamp(report.oldest)))
+        Ok(reply.nodes.into_iter().next().unwrap_or_default())
     }
 
     /// Takes in another node's reports.

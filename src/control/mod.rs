@@ -141,6 +141,9 @@ impl Control {
         bootstrap::wait(router, &network, first).await?;
         // Before a newer topology can arrive: only the first one tells which replicas a cluster starts with.
         placement::host_initial(router, &network).await?;
+        if router.core() == ShardId(0) {
+            topology.configure_history(&router.topology());
+        }
         router.attach(network.clone());
         takeover.register();
         tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone(), self.0.handovers.clone()));
@@ -301,6 +304,11 @@ impl Control {
     /// may commit below such a snapshot until the first read reaches it. A node that does not answer promptly is left out.
     pub async fn seal_snapshots(&self) {
         self.0.horizon.exchange_with_reachable().await;
+    }
+
+    /// The same, and returns the wall clock of each node that has answered, in microseconds.
+    pub async fn seal_and_read_clocks(&self) -> Vec<(NodeId, i64)> {
+        self.0.horizon.exchange_with_reachable().await
     }
 
     /// Handles [`calls::ExchangeSnapshotReports`].

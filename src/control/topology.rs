@@ -89,7 +89,14 @@ impl TopologyStore {
     /// Installs a single node's stored topology at its start.
     pub async fn restore(&self) -> Result<()> {
         let system = self.router.tablets().require(self.router.topology().system_tablet())?;
-        self.install(self.stored(&system, Timestamp::MAX).await?).await
+        self.install(self.stored(&system, Timestamp::MAX).await?).await?;
+        self.configure_history(&self.router.topology());
+        Ok(())
+    }
+
+    /// Makes the node keep history or release it, as a topology says. Only the first core calls it.
+    pub fn configure_history(&self, topology: &Topology) {
+        self.router.tablets().clock().shared().history().configure(topology.settings.history());
     }
 
     /// Asks the system tablet's leader for a change.
@@ -106,6 +113,9 @@ impl TopologyStore {
         if let Change::Replace { name, .. } = &change {
             // An old leader could not decode it. The lost node itself need not have the feature.
             topology.check_replaceable(name, |node, member| self.router.build_of(node, member).features)?;
+        }
+        if matches!(&change, Change::Set { name, .. } if name == "history_retention") {
+            self.router.require_feature(crate::cluster::Feature::HistoryReads)?;
         }
         // The leader waits before it replaces a node, and may hand over meanwhile. Asking again does no harm.
         let mut tries_left = if matches!(change, Change::Replace { .. }) { REPLACE_TRIES_MAX } else { 1 };
@@ -254,6 +264,7 @@ impl TopologyStore {
             } else if topology.is_replicated() {
                 return Err(not_connected());
             }
+            self.configure_history(&topology);
             for core in router.cores().skip(1) {
                 router.call_core(core, calls::InstallTopology { topology: topology.clone() }).await?;
             }

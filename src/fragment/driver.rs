@@ -70,7 +70,10 @@ impl Driver {
                 execute::Source::Receive(receive) => {
                     Feed::Received(Box::new(Inbox::new(tablet.fragments.clone(), receive, in_background)))
                 }
-                execute::Source::Virtual { .. } | execute::Source::Subquery { .. } | execute::Source::Inner { .. } => {
+                execute::Source::Virtual { .. }
+                | execute::Source::Past(_)
+                | execute::Source::Subquery { .. }
+                | execute::Source::Inner { .. } => {
                     return Err(Error::internal("a fragment holds something that is not on a core"));
                 }
             }));

@@ -9,6 +9,7 @@ pub mod closed;
 pub mod conflicts;
 mod deadlocks;
 pub mod followers;
+pub(crate) mod history;
 mod in_doubt;
 mod liveness;
 mod locks;

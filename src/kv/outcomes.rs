@@ -157,7 +157,7 @@ async fn commit(transaction: Transaction, writes: Vec<Write>) -> Result<Timestam
 }
 
 /// Repeats work that does no harm if it takes effect twice. Its errors say nothing about the caller's own transaction.
-async fn with_retries<T>(kv: &Kv, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub(super) async fn with_retries<T>(kv: &Kv, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     let env = kv.router().env();
     let until = env.now() + RETRY_TIME_MAX;
     loop {

@@ -28,6 +28,7 @@ impl Offline<'_> {
     pub(super) fn shard_options(&self, shards: u16) -> Vec<shard::Options> {
         let config = NodeConfig { cores: shards.into(), ..self.config.clone() };
         let sequencer = Arc::new(Sequencer::new(shards));
+        sequencer.history().hold();
         let options = (0..).map(ShardId).zip(shard::connect(shards)).map(|(id, mailbox)| {
             let mut options = serve::shard_options(&config, id, &sequencer, None, mailbox);
             (self.adjust)(&mut options);

@@ -124,6 +124,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Ok(refusing) => refusing,
         Err(error) => return report_failure(&reports, error),
     };
+    options.sequencer.history().hold();
     let shard = match orders.unless_stopped(Shard::open(env.clone(), options)).await {
         Some(Ok(shard)) => shard,
         Some(Err(error)) => return report_failure(&reports, error),

@@ -13,6 +13,10 @@ pub enum Broken {
     UnboundedIngestion,
     /// A handover leaves out the rows that a running load has not installed yet.
     ForgottenLoads,
+    /// A sample of the time map neither advances nor reads the clocks of the other nodes.
+    UnsealedHistory,
+    /// Nodes keep old versions only for the newest sample of the time map.
+    CollectsHistory,
     /// A leader skips the read barrier of a transaction however long ago a quorum has heard from it.
     OutdatedConfirmation,
     /// A READ COMMITTED statement that has asked for no epoch reads at its node's clock.

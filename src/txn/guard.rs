@@ -119,6 +119,7 @@ impl Transactions {
         let is_temporary = keyspace == TEMPORARY_KEYSPACE;
         match ownership.since(if is_temporary { SQL_KEYSPACE } else { keyspace }, view.snapshot) {
             _ if ownership.is_unreadable() => Err(moved()),
+            None | Some([]) if view.is_of_past() => Ok(true),
             None => Ok(false),
             // Its buckets move whole, so their key ranges have no strays.
             Some([then, ..]) if is_temporary => {
@@ -133,7 +134,7 @@ impl Transactions {
     pub async fn check_read(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<(), Failure> {
         self.check_own_writes(view)?;
         let Some(ownership) = self.ownership(view).await? else { return Ok(()) };
-        keys.iter().try_for_each(|key| self.check_key_at(&ownership, key, view.snapshot))
+        keys.iter().try_for_each(|key| self.check_key_at(&ownership, key, view))
     }
 
     /// The same for a read of one key that does not wait. `false`: the row is changing, so [`Transactions::check_read`] must decide.
@@ -144,12 +145,13 @@ impl Transactions {
         if self.commit_before(view, &self.0.retained.held.key).is_some() {
             return Ok(false);
         }
-        self.check_key_at(ownership, key, view.snapshot).map(|()| true)
+        self.check_key_at(ownership, key, view).map(|()| true)
     }
 
-    fn check_key_at(&self, ownership: &Ownership, key: &[u8], snapshot: Timestamp) -> Result<(), Failure> {
+    fn check_key_at(&self, ownership: &Ownership, key: &[u8], view: &ReadView) -> Result<(), Failure> {
         let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(()) };
-        match ownership.since(keyspace, snapshot) {
+        match ownership.since(keyspace, view.snapshot) {
+            Some([]) if view.is_of_past() => Ok(()),
             Some(periods) if !is_owned_in(&periods[..periods.len().min(1)], &position) => Err(moved()),
             _ => Ok(()),
         }

@@ -55,6 +55,7 @@ mod forgetting_tests;
 mod gate;
 mod guard;
 mod handover;
+mod history_floor;
 mod image;
 mod ingest;
 mod journal;
@@ -109,6 +110,7 @@ pub use fence::Waiting;
 pub use follower::Follower;
 pub use guard::Writers;
 pub use handover::{Pause, Readers};
+pub use history_floor::HistoryFloor;
 pub use journal::{Acknowledgement, Group, Journal, Replicated};
 pub use load::LoadStep;
 pub use lock_keys::{KeyState, LockRequest};
@@ -408,6 +410,11 @@ impl Transactions {
     /// Opens a snapshot of now.
     pub fn begin_snapshot(&self) -> Snapshot {
         self.0.snapshots.begin()
+    }
+
+    /// Opens a snapshot of the past, if the node keeps that history.
+    pub fn begin_past_snapshot(&self, at: Timestamp) -> Option<Snapshot> {
+        self.0.snapshots.begin_past(at)
     }
 
     /// Opens a snapshot of a later time than an open one, but not later than now. Now is at least what another node has read at.

@@ -58,7 +58,20 @@ impl TableUse {
     }
 }
 
+/// Stands for the catalog at the reader's snapshot, which no later change outdates.
+const CATALOG_OF_SNAPSHOT: u64 = u64::MAX;
+
 impl ReadView {
+    /// The view of a reader that was planned and routed with the catalog at its snapshot.
+    pub fn of_past(snapshot: Timestamp) -> ReadView {
+        ReadView { schema: Some(SchemaVersion { catalog: CATALOG_OF_SNAPSHOT, table: None }), ..ReadView::at(snapshot) }
+    }
+
+    /// Whether it comes from [`ReadView::of_past`]. Its route is right even if the ownership row no longer goes back so far.
+    pub(super) fn is_of_past(&self) -> bool {
+        self.schema.is_some_and(|schema| schema.catalog == CATALOG_OF_SNAPSHOT)
+    }
+
     /// The same view for reading keys of `table`.
     pub fn of_table(self, table: &Table) -> ReadView {
         let schema = self.schema.map(|schema| SchemaVersion { table: Some(TableUse::of(table)), ..schema });

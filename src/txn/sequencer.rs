@@ -45,6 +45,7 @@ pub struct Sequencer {
     deposed: AtomicU64,
     /// See [`Sequencer::note_peers`].
     peers_version: AtomicU64,
+    history: super::HistoryFloor,
     waits: Waits,
     peer_clocks: super::PeerClocks,
     newest_catalog: super::NewestCatalog,
@@ -99,6 +100,7 @@ impl Sequencer {
             floor: AtomicU64::new(0),
             deposed: AtomicU64::new(0),
             peers_version: AtomicU64::new(0),
+            history: Default::default(),
             waits: Waits::default(),
             peer_clocks: super::PeerClocks::new(follows),
             newest_catalog: Default::default(),
@@ -171,6 +173,11 @@ impl Sequencer {
     /// Whether no later version of the topology than this was given to [`Sequencer::note_peers`].
     pub fn is_alone_since(&self, version: u64) -> bool {
         self.peers_version.load(Ordering::SeqCst) <= version
+    }
+
+    /// How far back the node keeps history.
+    pub fn history(&self) -> &super::HistoryFloor {
+        &self.history
     }
 
     /// The wall clocks of the other nodes.
@@ -265,7 +272,7 @@ impl Sequencer {
 
     /// A lower bound of the snapshots that are open on this node, and of all that it will take.
     pub fn oldest_snapshot(&self) -> Timestamp {
-        let last = self.last.0.load(Ordering::SeqCst);
+        let last = self.last().min(self.history.get()).0;
         fence(Ordering::SeqCst);
         let oldest = self.oldest.iter().map(|slot| slot.0.load(Ordering::Acquire)).min().unwrap_or(NO_SNAPSHOT);
         Timestamp(last.min(oldest))
@@ -305,6 +312,15 @@ impl Snapshots {
     /// Opens a snapshot of a later time than one that is open: what it sees is kept for the other's sake already.
     pub fn begin_later(self: &std::rc::Rc<Snapshots>, than: &Snapshot, timestamp: Timestamp) -> Snapshot {
         self.add(timestamp.max(than.timestamp))
+    }
+
+    /// Opens a snapshot of the past, unless it is below the history floor. The slot is stored before the floor is checked, and
+    /// [`Sequencer::oldest_snapshot`] reads them in the other order, so one of the two holds the horizon.
+    pub fn begin_past(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp) -> Option<Snapshot> {
+        let snapshot = self.add(timestamp);
+        self.sequencer.set_oldest(self.shard, self.oldest());
+        fence(Ordering::SeqCst);
+        self.sequencer.history.covers(timestamp).then_some(snapshot)
     }
 
     /// How many snapshots are open.

@@ -7,7 +7,7 @@ use crate::{
     coordinator::dml::check_no_pending_events,
     coordinator::execution::{
         Execution, nested,
-        plan::{catalog_keeps_changing, with_bind_context},
+        plan::{bind_with_history, catalog_keeps_changing},
     },
     error::{Error, Result},
     sql::{
@@ -132,12 +132,9 @@ async fn attempt<T>(
     let context = execution.context(Vec::new());
     let connection = &*execution.connection;
     let style = connection.style();
-    let edited = connection.preemptible();
-    let edited = edited.run(|| {
-        with_bind_context(connection, catalog, &style, |bind| {
-            let mut editor = Editor::new(bind, &context);
-            Ok((work(&mut editor), editor.catalog, editor.effects))
-        })
+    let edited = bind_with_history(connection, catalog, &style, |bind| {
+        let mut editor = Editor::new(bind, &context);
+        Ok((work(&mut editor), editor.catalog, editor.effects))
     });
     edited.await.unwrap_or_else(|error| (Err(error), Catalog::clone(catalog), Effects::default()))
 }

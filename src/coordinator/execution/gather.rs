@@ -11,6 +11,7 @@ use super::inner_plan::{InnerPlan, Parent, without_with_rows};
 use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
+    past::PastFeed,
     stages::StagedGather,
     starter::{FragmentStarter, is_multi},
     views::ViewScan,
@@ -114,6 +115,8 @@ enum Feed {
     Inner(Box<InnerPlan>),
     /// Fragments that read exchanges.
     Staged(Box<StagedGather>),
+    /// A table as of a past time.
+    Past(Box<PastFeed>),
 }
 
 /// The fragments of a serial exchange that have not started.
@@ -171,6 +174,7 @@ impl Query {
                 Source::Inner { plan, slots, is_tentative } => {
                     Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()).tentative(*is_tentative)))
                 }
+                Source::Past(scan) => Feed::Past(Box::new(PastFeed::new((**scan).clone()))),
                 Source::Scan(_) | Source::Receive(_) => return Err(Error::internal("a scan outside of a fragment")),
             });
         }
@@ -287,7 +291,9 @@ impl Query {
                         self.feeds[source] = Feed::Ready(batches);
                     }
                     let batch = match &mut self.feeds[source] {
-                        Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_) => self.ask(source, core).await?,
+                        Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => {
+                            self.ask(source, core).await?
+                        }
                         Feed::View(scan) => Box::pin(scan.next(core)).await?,
                         _ => {
                             let (starter, feeds, fragments) = self.exchanges(core);
@@ -319,6 +325,7 @@ impl Query {
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
             (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
+            (Feed::Past(past), _) => past.next(&parent, core).await,
             (Feed::Inner(inner), asked) => {
                 if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {
                     inner.add_work_table(rows, &mut parent);
@@ -369,7 +376,7 @@ impl Query {
                     *measured = inner.measurements(subplans).await;
                     continue;
                 }
-                Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => continue,
+                Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::Past(_) | Feed::View(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.
@@ -479,6 +486,7 @@ impl Feed {
             | Feed::View(_)
             | Feed::Subquery(_)
             | Feed::Inner(_)
+            | Feed::Past(_)
             | Feed::Staged(_) => &[],
         }
     }
@@ -495,6 +503,7 @@ impl Feed {
             | Feed::View(_)
             | Feed::Subquery(_)
             | Feed::Inner(_)
+            | Feed::Past(_)
             | Feed::Staged(_) => Err(Error::internal("a source was read before it was started")),
             Feed::Ready(batches) => Ok(batches.pop_front()),
             Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,

@@ -23,6 +23,7 @@ pub mod nested;
 mod nested_retry;
 mod node_views;
 pub(crate) mod outcomes;
+mod past;
 pub(crate) mod pinned;
 pub(crate) mod pipelined;
 pub mod plan;

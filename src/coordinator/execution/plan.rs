@@ -3,7 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{multi, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
+use super::{multi, past::PastCatalogs, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
 use crate::{
     base::{
         features::Feature,
@@ -12,7 +12,7 @@ use crate::{
         text::Style,
         types::{DataType, TypeCatalog, TypeKind},
     },
-    catalog::{Catalog, Index, Privileges, Table, TableStatistics},
+    catalog::{Catalog, Index, Privileges, Table, TableStatistics, past::PastCatalog},
     cluster::tablet_count,
     coordinator::state::{
         connection::Connection, lifecycle::tables_needing, live::Live, plan_cache::SharedPlan,
@@ -185,8 +185,7 @@ impl CachedPlan {
             let rows = |table: &Table| Vec::from_iter(buffer.into_iter().flat_map(|buffer| buffer.rows(table)));
             sql::prepare_with_own_rows(&self.parsed, &bind, &types, Some(&rows))
         };
-        let work = || with_bind_context(connection, &catalog, &self.style, prepare);
-        let statement = connection.preemptible().run(work).await?;
+        let statement = bind_with_history(connection, &catalog, &self.style, prepare).await?;
         connection.authorize(&statement).await.map(|()| Arc::new(statement))
     }
 
@@ -302,8 +301,7 @@ impl Plan {
             let is_allowed = sql::access::check(&statement, &catalog, bind.scope()).is_ok();
             Ok((is_allowed, bind.state.is_private.get(), Arc::new(statement)))
         };
-        let work = || with_bind_context(connection, &catalog, style, prepare);
-        let (is_allowed, is_private, statement) = connection.preemptible().run(work).await?;
+        let (is_allowed, is_private, statement) = bind_with_history(connection, &catalog, style, prepare).await?;
         let plan = Plan::of(connection, statement, CatalogStamp::of(&catalog, connection.catalog_change()), newer);
         Ok(Plan { allowed_for: plan.allowed_for.filter(|_| is_allowed), is_private, ..plan })
     }
@@ -337,6 +335,7 @@ struct Known<'a> {
     connection: &'a Connection,
     catalog: &'a Catalog,
     live: &'a Live,
+    past: &'a PastCatalogs,
     cores: usize,
     newer: Newer,
 }
@@ -376,6 +375,10 @@ impl Statistics for Known<'_> {
         is_followed(self.connection, table.id)
     }
 
+    fn catalog_at(&self, micros: i64) -> Result<Arc<PastCatalog>> {
+        self.past.get(micros)
+    }
+
     fn is_filled(&self, index: &Index) -> bool {
         !self.newer.has_index(index)
     }
@@ -389,8 +392,35 @@ pub fn with_bind_context<T>(
     style: &Style,
     body: impl FnOnce(&sql::BindContext) -> Result<T>,
 ) -> Result<T> {
+    bind_once(connection, (catalog, &PastCatalogs::default()), style, body)
+}
+
+/// The same in a fiber, for a statement that may have AS OF SYSTEM TIME. `body` runs once more for each time that it names.
+pub async fn bind_with_history<T>(
+    connection: &Connection,
+    catalog: &Catalog,
+    style: &Style,
+    body: impl Fn(&sql::BindContext) -> Result<T>,
+) -> Result<T> {
+    let mut past = PastCatalogs::default();
+    loop {
+        let micros = {
+            let bound = connection.preemptible().run(|| bind_once(connection, (catalog, &past), style, &body)).await;
+            let Some(micros) = past.take_missing() else { return bound };
+            micros
+        };
+        Box::pin(past.fetch(connection, micros)).await?;
+    }
+}
+
+fn bind_once<T>(
+    connection: &Connection,
+    (catalog, past): (&Catalog, &PastCatalogs),
+    style: &Style,
+    body: impl FnOnce(&sql::BindContext) -> Result<T>,
+) -> Result<T> {
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
-    let statistics = Known { connection, catalog, live, cores, newer: connection.newer() };
+    let statistics = Known { connection, catalog, live, past, cores, newer: connection.newer() };
     connection.with_scope(catalog, |scope| {
         let state = sql::bind::BindState::default();
         let settings = |name: &str| {

@@ -54,6 +54,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
+    core.shard.tasks().spawn(TaskClass::Query, crate::kv::history::sampler::run(core.shard.kv().clone()));
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();

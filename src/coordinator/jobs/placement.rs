@@ -12,6 +12,7 @@ use crate::{
     cluster::{Change, Member, Mode, Pool, Topology},
     coordinator::state::shared::Core,
     error::Result,
+    kv::history::UnusedTablets,
     rpc::calls,
 };
 use std::{
@@ -140,14 +141,19 @@ fn unused_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
 pub(super) async fn run(core: Weak<Core>) {
     // The versions of the catalog and the topology at which nothing was left to do.
     let (mut settled, mut unused_since) = (None, None);
+    let mut unused = UnusedTablets::default();
     while let Some(core) = running(&core) {
         let (topology, env) = (core.shard.control().topology(), core.shard.env().clone());
         let versions = Some((core.shard.catalog().version(), topology.version));
         if settled != versions && core.shard.tablets().peek(topology.system_tablet()).is_some() {
-            match step(&core, &mut unused_since).await {
+            match step(&core, &mut unused_since, &mut unused).await {
                 Ok(is_done) => settled = versions.filter(|_| is_done),
                 Err(error) => tracing::debug!(%error, "keyspaces are not placed as they should be yet"),
             }
+        }
+        if core.shard.tablets().peek(topology.system_tablet()).is_none() {
+            // Under another leader, they may be used and given up again.
+            unused = UnusedTablets::default();
         }
         drop(core);
         env.sleep(POLL).await;
@@ -155,7 +161,7 @@ pub(super) async fn run(core: Weak<Core>) {
 }
 
 /// Tells whether nothing is left to do.
-async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>) -> Result<bool> {
+async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut UnusedTablets) -> Result<bool> {
     let control = core.shard.control();
     let mut topology = control.topology();
     for pool in lacking_pools(&core.shard.catalog(), &topology) {
@@ -171,9 +177,10 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>) -> Result<bo
         };
         return change_catalog(core, correct).await.map(|()| false);
     }
-    if unused_tablets(&core.shard.catalog(), &topology).is_empty() {
+    let mut removable = |catalog: &Catalog| unused.without_history(core.shard.kv(), unused_tablets(catalog, &topology));
+    if removable(&core.shard.catalog()).is_empty() {
         *unused_since = None;
-        return Ok(true);
+        return Ok(unused_tablets(&core.shard.catalog(), &topology).is_empty());
     }
     // A node that is away may have writes in these tablets. It finds them by comparing its replicas with the tablets' own.
     let is_away = |(node, member): (&NodeId, &Member)| !member.is_leaving && control.misses(*node);
@@ -187,7 +194,7 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>) -> Result<bo
     let now = core.shard.env().now();
     if now >= *unused_since.get_or_insert(now) + UNUSED_FOR {
         // The commit fails a CREATE TABLE that claimed a pool before this topology, and the count one that claims it later.
-        let tablets = change_catalog(core, |catalog| Ok(unused_tablets(catalog, &topology))).await?;
+        let tablets = change_catalog(core, |catalog| Ok(removable(catalog))).await?;
         *unused_since = None;
         control.change_topology(Change::RemoveTablets { tablets, claims: topology.claims() }).await?;
     }

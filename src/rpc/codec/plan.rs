@@ -9,7 +9,7 @@ use crate::{
     error::Result,
     sql::plan::{
         AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets,
-        coordinated::{Nesting, Operation, SetFunctions, TableSample},
+        coordinated::{Nesting, Operation, PastScan, SetFunctions, TableSample},
         exchange::{Distribution, Exchange, OutboxId, Port, Receive},
     },
 };
@@ -38,6 +38,7 @@ choice!(nested Node, "plan node":
     20 Exchange(exchange),
     21 Receive(receive),
     22 Port(port),
+    23 Past(scan),
 );
 
 record!(Receive { producers, consumer, types });
@@ -184,4 +185,4 @@ macro_rules! never_sent {
     };
 }
 
-never_sent!(SetFunctions TableSample Nesting Exchange);
+never_sent!(SetFunctions TableSample Nesting Exchange PastScan);

@@ -67,8 +67,13 @@ pub(super) struct SelectClauses<'t> {
 /// An item of FROM.
 pub(super) enum Factor<'t> {
     Table(&'t ast::ObjectName, Option<&'t ast::TableSampleKind>),
+    /// A table with AS OF SYSTEM TIME.
+    Past(&'t ast::ObjectName, markers::SystemTime<'t>),
     Functions(Functions<'t>),
-    Subquery { query: &'t ast::Query, is_lateral: bool },
+    Subquery {
+        query: &'t ast::Query,
+        is_lateral: bool,
+    },
     Join(&'t ast::TableWithJoins),
 }
 
@@ -255,7 +260,14 @@ pub(super) fn factor_clauses<'t>(
             json_path: None,
             sample,
             index_hints,
-        } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
+        } if partitions.is_empty() && index_hints.is_empty() => match args {
+            _ if !with_hints.is_empty() => {
+                let time = markers::system_time(with_hints).ok_or_else(foreign)?;
+                if args.is_some() || *with_ordinality || sample.is_some() {
+                    return Err(source.at(Error::unsupported("AS OF SYSTEM TIME on a function or a sample"), time.span));
+                }
+                (Factor::Past(name, time), alias)
+            }
             None if !with_ordinality => (Factor::Table(name, sample.as_ref()), alias),
             Some(ast::TableFunctionArgs { args, settings: None }) if sample.is_none() => {
                 return functions(calls(name, args), *with_ordinality, alias);

@@ -85,6 +85,11 @@ impl Binder<'_> {
                 let (plan, namespace) = self.named(name, alias)?;
                 ((self.sampled(plan, sample, name.span())?, namespace), name.span())
             }
+            Factor::Past(name, time) => {
+                let name = self.name(name)?;
+                let (plan, columns) = super::system_time::past_rows(self, &name, time)?;
+                (self.aliased(plan, columns, &name, alias)?, name.span)
+            }
             Factor::Functions(functions) => match self.settings_function(tree)? {
                 Some(source) => (source, Span::empty()),
                 None => self.function_source(functions, base)?,
@@ -168,6 +173,7 @@ impl Binder<'_> {
         let plan = Logical::Virtual {
             relation: format!("{}.{}", relation.schema, relation.name),
             declared: relation.columns,
+            past: None,
             columns: (0..types.len()).collect(),
             types,
         };

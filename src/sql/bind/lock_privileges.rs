@@ -60,7 +60,7 @@ impl LockedItems {
             Factor::Table(name, _) => binder.name(name)?,
             Factor::Join(joins) => return self.items(binder, std::slice::from_ref(joins), is_locked),
             Factor::Subquery { query, is_lateral: _ } => return self.query(binder, query),
-            Factor::Functions(_) => return Ok(()),
+            Factor::Functions(_) | Factor::Past(..) => return Ok(()),
         };
         let is_with_query = self.with_names.contains(&name.name) || binder.with.find(&name.name).is_some();
         if !is_locked(&name.name) || name.schema.is_none() && is_with_query {

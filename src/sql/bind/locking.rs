@@ -262,7 +262,9 @@ fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<
         wanted = Wanted::All(own.map(|(_, strength)| *strength).max());
     }
     let mut has_scan = false;
-    plan.each_operator(&mut |operator| has_scan |= matches!(operator, Logical::Scan { .. }));
+    plan.each_operator(&mut |operator| {
+        has_scan |= matches!(operator, Logical::Scan { .. } | Logical::Virtual { past: Some(_), .. })
+    });
     if !has_scan || matches!(wanted, Wanted::All(None)) {
         return Ok((plan, Vec::new()));
     }
@@ -324,6 +326,7 @@ fn not_lockable(plan: &Logical, wanted: Wanted<'_>) -> Error {
         Logical::Aggregate { groups, .. } if groups.is_empty() => "aggregate functions",
         Logical::Aggregate { .. } => "GROUP BY clause",
         Logical::Distinct { .. } => "DISTINCT clause",
+        Logical::Virtual { .. } => "AS OF SYSTEM TIME",
         Logical::Sequential { .. } => "window functions or DISTINCT ON",
         _ => "UNION/INTERSECT/EXCEPT",
     };

@@ -84,6 +84,7 @@ mod size;
 mod special;
 pub(crate) mod stored;
 mod subquery;
+mod system_time;
 pub(crate) mod table_sample;
 pub(crate) mod target;
 pub(super) mod trace;

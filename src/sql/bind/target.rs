@@ -211,6 +211,7 @@ impl Binder<'_> {
         });
         let foreign = [
             (alias.as_ref().is_some_and(|(_, renames_columns)| *renames_columns), "column aliases on its target"),
+            (crate::sql::parse::markers::system_time(with_hints).is_some(), "AS OF SYSTEM TIME on its target"),
             (!with_hints.is_empty() || !index_hints.is_empty(), "table hints"),
             (version.is_some(), "a table version"),
             (*with_ordinality, "WITH ORDINALITY on its target"),

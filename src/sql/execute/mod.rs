@@ -97,6 +97,7 @@ pub enum Source {
     Scan(Scan),
     Gather(Gather),
     Receive(Receive),
+    Past(Box<super::plan::coordinated::PastScan>),
     /// A catalog relation: its name, the columns wanted, and their types.
     Virtual {
         relation: String,

@@ -218,6 +218,7 @@ impl Operator {
             }
             Node::Scan(scan) => Operator::leaf(sources, Source::Scan(scan.clone()), Some(scan)),
             Node::Gather(gather) => Operator::leaf(sources, Source::Gather(gather.clone()), None),
+            Node::Past(scan) => Operator::leaf(sources, Source::Past(scan.clone()), None),
             Node::Receive(receive) => Operator::leaf(sources, Source::Receive(receive.clone()), None),
             Node::Exchange(_) | Node::Port(_) => return Err(Error::internal("an exchange was not connected")),
             Node::Virtual { relation, columns, types } => {

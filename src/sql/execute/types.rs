@@ -30,6 +30,7 @@ fn types_of(node: &Node) -> Vec<DataType> {
         Node::Exchange(exchange) => exchange.types.clone(),
         Node::Receive(receive) => receive.types.clone(),
         Node::Port(_) => Vec::new(),
+        Node::Past(scan) => scan.types.clone(),
         Node::Values { types, .. } | Node::Virtual { types, .. } | Node::Generate { types, .. } => types.clone(),
         Node::Filter { input, .. }
         | Node::Sort { input, .. }

@@ -246,7 +246,7 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
         _ => {}
     }
     let (tablets, actual) = (cursor.by_tablet(), cursor.next_operator());
-    if matches!(node, Node::Scan(_) | Node::Virtual { .. }) {
+    if matches!(node, Node::Scan(_) | Node::Virtual { .. } | Node::Past(_)) {
         cursor.source += 1;
     }
     let expected = estimate.map(|estimate| (estimate.cost, estimate.rows, width(&output_types(node))));
@@ -272,6 +272,15 @@ struct Builder<'b, 'm> {
     next: usize,
 }
 
+/// The scan within a plan of the past, with its time.
+fn past_scan(past: &crate::sql::plan::coordinated::PastScan) -> Shown {
+    let mut operators = std::iter::successors(Some(&*past.plan), |node| node.inputs().first().copied());
+    let found = operators.find_map(|node| if let Node::Scan(it) = node { Some(scan(it)) } else { None });
+    let mut shown = found.unwrap_or_default();
+    shown.details.push(("As Of", Detail::Text(crate::base::system_time::show(past.past.time.micros))));
+    shown
+}
+
 impl Builder<'_, '_> {
     fn input(&mut self, input: &Node) -> Shown {
         let estimate = self.estimate.and_then(|estimate| estimate.inputs.get(self.next));
@@ -295,6 +304,7 @@ impl Builder<'_, '_> {
         match node {
             Node::Scan(scan) => self::scan(scan),
             Node::Gather(_) | Node::Exchange(_) | Node::Receive(_) | Node::Port(_) => Shown::default(),
+            Node::Past(scan) => past_scan(scan),
             Node::Values { rows, types } => values(rows, types.len()),
             Node::Virtual { relation, columns, .. } => {
                 let names = columns.iter().map(|column| format!("column{}", column + 1)).collect();

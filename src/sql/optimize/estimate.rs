@@ -163,6 +163,7 @@ impl<'a> Estimator<'a> {
 
     fn source(&mut self, source: &Logical, ids: &[Id]) -> f64 {
         let rows = match source {
+            Logical::Virtual { past: Some(past), .. } => crate::sql::plan::statistics::rows(self.known, &past.table),
             Logical::Virtual { relation, declared, columns, .. } => {
                 let distinct =
                     |&column: &usize| Origin::counted(system_estimates::distinct(relation, declared.get(column)));

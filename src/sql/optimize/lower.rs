@@ -275,9 +275,9 @@ impl Lowering<'_> {
 fn leaf(source: Logical, ids: Vec<Id>, rows: f64, wanted: &[Id]) -> Lowered {
     let is_wanted = set_of(wanted);
     match source {
-        Logical::Virtual { relation, declared, columns, types } => {
+        Logical::Virtual { relation, past, declared, columns, types } => {
             let (columns, ids) = kept(columns, &ids, &is_wanted);
-            Lowered::leaf(Logical::Virtual { relation, declared, columns, types }, ids, rows)
+            Lowered::leaf(Logical::Virtual { relation, past, declared, columns, types }, ids, rows)
         }
         Logical::Values { rows: values, types } if wanted.len() < ids.len() => {
             let values = values.into_iter().map(|row| kept(row, &ids, &is_wanted).0).collect();

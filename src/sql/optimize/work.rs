@@ -25,7 +25,7 @@ impl Work {
         match node {
             Node::Scan(it) if it.index == IndexId::PRIMARY => return scan(cost::long_scan(estimate.cost)),
             Node::Scan(_) => return scan(estimate.cost),
-            Node::Virtual { .. } => return scan(estimate.rows * cost::ROW),
+            Node::Virtual { .. } | Node::Past(_) => return scan(estimate.rows * cost::ROW),
             // The runs of the inner plan are in its own cost.
             Node::Nested { nesting, .. } if !matches!(**nesting, Nesting::RuntimeFilter(_)) => {
                 inputs.truncate(1);

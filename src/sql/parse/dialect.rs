@@ -65,6 +65,7 @@ pub fn parse<T>(
     read: impl FnOnce(&Postgres, &mut Parser<'_>) -> Result<T>,
 ) -> Result<(T, Height)> {
     let adapted = super::locking::adapt(super::query_syntax::adapt(super::dml::adapt(tokens.list)));
+    let adapted = super::system_time::adapt(source, adapted)?;
     let (list, labels) = rewrite::tokens(source, super::modifiers::adapt(adapted)?)?;
     let shape = Shape::of(source, &list)?;
     let dialect = Postgres {

@@ -39,6 +39,23 @@ pub(super) const WEAKER_LOCK: &str = "\0key";
 /// The quoted name of the call that wraps the lower bound of BETWEEN SYMMETRIC.
 pub(super) const SYMMETRIC: &str = "\0symmetric";
 
+/// The first of two table hints. The second is the time of AS OF SYSTEM TIME.
+pub(super) const SYSTEM_TIME: &str = "\0system time";
+
+/// The string after AS OF SYSTEM TIME.
+#[derive(Clone, Copy)]
+pub struct SystemTime<'t> {
+    pub text: &'t str,
+    pub span: sqlparser::tokenizer::Span,
+}
+
+/// The AS OF SYSTEM TIME clause of a table; `None` for any other hints.
+pub fn system_time(hints: &[ast::Expr]) -> Option<SystemTime<'_>> {
+    let [ast::Expr::Identifier(marker), ast::Expr::Value(time)] = hints else { return None };
+    let ast::Value::SingleQuotedString(text) = &time.value else { return None };
+    (marker.value == SYSTEM_TIME).then_some(SystemTime { text, span: time.span })
+}
+
 /// What becomes of a value for an identity column.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Overriding {

@@ -45,6 +45,7 @@ mod source;
 pub(super) mod special;
 pub(crate) mod statements;
 mod strings;
+mod system_time;
 pub(crate) mod table;
 mod tokens;
 mod tree;

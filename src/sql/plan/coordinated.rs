@@ -56,6 +56,14 @@ pub struct TableSample {
     pub identity: Vec<Expr>,
 }
 
+/// AS OF SYSTEM TIME: a plan of its own that reads one table, at that time's snapshot and by its partition map.
+#[derive(Clone, Debug)]
+pub struct PastScan {
+    pub past: Arc<crate::catalog::past::PastTable>,
+    pub plan: Arc<Node>,
+    pub types: Vec<DataType>,
+}
+
 /// How an inner plan is run again and again for the rows of an outer one. It reads values of those rows from slots.
 #[derive(Clone, Debug)]
 pub enum Nesting {

@@ -36,9 +36,10 @@ pub enum Logical {
         filter: Vec<Expr>,
         with_key: bool,
     },
-    /// A relation made from the catalog.
+    /// A relation that the coordinator supplies: one made from the catalog, or a table as of a past time.
     Virtual {
         relation: String,
+        past: Option<Arc<crate::catalog::past::PastTable>>,
         /// The names and types of all its visible columns, for the optimizer's estimates.
         declared: &'static [(&'static str, DataType)],
         columns: Vec<usize>,

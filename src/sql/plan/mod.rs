@@ -52,6 +52,8 @@ pub enum Node {
         columns: Vec<usize>,
         types: Vec<DataType>,
     },
+    /// The rows that a table had at a past time. Only on the coordinator.
+    Past(Box<coordinated::PastScan>),
     /// Rows that a set-returning function makes.
     Generate {
         generator: Generator,
@@ -349,6 +351,7 @@ impl Node {
             Node::Scan(_) | Node::Values { .. } | Node::Virtual { .. } | Node::Generate { .. } | Node::Receive(_) => {
                 Vec::new()
             }
+            Node::Past(_) => Vec::new(),
             Node::Exchange(exchange) => vec![&exchange.input],
             Node::Port(port) => match &**port {
                 exchange::Port::Send { input, .. } => vec![input],
@@ -385,7 +388,7 @@ impl Node {
     fn owned_inputs_mut(&mut self) -> Vec<&mut Node> {
         match self {
             Node::Scan(_) | Node::Values { .. } | Node::Virtual { .. } | Node::Generate { .. } => Vec::new(),
-            Node::Gather(_) | Node::Exchange(_) | Node::Receive(_) | Node::Port(_) => Vec::new(),
+            Node::Gather(_) | Node::Exchange(_) | Node::Receive(_) | Node::Port(_) | Node::Past(_) => Vec::new(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::Aggregate { input, .. }

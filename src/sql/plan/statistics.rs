@@ -1,6 +1,10 @@
 //! What the optimizer may know about the data.
 
-use crate::catalog::{ColumnStatistics, Index, Table, TableStatistics};
+use crate::{
+    catalog::{ColumnStatistics, Index, Table, TableStatistics, past::PastCatalog},
+    error::{Error, Result},
+};
+use std::sync::Arc;
 
 /// Sizes of tables and what ANALYZE found in them. `None` where nobody knows.
 pub trait Statistics {
@@ -23,6 +27,10 @@ pub trait Statistics {
     /// Whether all nodes can read a routine that is stored with the meanings of its names.
     fn has_bound_definitions(&self) -> bool {
         true
+    }
+    /// The catalog at a past time, in microseconds since the Unix epoch.
+    fn catalog_at(&self, _: i64) -> Result<Arc<PastCatalog>> {
+        Err(Error::unsupported("AS OF SYSTEM TIME in this statement"))
     }
     /// Whether an index has entries for all rows that the statement is to see.
     fn is_filled(&self, _: &Index) -> bool {

@@ -15,6 +15,7 @@ mod lookup;
 mod merge_join;
 mod nested;
 mod partitioning;
+mod past;
 mod row_order;
 mod runtime_filter;
 mod scan;
@@ -130,6 +131,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
     let mut next = || below.next().unwrap_or(Rows { rows: 1.0, inputs: Vec::new() });
     match plan {
         Logical::Scan { table, columns, filter, with_key } => scan::placed(table, columns, filter, with_key, known),
+        Logical::Virtual { past: Some(table), columns, .. } => past::placed(table, columns, Vec::new(), known),
         Logical::Virtual { relation, columns, types, .. } => {
             let output = columns.iter().filter_map(|&column| types.get(column).copied()).collect::<Vec<_>>();
             leaf(Node::Virtual { relation, columns, types: output.clone() }, output, rows)
@@ -139,6 +141,9 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         }
         Logical::Generate { generator, types } => leaf(Node::Generate { generator, types: types.clone() }, types, rows),
         Logical::Filter { input, predicate } => {
+            if let Logical::Virtual { past: Some(table), columns, .. } = *input {
+                return past::placed(table, columns, predicate, known);
+            }
             let below = placed_in_order(*input, next(), known);
             let below = if predicate.iter().any(needs_coordinator) { gathered(below, None) } else { below };
             let checks = below.rows() * predicate.len() as f64 * cost::CHECK;

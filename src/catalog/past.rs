@@ -1,0 +1,54 @@
+//! The catalog of a past time, and what a plan keeps of it.
+
+use super::{Catalog, Keyspace, Table};
+use crate::{
+    base::{ids::TabletId, sqlstate::SqlState, system_time, time::Timestamp},
+    error::{Error, Result},
+};
+use std::sync::Arc;
+
+/// A wall-clock time with the snapshot that stands for it.
+#[derive(Clone, Copy, Debug)]
+pub struct PastTime {
+    /// As it was asked for, since the Unix epoch.
+    pub micros: i64,
+    pub snapshot: Timestamp,
+}
+
+/// The definitions and the partition map at a snapshot.
+pub struct PastCatalog {
+    pub time: PastTime,
+    pub catalog: Catalog,
+    /// Tablets that were out of reach then. Later commits of theirs may lie below the snapshot.
+    pub unsealed: Vec<TabletId>,
+}
+
+/// A table as it was defined and placed at a past time.
+#[derive(Debug)]
+pub struct PastTable {
+    pub time: PastTime,
+    pub table: Arc<Table>,
+    pub keyspace: Arc<Keyspace>,
+}
+
+impl PastCatalog {
+    /// The keyspace of a table, if the snapshot shows its rows as they were.
+    pub fn keyspace_of(&self, table: &Table) -> Result<&Arc<Keyspace>> {
+        let keyspace = self.catalog.keyspace(table.keyspace);
+        let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+        if keyspace.replication.mode != super::ReplicationMode::Raft {
+            let (name, mode) = (&table.name, keyspace.replication.mode.name());
+            let message = format!("table \"{name}\" has no history, because its replication was '{mode}'");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Only Raft tables can be read as of a past time. Restore this one from a backup."));
+        }
+        if keyspace.tablets().any(|(tablet, _)| self.unsealed.contains(&tablet)) {
+            let (name, time) = (&table.name, system_time::show(self.time.micros));
+            let message = format!("a partition of table \"{name}\" was unavailable at {time}");
+            return Err(
+                Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint("Choose a time before or after that outage.")
+            );
+        }
+        Ok(keyspace)
+    }
+}

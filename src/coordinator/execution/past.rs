@@ -1,0 +1,98 @@
+//! `AS OF SYSTEM TIME`: fetches past catalogs for the binder, and scans tables at their snapshots.
+//!
+//! The past does not change, so these reads take no part in the transaction: they lock nothing and are never validated.
+
+use super::{
+    gather::{Place, Query},
+    inner_plan::Parent,
+};
+use crate::{
+    base::{batch::Batch, sqlstate::SqlState},
+    catalog::{Catalog, past::PastCatalog},
+    coordinator::state::{connection::Connection, shared::Core},
+    error::{Error, Result},
+    kv::history,
+    sql::{expr::Context, plan::coordinated::PastScan},
+    txn::ReadView,
+};
+use std::{cell::Cell, pin::Pin, rc::Rc, sync::Arc};
+
+/// The different times of one statement. Each takes a whole catalog while the statement is planned.
+const TIMES_MAX: usize = 8;
+
+/// The past catalogs of one statement. The binder cannot wait, so it fails for a missing one and runs again.
+#[derive(Default)]
+pub struct PastCatalogs {
+    fetched: Vec<Arc<PastCatalog>>,
+    missing: Cell<Option<i64>>,
+}
+
+impl PastCatalogs {
+    /// The catalog at a time, if it has been fetched.
+    pub fn get(&self, micros: i64) -> Result<Arc<PastCatalog>> {
+        self.fetched.iter().find(|past| past.time.micros == micros).cloned().ok_or_else(|| {
+            self.missing.set(Some(micros));
+            Error::unsupported("AS OF SYSTEM TIME in this statement")
+        })
+    }
+
+    /// The time that the binder has asked for in vain.
+    pub fn take_missing(&self) -> Option<i64> {
+        self.missing.take()
+    }
+
+    /// Adds the catalog at a time.
+    pub async fn fetch(&mut self, connection: &Connection, micros: i64) -> Result<()> {
+        if self.fetched.len() == TIMES_MAX {
+            let message = format!("a statement can read as of at most {TIMES_MAX} different times");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Split the statement."));
+        }
+        let (past, _) = connection.cancel.race(Box::pin(history::open(connection.core.shard.kv(), micros))).await?;
+        self.fetched.push(Arc::new(past));
+        Ok(())
+    }
+}
+
+/// A scan of a past table, which starts when its first rows are needed.
+pub struct PastFeed {
+    scan: PastScan,
+    query: Option<Query>,
+}
+
+impl PastFeed {
+    pub fn new(scan: PastScan) -> PastFeed {
+        PastFeed { scan, query: None }
+    }
+
+    /// The next rows. It is boxed because queries nest.
+    pub fn next<'a>(
+        &'a mut self,
+        parent: &'a Parent,
+        core: &'a Rc<Core>,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
+        Box::pin(async move {
+            match &mut self.query {
+                Some(query) => query.next(core).await,
+                empty => empty.insert(start(&self.scan, parent, core).await?).next(core).await,
+            }
+        })
+    }
+}
+
+async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
+    let (past, topology) = (&scan.past, core.shard.router().topology());
+    let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
+    if let Some((tablet, _)) = past.keyspace.tablets().find(|(tablet, _)| topology.is_removed(*tablet)) {
+        let message = format!("the history of table \"{}\" was removed with tablet {tablet}", past.table.name);
+        return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint("Restore the table from a backup."));
+    }
+    // Both the coordinator and the fragments route by the old partition map.
+    let (mut catalog, mut context) = (Catalog::default(), Context::clone(&parent.fragment_context));
+    catalog.put_keyspace((*past.keyspace).clone());
+    context.new_keyspaces = vec![past.keyspace.clone()];
+    let place = Place { catalog: &catalog, scratch: core.shard.scratch(), access: parent.access.clone() };
+    let view = ReadView::of_past(past.time.snapshot);
+    let mut query = Query::new(&scan.plan, Arc::new(context), view, Some(snapshot), place, None)?;
+    (query.in_background, query.deadline) = (parent.in_background, parent.deadline);
+    Ok(query)
+}

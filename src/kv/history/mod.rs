@@ -1,0 +1,133 @@
+//! Snapshots of a past wall-clock time, within the setting `history_retention`.
+//!
+//! Cluster timestamps are not wall-clock time, so the system tablet's leader samples both (`sampler.rs`) into a durable map
+//! (`map.rs`). Each node holds its horizon at the oldest sample (`txn/history_floor.rs`). That keeps old versions, the catalog's
+//! among them, and the rows that were dropped or moved.
+//!
+//! Invariant: a node raises its floor only to a committed oldest sample, so every sample of a valid window can be read.
+
+mod map;
+pub mod sampler;
+
+use super::{Kv, Transaction, outcomes::with_retries};
+use crate::{
+    base::{ids::TabletId, key, sqlstate::SqlState, system_time::show, time::Timestamp},
+    catalog::{
+        self, SYSTEM_PREFIX,
+        past::{PastCatalog, PastTime},
+    },
+    error::{Error, Result},
+    rpc::calls,
+    txn::{Broken, ReadView, Snapshot},
+};
+use map::{Sample, Window};
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long a read of the last moments waits for the next sample, and how often it looks.
+const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
+const SAMPLE_POLL: Duration = Duration::from_millis(50);
+
+/// The catalog at a time in microseconds since the Unix epoch, with an open snapshot. Fails with 72000 outside the window.
+pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
+    let Sample { snapshot, unsealed, .. } = with_retries(kv, async || find(kv, micros).await).await?;
+    let time = PastTime { micros, snapshot };
+    let pinned = pin(kv, time).await?;
+    let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, snapshot).await).await?)?;
+    Ok((PastCatalog { time, catalog, unsealed }, pinned))
+}
+
+/// Opens the snapshot of a time that [`open`] has found, unless it has expired since.
+pub async fn pin(kv: &Kv, time: PastTime) -> Result<Snapshot> {
+    match kv.router().tablets().own().begin_past_snapshot(time.snapshot) {
+        Some(snapshot) => Ok(snapshot),
+        None => Err(too_old(kv, time.micros, current_window(kv).await?.1.as_ref())),
+    }
+}
+
+/// The rows of the catalog at a snapshot, which the caller keeps open.
+pub async fn catalog_rows(kv: &Kv, snapshot: Timestamp) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let (system, view) = (catalog::system_tablet(&kv.router().catalog()), ReadView::at(snapshot));
+    let (mut rows, mut start) = (Vec::new(), SYSTEM_PREFIX.to_vec());
+    loop {
+        let scan = calls::ScanRange { view, start, end: key::prefix_end(&SYSTEM_PREFIX), limit: u32::MAX, owned: None };
+        let page = kv.router().call(system, scan).await?;
+        let Some((last, _)) = page.last() else { break };
+        start = key::successor(last);
+        rows.extend(page);
+    }
+    if rows.is_empty() {
+        return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the cluster has not stored its catalog yet"));
+    }
+    Ok(rows)
+}
+
+/// Reads the window, and raises the node's floor to it.
+async fn current_window(kv: &Kv) -> Result<(Transaction, Option<Window>)> {
+    let (mut reader, tablets) = (Transaction::begin_current(kv).await?, kv.router().tablets());
+    let window = Window::read(&mut reader).await?.filter(|window| window.is_valid(&kv.router().topology()));
+    if let Some(window) = &window {
+        let oldest = if tablets.own().is_broken(Broken::CollectsHistory) { &window.newest } else { &window.oldest };
+        tablets.clock().shared().history().raise(window.generation, oldest.snapshot);
+    }
+    Ok((reader, window))
+}
+
+async fn find(kv: &Kv, micros: i64) -> Result<Sample> {
+    let env = kv.router().env();
+    let (until, ahead) = (env.now() + SAMPLE_WAIT_MAX, micros.saturating_sub(env.wall_micros()));
+    // Once a later sample is stored, the answer for this time no longer changes.
+    let (mut reader, window) = loop {
+        if kv.router().topology().settings.history().is_none() {
+            return Err(too_old(kv, micros, None));
+        }
+        let (reader, window) = current_window(kv).await?;
+        let is_settled = window.as_ref().is_some_and(|window| window.newest.wall_micros >= micros);
+        if is_settled || env.now() >= until || ahead > SAMPLE_WAIT_MAX.as_micros() as i64 {
+            break (reader, window.ok_or_else(|| too_old(kv, micros, None))?);
+        }
+        env.sleep(SAMPLE_POLL).await;
+    };
+    let sample = window.find(&mut reader, micros).await?.ok_or_else(|| too_old(kv, micros, Some(&window)))?;
+    let is_open_ended = sample.number == window.newest.number || !sample.is_near(micros);
+    if is_open_ended && micros > env.wall_micros().max(window.newest.wall_micros) {
+        let (oldest, newest) = (show(window.oldest.wall_micros), show(window.newest.wall_micros));
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("{} is in the future", show(micros)))
+            .with_hint(format!(
+                "Check the time zone. The oldest time available is {oldest}, and the newest {newest}."
+            )));
+    }
+    if !sample.is_near(micros) {
+        let (time, earlier) = (show(micros), show(sample.wall_micros));
+        return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, format!("no history was recorded at {time}"))
+            .with_detail("The system partition was unavailable, or the clock has skipped that time.")
+            .with_hint(format!("The nearest earlier time available is {earlier}.")));
+    }
+    Ok(sample)
+}
+
+fn too_old(kv: &Kv, micros: i64, window: Option<&Window>) -> Error {
+    let seconds = kv.router().topology().settings.history_retention().as_secs();
+    let oldest = window.map_or_else(|| "the present".to_owned(), |window| show(window.oldest.wall_micros));
+    let message = format!("there is no history for {}: the oldest time available is {oldest}", show(micros));
+    Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint(format!(
+        "history-retention is {seconds} seconds. `distdb setting set history-retention SECONDS` keeps more from then on; \
+         for earlier data, restore a backup."
+    ))
+}
+
+/// The tablets that no table uses any more, each with the time at which that was noticed.
+#[derive(Default)]
+pub struct UnusedTablets(BTreeMap<TabletId, Timestamp>);
+
+impl UnusedTablets {
+    /// Takes all tablets that are unused now, and returns those that hold no history.
+    pub fn without_history(&mut self, kv: &Kv, mut unused: Vec<TabletId>) -> Vec<TabletId> {
+        let (clock, topology) = (kv.router().tablets().clock(), kv.router().topology());
+        self.0.retain(|tablet, _| unused.contains(tablet));
+        unused.retain(|tablet| {
+            let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
+            since < clock.shared().history().get() || topology.pool_of(*tablet).mode != crate::cluster::Mode::Raft
+        });
+        unused
+    }
+}

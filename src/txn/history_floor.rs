@@ -1,0 +1,91 @@
+//! The oldest timestamp that a node keeps readable for `AS OF SYSTEM TIME`. It holds the horizon back like an open snapshot.
+//!
+//! The floor is not stored. A node that starts, or learns that history is on, keeps everything until it has read the oldest sample
+//! of the time map (`kv/history`).
+
+use crate::base::time::Timestamp;
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering},
+};
+
+const OFF: u64 = u64::MAX;
+/// No version is this old, and compaction waits for a horizon other than zero.
+const UNKNOWN: u64 = 1;
+
+/// The floor of a node, shared by its cores.
+pub struct HistoryFloor {
+    floor: AtomicU64,
+    /// The generation of history that the floor belongs to. Its lock orders all changes of the floor.
+    generation: Mutex<Option<u64>>,
+}
+
+impl Default for HistoryFloor {
+    fn default() -> HistoryFloor {
+        HistoryFloor { floor: AtomicU64::new(OFF), generation: Mutex::new(None) }
+    }
+}
+
+impl HistoryFloor {
+    /// [`Timestamp::MAX`] while no history is kept.
+    pub fn get(&self) -> Timestamp {
+        Timestamp(self.floor.load(Ordering::SeqCst))
+    }
+
+    /// Keeps all versions until [`HistoryFloor::configure`] is called: a starting node does not know its settings yet.
+    pub fn hold(&self) {
+        self.floor.store(UNKNOWN, Ordering::SeqCst);
+    }
+
+    /// Follows the cluster's settings. `None` turns history off.
+    pub fn configure(&self, generation: Option<u64>) {
+        let mut current = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        if generation.is_none() || *current != generation {
+            self.floor.store(generation.map_or(OFF, |_| UNKNOWN), Ordering::SeqCst);
+        }
+        *current = generation;
+    }
+
+    /// Releases the versions that were replaced before the oldest sample of a generation.
+    pub fn raise(&self, generation: u64, oldest: Timestamp) {
+        let current = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current == Some(generation) {
+            self.floor.fetch_max(oldest.0, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether all versions of a snapshot are known to be kept.
+    pub fn covers(&self, snapshot: Timestamp) -> bool {
+        let floor = self.get();
+        floor.0 != UNKNOWN && floor <= snapshot
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::ids::ShardId,
+        txn::{Sequencer, Snapshots},
+    };
+    use std::sync::Arc;
+
+    #[test]
+    fn a_reader_outlasts_the_floor_and_released_history_never_returns() {
+        let sequencer = Arc::new(Sequencer::new(1));
+        let (floor, snapshots) = (sequencer.history(), Snapshots::new(sequencer.clone(), ShardId(0)));
+        sequencer.observe(Timestamp(100));
+        floor.configure(Some(1));
+        assert!(snapshots.begin_past(Timestamp(50)).is_none());
+        floor.raise(1, Timestamp(40));
+        let reader = snapshots.begin_past(Timestamp(50)).unwrap();
+        assert_eq!(sequencer.horizon(), Timestamp(40));
+        floor.configure(None);
+        assert_eq!(sequencer.horizon(), Timestamp(50));
+        drop(reader);
+        assert_eq!(sequencer.horizon(), Timestamp(100));
+        floor.configure(Some(2));
+        floor.raise(1, Timestamp(40));
+        assert!(snapshots.begin_past(Timestamp(50)).is_none());
+    }
+}
