@@ -480,14 +480,9 @@ impl Feed {
         match self {
             Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
             Feed::Serial { stream, .. } => stream.as_slice(),
-            Feed::Waiting { .. }
-            | Feed::Row(_)
-            | Feed::Ready(_)
-            | Feed::View(_)
-            | Feed::Subquery(_)
-            | Feed::Inner(_)
-            | Feed::Past(_)
-            | Feed::Staged(_) => &[],
+            Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => &[],
+// These run queries of their own.
+Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => &[],
         }
     }
 

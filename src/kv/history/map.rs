@@ -115,8 +115,7 @@ impl Window {
                 continue;
             }
             let found = last_where(reader, first, end, is_before).await?;
-            let is_before_next = micros.saturating_sub(found.wall_micros) <= i64::from(found.interval_millis) * 2000;
-            if is_before_next {
+            if found.is_near(micros) {
                 return Ok(Some(found));
             }
             nearest = nearest.filter(|it| it.wall_micros >= found.wall_micros).or(Some(found));

@@ -261,11 +261,7 @@ fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<
         let own = items.iter().filter(|(position, _)| (start..start + width).contains(position));
         wanted = Wanted::All(own.map(|(_, strength)| *strength).max());
     }
-    let mut has_scan = false;
-    plan.each_operator(&mut |operator| {
-        has_scan |= matches!(operator, Logical::Scan { .. } | Logical::Virtual { past: Some(_), .. })
-    });
-    if !has_scan || matches!(wanted, Wanted::All(None)) {
+    if !reads_table(&plan) || matches!(wanted, Wanted::All(None)) {
         return Ok((plan, Vec::new()));
     }
     let descend = |input: &mut Logical, wanted| {
@@ -318,6 +314,10 @@ fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<
     let mut order = columns(plan.types());
     order[early.start..width + early.len()].rotate_left(early.len());
     Ok((plan.projected(order), keys))
+}
+
+fn reads_table(plan: &Logical) -> bool {
+plan.operators().any(|(it, _)| matches!(it, Logical::Scan { .. } | Logical::Virtual { past: Some(_), .. }))
 }
 
 /// The error for an operator whose rows are not those of tables.

@@ -36,6 +36,8 @@ mod foreign_key_tests;
 #[cfg(test)]
 mod handover_tests;
 #[cfg(test)]
+mod history_tests;
+#[cfg(test)]
 mod key_value_tests;
 #[cfg(test)]
 mod late_write_tests;
