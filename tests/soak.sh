@@ -54,6 +54,7 @@ case "${1:-30}" in
       DISTDB_IO_ERRORS=$((minutes * 60)) DISTDB_DAMAGES=$((minutes * 60)) run crash -- --skip cluster || status=1
     DISTDB_CLUSTER_SECONDS=$((minutes * 24)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
     shortcuts $((now * 10000)) $((minutes * 10)) || status=1
+    DISTDB_HISTORY_SEEDS=$minutes cargo test --workspace --profile checked --lib -- history_tests || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
     DISTDB_PARSER_FIRST=$now DISTDB_PARSER_SEEDS=$((minutes * 500)) run node -- generator::parsers || status=1
     writes $((now * 10000)) $((minutes * 3)) || status=1

@@ -158,7 +158,6 @@ impl Settings {
                 return Err(error.with_hint(
                     "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
                      disk_reserve, anti_entropy_interval, history_retention, scrub_rate and scrub_interval.",
-
                 ));
             }
         };

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [integrity] [definitions] [locks]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [history] [integrity] [definitions] [locks]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -135,6 +135,17 @@ def fill_ingested(node: Node) -> list[str]:
     return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
 
 
+def fill_history(node: Node) -> list[str]:
+    """The time map of the feature history_reads. Its samples expire only while a node runs."""
+    node.sql(f"CREATE TABLE kept ({COLUMNS}); {rows('kept', 1, 50)} CREATE TABLE gone AS SELECT * FROM kept;")
+    setting = ["setting", "set", "history-retention", "86400", "--http-port", str(node.http)]
+    subprocess.run([node.process.args[0], *setting], check=True)
+    time.sleep(2)
+    [then] = node.sql("SELECT now()")
+    node.sql("DELETE FROM kept WHERE id > 5; DROP TABLE gone;")
+    return [f"SELECT count(*), sum(id) FROM {table} AS OF SYSTEM TIME '{then}'" for table in ["kept", "gone"]]
+
+
 def fill_integrity(node: Node) -> list[str]:
     """What the feature integrity_checks stores: outcomes, sequence blocks and retired storages."""
     node.sql("CREATE SEQUENCE numbers; SELECT nextval('numbers'); SELECT setval('numbers', 500);")
@@ -206,7 +217,7 @@ def make(binary, kind):
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
-            special = {"application": fill_application, "ingested": fill_ingested, "integrity": fill_integrity,
+            special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
@@ -227,7 +238,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "application", "ingested", "integrity", "definitions", "locks"]
+    kinds = ["single", "cluster", "application", "ingested", "history", "integrity", "definitions", "locks"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

@@ -93,6 +93,7 @@ mod sqlx;
 mod start;
 mod storage;
 mod subqueries;
+mod system_time;
 mod table_rows;
 mod temporary;
 mod time_zones;

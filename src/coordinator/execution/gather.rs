@@ -481,8 +481,8 @@ impl Feed {
             Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
             Feed::Serial { stream, .. } => stream.as_slice(),
             Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => &[],
-// These run queries of their own.
-Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => &[],
+            // These run queries of their own.
+            Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => &[],
         }
     }
 

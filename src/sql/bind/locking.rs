@@ -317,7 +317,7 @@ fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<
 }
 
 fn reads_table(plan: &Logical) -> bool {
-plan.operators().any(|(it, _)| matches!(it, Logical::Scan { .. } | Logical::Virtual { past: Some(_), .. }))
+    plan.operators().any(|(it, _)| matches!(it, Logical::Scan { .. } | Logical::Virtual { past: Some(_), .. }))
 }
 
 /// The error for an operator whose rows are not those of tables.

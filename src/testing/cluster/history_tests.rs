@@ -55,7 +55,9 @@ async fn answer(client: &mut Client, query: &str) -> Result<Vec<i64>, String> {
     loop {
         match client.run(query).await {
             Ok((rows, _)) => return Ok((0..rows[0].len()).map(|column| number(&rows[0], column)).collect()),
-            Err(Failure::Refused(state, why)) if ["0A", "22", "42", "72"].contains(&&state.as_str()[..2]) => return Err(why),
+            Err(Failure::Refused(state, why)) if ["0A", "22", "42", "72"].contains(&&state.as_str()[..2]) => {
+                return Err(why);
+            }
             Err(failure) if client.env.now() >= until => return Err(failure.to_string()),
             Err(_) => client.env.sleep(Duration::from_millis(100)).await,
         }
@@ -71,7 +73,9 @@ async fn write_steps(mut client: Client, machines: Rc<Machines>, marks: Rc<RefCe
         let fill = format!("INSERT INTO steps SELECT g, {step} FROM generate_series(1, 8) g");
         let change = match client.random.below(8) {
             0 => format!("TRUNCATE steps; {fill}"),
-            1 => format!("DROP TABLE steps; CREATE TABLE steps (id INT PRIMARY KEY, n INT) WITH (partitions = 3); {fill}"),
+            1 => format!(
+                "DROP TABLE steps; CREATE TABLE steps (id INT PRIMARY KEY, n INT) WITH (partitions = 3); {fill}"
+            ),
             2 => format!("ALTER TABLE steps DROP COLUMN n; ALTER TABLE steps ADD COLUMN n INT DEFAULT {step}"),
             _ => format!("UPDATE steps SET n = {step}"),
         };
@@ -164,7 +168,8 @@ fn the_past_outlasts_faults_moves_and_schema_changes() {
 
 #[test]
 fn history_that_is_collected_early_is_caught() {
-    let violations = violations_under_faults(0, 0, |options| options.transactions.broken = Some(Broken::CollectsHistory));
+    let violations =
+        violations_under_faults(0, 0, |options| options.transactions.broken = Some(Broken::CollectsHistory));
     assert!(violations.iter().any(|violation| violation.contains("72000")), "{violations:#?}");
 }
 
@@ -176,7 +181,9 @@ async fn insert_and_mark(scenario: &Scenario, key: i64, machine: usize) -> i64 {
 }
 
 async fn count_at(scenario: &Scenario, table: &str, micros: i64) -> Result<i64, String> {
-    answer(&mut scenario.client(101), &format!("SELECT count(*) FROM {table} {}", as_of(micros))).await.map(|row| row[0])
+    answer(&mut scenario.client(101), &format!("SELECT count(*) FROM {table} {}", as_of(micros)))
+        .await
+        .map(|row| row[0])
 }
 
 fn shift_clock(machine: &Machine, seconds: i64) {
@@ -185,11 +192,13 @@ fn shift_clock(machine: &Machine, seconds: i64) {
 
 #[test]
 fn the_time_of_a_fast_clock_shows_no_later_commit() {
-    let runs: [(Adjust, i64); 2] = [(|_| {}, 1), (|options| options.transactions.broken = Some(Broken::UnsealedHistory), 2)];
+    let runs: [(Adjust, i64); 2] =
+        [(|_| {}, 1), (|options| options.transactions.broken = Some(Broken::UnsealedHistory), 2)];
     for (adjust, rows) in runs {
         with_table_of(Plan { adjust, ..small_plan(1, 3) }, move |scenario| async move {
             pass(&scenario.env, 15).await;
-            let follows = |it: &Machine| shard(it).tablets().peek(shard(it).router().topology().system_tablet()).is_none();
+            let follows =
+                |it: &Machine| shard(it).tablets().peek(shard(it).router().topology().system_tablet()).is_none();
             let fast = scenario.machines.all.iter().position(follows).expect("a follower");
             shift_clock(&scenario.machines.all[fast], 5);
             set_retention(&scenario, 600).await;
@@ -225,7 +234,8 @@ fn dropped_tables_stay_for_the_window_and_expired_history_never_returns() {
             let (env, mut client) = (&scenario.env, scenario.client(103));
             let tablets = || shard(&scenario.machines.all[0]).router().topology().tablets.len();
             let horizon = || shard(&scenario.machines.all[0]).sequencer().shared().horizon();
-            let is_refused = |outcome: Result<i64, String>| outcome.is_err_and(|why| why.contains("oldest time available"));
+            let is_refused =
+                |outcome: Result<i64, String>| outcome.is_err_and(|why| why.contains("oldest time available"));
             set_retention(&scenario, 600).await;
             read(&mut client, "CREATE TABLE IF NOT EXISTS own (k INT PRIMARY KEY) WITH (partitioning = 'ring')").await;
             read(&mut client, "INSERT INTO own SELECT generate_series(1, 50) ON CONFLICT DO NOTHING").await;
@@ -245,7 +255,9 @@ fn dropped_tables_stay_for_the_window_and_expired_history_never_returns() {
             let mark = insert_and_mark(&scenario, 2, 0).await;
             assert_eq!(count_at(&scenario, "late", mark).await, Ok(1));
             set_retention(&scenario, 0).await;
-            assert!(scenario.machines.all.iter().all(|it| shard(it).sequencer().shared().history().get() == Timestamp::MAX));
+            assert!(
+                scenario.machines.all.iter().all(|it| shard(it).sequencer().shared().history().get() == Timestamp::MAX)
+            );
             set_retention(&scenario, 600).await;
             assert!(is_refused(count_at(&scenario, "late", mark).await));
         });

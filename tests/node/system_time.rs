@@ -1,0 +1,190 @@
+//! AS OF SYSTEM TIME and `backup --as-of`, on a single node and on three.
+
+use crate::{
+    backup::{done, refused, text},
+    cluster::{self, PATIENCE, Plan, ask},
+    harness::{Folder, Node},
+};
+use postgres::{Client, SimpleQueryMessage};
+use std::time::Instant;
+
+const SETUP: &str = "
+CREATE TYPE mood AS ENUM ('calm', 'cross')
+CREATE TABLE t (id serial PRIMARY KEY, n int, note text, m mood DEFAULT 'calm') PARTITION BY RANGE (id) WITH (bounds = '{50}')
+CREATE UNIQUE INDEX t_n ON t (n)
+INSERT INTO t (n, note) SELECT g * 2, 'note ' || g FROM generate_series(1, 100) g
+CREATE TABLE gone (id serial, v text) WITH (partitions = 3)
+INSERT INTO gone (v) VALUES ('a'), ('b')
+CREATE TABLE emptied (id int PRIMARY KEY, v int) WITH (engine = 'memory')
+INSERT INTO emptied VALUES (1, 1), (2, 2)
+CREATE TYPE shade AS ENUM ('dark')
+CREATE TABLE typed (id int PRIMARY KEY, s shade)
+CREATE TABLE loose (id int PRIMARY KEY) WITH (replication = 'multi')
+CREATE TABLE led (id int PRIMARY KEY) WITH (replication = 'leader')
+CREATE VIEW v AS SELECT id FROM t
+CREATE ROLE ann
+GRANT SELECT ON t, gone, emptied TO ann
+CREATE TABLE ready ()";
+
+const MISTAKES: &str = "
+DELETE FROM t WHERE id > 10
+UPDATE t SET n = -n
+DROP INDEX t_n
+ALTER TABLE t DROP COLUMN note
+DROP TABLE gone
+DROP TYPE shade CASCADE
+TRUNCATE emptied
+ALTER TABLE emptied RENAME TO renamed
+REVOKE SELECT ON t FROM ann
+CREATE TABLE later (id int)
+VACUUM FULL";
+
+/// Statements with their rows or SQLSTATE. `@` is the clause with the time before the mistakes.
+const CASES: &str = "
+SELECT count(*), sum(n) FROM t @ => 100|10100
+SELECT * FROM t @ WHERE id = 70 => 70|140|note 70|calm
+SELECT note FROM t @ WHERE n = 140 AND m = 'calm' => note 70
+SELECT t.id FROM public.t @ ORDER BY id DESC LIMIT 2 => 100,99
+SELECT a.n, b.n, c.y FROM t a @ JOIN t b USING (id) JOIN t @ AS c (x, y) ON x = a.id WHERE b.id = 3 => 6|-6|6
+SELECT (SELECT note FROM t @ old WHERE old.id = t.id) FROM t WHERE id < 3 ORDER BY id => note 1,note 2
+SELECT note FROM t @ WHERE id = (SELECT max(id) FROM t) => note 10
+WITH w AS (SELECT id FROM t @ EXCEPT SELECT id FROM t) SELECT count(*) FROM w => 90
+SELECT g FROM gone g @ ORDER BY id => (1,a),(2,b)
+SELECT sum(v) FROM emptied @ => 3
+PREPARE p (int) AS SELECT n FROM t @ WHERE id = $1; EXECUTE p (1); EXECUTE p (99) => 2,198
+BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO later SELECT id FROM t @; COMMIT; SELECT count(*) FROM later => 100
+BEGIN; DELETE FROM t; DECLARE c CURSOR FOR SELECT count(*) FROM t @; FETCH c; ROLLBACK => 100
+DO $$ BEGIN ASSERT (SELECT count(*) FROM t @) = 100; END $$; SELECT 1 => 1
+CREATE FUNCTION f() RETURNS bigint LANGUAGE sql AS $$ SELECT count(*) FROM t @ $$; SELECT f() => 100
+SELECT a.id FROM t a JOIN t b @ USING (id) WHERE a.id = 1 FOR UPDATE OF a => 1
+SET ROLE ann; SELECT count(*) FROM emptied @ => 2
+SET ROLE ann; SELECT count(*) FROM t @ => 42501
+SET ROLE ann; SELECT f() => 42501
+SET ROLE ann; SELECT count(*) FROM gone @ => 42501
+PREPARE p AS SELECT * FROM gone @; SET ROLE ann; EXECUTE p => 42501
+SELECT * FROM later @ => 42P01
+SELECT * FROM t @ FOR UPDATE => 0A000
+SELECT * FROM (SELECT * FROM t @) s FOR SHARE => 0A000
+SELECT * FROM typed @ => 0A000
+SELECT * FROM loose @ => 0A000
+SELECT * FROM led @ => 0A000
+SELECT * FROM v @ => 0A000
+SELECT * FROM pg_class @ => 0A000
+SELECT * FROM generate_series(1, 2) @ => 0A000
+WITH t AS (SELECT 1) SELECT * FROM t @ => 0A000
+CREATE TEMP TABLE t (id int); SELECT * FROM t @ => 0A000
+CREATE VIEW w AS SELECT * FROM t @ => 0A000
+CREATE MATERIALIZED VIEW w AS SELECT * FROM t @ => 0A000
+DELETE FROM t @ => 42601
+UPDATE t @ SET n = 0 => 42601
+SELECT * FROM t WHERE true @ => 42601
+SELECT * FROM t AS OF SYSTEM TIME now() => 0A000
+SELECT * FROM t AS OF SYSTEM TIME 'soon' => 22007
+SELECT * FROM t AS OF SYSTEM TIME 'now' => 22023
+SELECT * FROM t AS OF SYSTEM TIME '294276-01-01' => 22023
+SELECT * FROM t AS OF SYSTEM TIME '4000-01-01 BC' => 72000
+INSERT INTO t SELECT id, n, m FROM t @ ON CONFLICT DO NOTHING; SELECT count(*) FROM t => 100
+UPDATE t SET n = old.n FROM t @ old WHERE old.id = t.id; SELECT sum(n) FROM t => 10100
+INSERT INTO loose SELECT id FROM gone @ RETURNING 1 => 1,1
+CREATE TABLE gone AS SELECT * FROM gone @; SELECT count(*) FROM gone => 2";
+
+/// The rows, or the SQLSTATE and the message.
+fn run(client: &mut Client, sql: &str) -> Result<String, (String, String)> {
+    let messages = client.simple_query(sql).map_err(|error| {
+        let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
+        (error.code().code().to_owned(), error.message().to_owned())
+    })?;
+    let row = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => {
+            Some(Vec::from_iter((0..row.len()).map(|at| row.get(at).unwrap_or_default())).join("|"))
+        }
+        _ => None,
+    };
+    Ok(Vec::from_iter(messages.iter().filter_map(row)).join(","))
+}
+
+/// The same in a new session, and again while leaders move.
+fn run_on(node: &Node, sql: &str) -> Result<String, (String, String)> {
+    let began = Instant::now();
+    loop {
+        match run(&mut node.connect(), sql) {
+            Err((state, _)) if ["40001", "57P03"].contains(&state.as_str()) && began.elapsed() < PATIENCE => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+fn set_retention(node: &Node, seconds: &str) {
+    done(&["setting", "set", "history-retention", seconds, "--http-port", &node.http_port.to_string()]);
+}
+
+/// Returns a time between the setup and the mistakes.
+fn make_mistakes(node: &Node) -> String {
+    let run_all = |script: &str| script.lines().for_each(|sql| drop(run_on(node, sql).expect(sql)));
+    run_all(SETUP);
+    assert_eq!(run_on(node, "SELECT * FROM t AS OF SYSTEM TIME '2020-01-01'").unwrap_err().0, "72000");
+    set_retention(node, "3600");
+    let time = ask(&mut node.connect(), |client| {
+        let time: String = client.query_one("SELECT now()::text", &[])?.get(0);
+        let tables = ["ready", "t", "gone", "emptied"].map(|table| format!("{table} AS OF SYSTEM TIME '{time}'"));
+        client.batch_execute(&format!("SELECT FROM {}", tables.join(", "))).map(|()| time)
+    });
+    run_all(MISTAKES);
+    time
+}
+
+fn undo_mistakes(node: &Node, time: &str) {
+    let clause = format!("AS OF SYSTEM TIME '{time}'");
+    let failure = |(sql, expected): (&str, &str)| {
+        let outcome = run_on(node, &sql.replace('@', &clause));
+        (outcome.as_ref().unwrap_or_else(|(state, _)| state) != expected).then(|| format!("{sql}: {outcome:?}"))
+    };
+    let failures = Vec::from_iter(CASES.lines().filter_map(|line| line.split_once(" => ")).filter_map(failure));
+    assert!(failures.is_empty(), "{failures:#?}");
+    let plan = run_on(node, &format!("EXPLAIN ANALYZE SELECT * FROM t {clause} WHERE n = 4")).unwrap();
+    assert!(plan.contains("t_n") && plan.contains("As Of"), "{plan}");
+
+    let (_, message) = run_on(node, "SELECT * FROM t AS OF SYSTEM TIME '2020-01-01'").unwrap_err();
+    let (_, oldest) = message.split_once("the oldest time available is ").expect(&message);
+    assert_eq!(run_on(node, &format!("SELECT count(*) FROM t AS OF SYSTEM TIME '{oldest}'")).unwrap(), "100");
+    restore_backup(node, time);
+
+    let mut client = node.connect();
+    run(&mut client, &format!("PREPARE p AS SELECT * FROM t {clause}")).unwrap();
+    set_retention(node, "0");
+    set_retention(node, "3600");
+    assert_eq!(run(&mut client, "EXECUTE p").unwrap_err().0, "72000");
+}
+
+fn restore_backup(node: &Node, time: &str) {
+    let (folder, port) = (Folder::new(), node.http_port.to_string());
+    let place = folder.path().join("backups");
+    let backup = |time| ["backup", text(&place), "--http-port", &port, "--as-of", time];
+    assert!(refused(&backup("2020-01-01")).contains("the oldest time available"));
+    assert!(refused(&backup(time)).contains("--skip-unavailable"));
+    done(&[&backup(time)[..], &["--skip-unavailable"]].concat());
+    done(&["restore", text(&place), "--data-dir", text(&folder.path().join("data"))]);
+    let checks = "SELECT count(note) FROM t; SELECT id FROM t WHERE n = 140; SELECT count(*) FROM emptied; \
+                  INSERT INTO gone (v) VALUES ('c'); SELECT count(DISTINCT id) FROM gone";
+    assert_eq!(run_on(&folder.start(), checks).unwrap(), "100,70,2,3");
+}
+
+#[test]
+fn mistakes_on_a_single_node_are_undone_after_a_crash() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let time = make_mistakes(&node);
+    node.kill();
+    let node = folder.start();
+    run_on(&node, "VACUUM FULL").unwrap();
+    undo_mistakes(&node, &time);
+}
+
+#[test]
+fn mistakes_in_a_cluster_are_undone_after_a_crash() {
+    let plan = Plan::new();
+    let mut nodes = cluster::start_all(&plan);
+    let time = make_mistakes(&nodes[0]);
+    nodes.remove(0).kill();
+    undo_mistakes(&plan.start(0).join().unwrap(), &time);
+}
