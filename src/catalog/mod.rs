@@ -28,6 +28,7 @@ mod partitioner;
 pub mod past;
 mod rebase;
 mod records;
+pub(crate) mod recovery;
 mod redefinition;
 pub mod repartition;
 mod restore;

@@ -21,6 +21,7 @@ mod node;
 mod partition;
 mod pg;
 mod progress;
+mod recover;
 mod restore;
 mod router;
 mod scrub;
@@ -91,6 +92,9 @@ enum Command {
     /// Restore a backup into a new data directory or an empty cluster
     #[command(long_about = restore::LONG_ABOUT)]
     Restore(restore::Restore),
+    /// Make a new cluster of the surviving directories after a majority is lost
+    #[command(long_about = recover::LONG_ABOUT)]
+    Recover(recover::Recover),
     /// Check every file of a node or backup for corruption
     #[command(long_about = scrub::LONG_ABOUT)]
     Scrub(scrub::Scrub),
@@ -132,6 +136,7 @@ pub fn main() -> ExitCode {
         Command::Status(status) => status.run(),
         Command::Backup(backup) => on_io_backend(|| backup.run()),
         Command::Restore(restore) => on_io_backend(|| restore.run()),
+        Command::Recover(recover) => on_io_backend(|| recover.run()),
         Command::Scrub(scrub) => on_io_backend(|| scrub.run()),
         Command::Verify(verify) => match verify.run() {
             Ok(status) => return status,

@@ -27,6 +27,15 @@ pub fn counting_bar() -> ProgressBar {
     bar
 }
 
+/// A bar that shows a percentage of the phase that its message names.
+pub fn phase_bar() -> ProgressBar {
+    let bar = ProgressBar::new(1);
+    if let Ok(style) = ProgressStyle::with_template("{msg} [{bar:30}] {percent}%, {elapsed}") {
+        bar.set_style(style.progress_chars("=> "));
+    }
+    bar
+}
+
 /// Does long work that says how many bytes of how many it is through.
 pub fn with_bar<T>(work: &'static str, run: impl FnOnce(Watch) -> Result<T>) -> Result<T> {
     let bar = bar(work);

@@ -23,6 +23,7 @@ pub(crate) mod mesh;
 mod plan;
 mod pool;
 pub mod proto;
+pub(crate) mod recovery;
 mod replace;
 mod resize;
 mod settings;

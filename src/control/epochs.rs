@@ -115,7 +115,7 @@ impl Epochs {
             if reached.count() <= system.wanted.len() / 2 && self.missed() >= MAJORITY_OVERDUE {
                 let message = "the partition that holds the catalog has no majority";
                 return Error::new(SqlState::CANNOT_CONNECT_NOW, message)
-                    .with_hint("Nothing was changed. Start the nodes that `distdb status` lists as unreachable.")
+                    .with_hint("Nothing was changed. Start the nodes that `distdb status` lists as unreachable. If they are lost for good, see `distdb recover --help`.")
                     .with_final();
             }
         }

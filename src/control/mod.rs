@@ -26,7 +26,7 @@
 //! It does not know SQL, and does not touch user transactions.
 
 mod bootstrap;
-mod catalog_file;
+pub(crate) mod catalog_file;
 mod catalog_sync;
 mod compaction;
 pub(crate) mod disk_watch;

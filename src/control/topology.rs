@@ -122,10 +122,22 @@ impl TopologyStore {
         loop {
             tries_left -= 1;
             match self.router.call(topology.system_tablet(), calls::ChangeTopology { change: change.clone() }).await {
+                Err(error) if error.state() == SqlState::CANNOT_CONNECT_NOW && self.lacks_majority() => {
+                    let hint = "This needs a majority of the nodes. Start those that `distdb status` lists as unreachable. \
+                                If they are lost for good, stop the others and run `distdb recover`.";
+                    return Err(error.with_hint(hint));
+                }
                 Err(error) if tries_left > 0 && error.state() == SqlState::CANNOT_CONNECT_NOW => {}
                 outcome => return outcome,
             }
         }
+    }
+
+    /// Whether this node reaches too few replicas of the system tablet.
+    fn lacks_majority(&self) -> bool {
+        let (topology, Some(network)) = (self.router.topology(), self.router.network()) else { return false };
+        let system = topology.tablets.get(&topology.system_tablet());
+        system.is_some_and(|system| !system.is_available(|place| !network.misses(place.seat.node)))
     }
 
     /// Makes a change at the system tablet's leader, and publishes the result.

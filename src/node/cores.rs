@@ -141,7 +141,7 @@ async fn remove_obsolete(env: &Env, config: &NodeConfig, identity: &mut Identity
 }
 
 /// The names in a directory, which may be missing. It may also be the root of a file system.
-async fn list(env: &Env, dir: &Path) -> io::Result<Vec<String>> {
+pub(super) async fn list(env: &Env, dir: &Path) -> io::Result<Vec<String>> {
     match env.list(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         names => Ok(names?.into_iter().filter(|name| name != "lost+found").collect()),
@@ -149,7 +149,7 @@ async fn list(env: &Env, dir: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Removes a directory with its contents. One that is a link or a mount point stays, empty.
-async fn remove_dir(env: &Env, dir: &Path, depth: usize) -> io::Result<()> {
+pub(super) async fn remove_dir(env: &Env, dir: &Path, depth: usize) -> io::Result<()> {
     if !env.exists(dir).await? {
         return Ok(());
     }

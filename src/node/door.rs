@@ -191,7 +191,10 @@ pub fn answers(
             Stage::Stopping(shard) => manage::run(&shard, &holds, command),
             stage => Box::pin(async move {
                 let why = stage.check().await.err().unwrap_or_default();
-                Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving yet").with_detail(why))
+                let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving yet").with_detail(why);
+                let hint = "Start the other nodes. If a majority is lost for good, see `distdb recover --help`.";
+                let awaits_majority = stage.shard().is_some_and(|shard| shard.router().has_other_nodes());
+                Err(if awaits_majority { error.with_hint(hint) } else { error })
             }),
         }),
         health: Box::new(move |role| -> LocalFuture<Value> {

@@ -99,6 +99,7 @@ pub fn check(config: &NodeConfig) -> Result<()> {
     check_places(&data, &log)?;
     let inside = log.strip_prefix(&data).ok().and_then(first_name);
     let data_names = names(&data)?;
+    super::recover::refuse_unfinished(&data, &data_names)?;
     let log_names = names(&log)?;
     if data_names.iter().any(|name| name == FILE_NAME) {
         let has_logs = log_names.iter().any(|name| name.starts_with(SHARD_PREFIX));

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{ClusterId, Seat, ShardId, TabletId},
+        ids::{ClusterId, NodeId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -47,6 +47,16 @@ use std::rc::Rc;
 pub enum Step {
     Trees,
     Logs,
+}
+
+/// The cluster that a node grows into.
+pub(super) struct NewCluster {
+    /// With that node as its only member.
+    pub topology: Topology,
+    /// Further members, which begin without replicas.
+    pub others: Vec<(NodeId, Member)>,
+    /// Its epochs start above this, and above the node's clock.
+    pub clock_floor: Timestamp,
 }
 
 /// Whether this start begins or continues a conversion.
@@ -78,6 +88,16 @@ pub fn check(config: &NodeConfig, identity: &Identity) -> Result<()> {
 
 /// Does what is left of the conversion. `settings` are those of a new cluster; what was set on the single node overrides them.
 pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings) -> Result<()> {
+    run_into(node, identity, None, settings).await
+}
+
+/// The same into a given cluster. `None` stands for the cluster of one that the node's settings describe.
+pub(super) async fn run_into(
+    node: &Offline<'_>,
+    identity: &mut Identity,
+    cluster: Option<NewCluster>,
+    settings: Settings,
+) -> Result<()> {
     let (env, folder) = (node.env, &node.config.data_dir);
     if identity.growth.is_none() {
         tracing::info!("growing the single node into a cluster of one");
@@ -86,7 +106,7 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
         identity.write(env, folder).await?;
     }
     if identity.growth == Some(Step::Trees) {
-        convert_trees(node, identity, settings).await?;
+        convert_trees(node, identity, cluster, settings).await?;
         identity.growth = Some(Step::Logs);
         identity.write(env, folder).await?;
     }
@@ -95,7 +115,12 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
     identity.write(env, folder).await
 }
 
-async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settings) -> Result<()> {
+async fn convert_trees(
+    node: &Offline<'_>,
+    identity: &Identity,
+    cluster: Option<NewCluster>,
+    settings: Settings,
+) -> Result<()> {
     let (env, shards) = (node.env, node.shard_options(identity.shards));
     for shard in &shards {
         adopt::move_tree(env, &shard.lsm.dir, TabletId(shard.id.0.into())).await?;
@@ -107,7 +132,8 @@ async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settin
     tree.lsm().close().await?;
     let mut single = single?;
 
-    let mut topology = first_topology(node, identity);
+    let alone = || NewCluster { topology: first_topology(node, identity), others: Vec::new(), clock_floor: clock };
+    let NewCluster { mut topology, others, clock_floor } = cluster.unwrap_or_else(alone);
     topology.settings = match single.topology()? {
         Some(stored) => {
             Settings { reads: settings.reads, tablets_per_core: settings.tablets_per_core, ..stored.settings }
@@ -119,7 +145,8 @@ async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settin
         let seat = Seat { node: topology.own(&identity.node_id, identity.folder)?, core: shard.id };
         grow_multi::copy(env, shard, &catalog, &topology, seat).await?;
     }
-    let rows = single.promoted(&topology, clock)?;
+    topology.members.extend(others);
+    let rows = single.promoted(&topology, clock.max(clock_floor))?;
     let options = tree_options(first, CLUSTER_SYSTEM_TABLET);
     lsm::clear(env, &options.dir).await?;
     let system = Follower::open(env, options, first.sequencer.clone()).await?;

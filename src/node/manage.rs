@@ -66,7 +66,11 @@ pub fn unreachable_nodes(shard: &Shard, availability: &Availability) -> Option<V
         Some(0) => "no further node may be lost".into(),
         Some(more) => format!("{more} more may be lost"),
     };
-    let remedy = "Start the node again, or run `distdb node replace` if its data directory is lost.";
+    let system = topology.tablets.get(&topology.system_tablet());
+    let remedy = match system.is_none_or(|it| it.is_available(|place| !shard.control().misses(place.seat.node))) {
+        true => "Start the node again, or run `distdb node replace` if its data directory is lost.",
+        false => "Start the nodes again. If they are lost for good, stop the others and run `distdb recover`.",
+    };
     Some(json!({ "core": null, "problem": format!("{subject} unreachable: {margin}"), "remedy": remedy }))
 }
 

@@ -80,6 +80,7 @@ pub(crate) mod offline;
 mod ports;
 mod progress;
 mod recorder;
+pub(crate) mod recover;
 mod repair;
 mod replication_health;
 mod routes;

@@ -59,6 +59,10 @@ pub enum Broken {
     SkipsReadValidation,
     /// A leader hands over without its open transactions, as while a node of an older build is a member.
     BareHandover,
+    /// `distdb recover` drops the log entries that a survivor does not know as committed.
+    RecoversWithoutLogTail,
+    /// `distdb recover` leaves sequences where the survivors have them.
+    RecoversOldSequences,
     /// A successor takes over open transactions without their writes.
     ForgetsOpenTransactions,
     /// A leader takes itself for a majority.

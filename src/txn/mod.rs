@@ -67,6 +67,7 @@ mod lock_names;
 mod locks;
 mod newest_catalog;
 mod obstacle;
+mod offline;
 mod one_round;
 mod ownership;
 mod pages;
@@ -116,6 +117,7 @@ pub use load::LoadStep;
 pub use lock_keys::{KeyState, LockRequest};
 pub use lock_names::{AdvisoryKey, LockInfo, LockTarget};
 pub use newest_catalog::NewestCatalog;
+pub(crate) use offline::OfflineReplica;
 #[doc(hidden)]
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};

@@ -85,6 +85,11 @@ impl Ownership {
         self.keyspaces.get(&keyspace)?.last()
     }
 
+    /// Whether the tablet has owned a position in any period that it remembers.
+    pub(crate) fn has_owned(&self, keyspace: KeyspaceId, position: &[u8]) -> bool {
+        self.keyspaces.get(&keyspace).into_iter().flatten().any(|period| period.owned.contains(position))
+    }
+
     /// The positions that take no writes now.
     pub fn closed(&self) -> Option<&Span> {
         self.closed.as_ref()

@@ -70,6 +70,11 @@ pub(super) fn damaged() -> Error {
     Error::corrupt("the state of a multi-leader replica cannot be decoded")
 }
 
+/// The purge mark and the promise of the replica that a tree stores.
+pub(crate) async fn stored_marks(lsm: &Lsm) -> Result<(Timestamp, Timestamp)> {
+    State::read(lsm).await.map(|state| (state.mark, state.promise))
+}
+
 /// The state row, decoded. The fields are those of [`ReplicaState`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct State {

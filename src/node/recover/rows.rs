@@ -1,0 +1,209 @@
+//! Merges the rows of all sources, in key order, into the trees of a new single node.
+
+use super::{Recovery, claims::Candidate, plan::Plan, report::Notes};
+use crate::{
+    base::{
+        ids::{IndexId, StorageId, TableId},
+        key, merge,
+        row::RowReader,
+        time::Timestamp,
+    },
+    catalog::{self, Catalog, SYSTEM_STORAGE, Sequence, Table, recovery::advanced_counter, sequence_blocks::Counter},
+    error::{Error, Result},
+    node::{Progress, grow::flush_and_close},
+    shard,
+    storage::{
+        log::LogPosition,
+        lsm::{Cursor, Direction, View},
+    },
+    txn::{Broken, Follower, Sequencer},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+/// Less than the minute beyond which multi-leader replicas refuse each other's operations.
+const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
+const KEYS_BETWEEN_REPORTS: u64 = 4096;
+
+/// A column that owns a sequence.
+struct SerialColumn<'a> {
+    sequence: &'a Sequence,
+    position: usize,
+    /// Its least and greatest value within the sequence's range.
+    used: Option<[i64; 2]>,
+}
+
+struct Writer<'a> {
+    plan: &'a Plan,
+    /// The new one.
+    catalog: &'a Catalog,
+    /// By core, each with the bytes that it has taken since its last flush.
+    trees: Vec<(Follower, usize)>,
+    flush_bytes: usize,
+    clock: &'a Sequencer,
+    /// The timestamp of all rows. Multi-leader stamps go on from a tree's clock, so it must stay near the wall clock.
+    at: Timestamp,
+    serials: BTreeMap<TableId, Vec<SerialColumn<'a>>>,
+    /// Keys of tables and indexes that are newer than the catalog.
+    unknown_keys: u64,
+}
+
+/// Makes the trees of `shards`, with the rows where `catalog` wants them.
+pub(super) async fn copy(
+    recovery: &Recovery<'_>,
+    plan: &Plan,
+    catalog: &Catalog,
+    shards: &[shard::Options],
+    notes: &mut Notes,
+) -> Result<()> {
+    let first = shards.first().ok_or_else(|| Error::corrupt("a node has no cores"))?;
+    let mut trees = Vec::new();
+    for shard in shards {
+        trees.push((Follower::open(recovery.env, shard.lsm.clone(), shard.sequencer.clone()).await?, 0));
+    }
+    let mut serials: BTreeMap<TableId, Vec<SerialColumn<'_>>> = BTreeMap::new();
+    for sequence in catalog.sequences() {
+        if let Some(owner) = sequence.owned_by
+            && let Some(table) = catalog.table(owner.table)
+            && let Some((position, _)) = table.live_columns().find(|(_, column)| column.id == owner.column)
+        {
+            serials.entry(table.id).or_default().push(SerialColumn { sequence, position, used: None });
+        }
+    }
+    let (clock, flush_bytes) = (&*first.sequencer, first.lsm.memtable_bytes);
+    let at = clock.draw(recovery.env.wall_micros());
+    let mut writer = Writer { plan, catalog, trees, flush_bytes, clock, at, serials, unknown_keys: 0 };
+    writer.merge_sources(recovery).await?;
+    writer.write_system_rows(recovery, notes).await?;
+    if writer.unknown_keys > 0 {
+        let count = writer.unknown_keys;
+        notes
+            .add("lost", format!("{count} rows and index entries of a schema change that the surviving catalog lacks"));
+    }
+    for (tree, _) in writer.trees {
+        flush_and_close(tree).await?;
+    }
+    Ok(())
+}
+
+impl Writer<'_> {
+    async fn merge_sources(&mut self, recovery: &Recovery<'_>) -> Result<()> {
+        let start = |storage: StorageId| storage.0.to_be_bytes().to_vec();
+        let range = (
+            Bound::Included(start(StorageId(SYSTEM_STORAGE.0 + 1))),
+            Bound::Excluded(start(StorageId::FIRST_TEMPORARY)),
+        );
+        let trees = self.plan.sources.iter().map(|source| source.replica.lsm());
+        let mut cursors: Vec<Cursor> =
+            trees.map(|it| it.cursor(View::at(Timestamp::MAX), range.clone(), Direction::Forward)).collect();
+        let all_bytes = self.plan.sources.iter().map(|source| source.raw_bytes).sum();
+        let (mut heads, mut due) = (BTreeSet::<(Vec<u8>, usize)>::new(), Vec::from_iter(0..cursors.len()));
+        let (mut keys, mut done_bytes) = (0u64, 0u64);
+        loop {
+            for source in due.drain(..) {
+                let cursor = &mut cursors[source];
+                if cursor.next().await? {
+                    done_bytes += (cursor.key().len() + cursor.value().len()) as u64;
+                    heads.insert((cursor.key().to_vec(), source));
+                }
+            }
+            let Some((key, source)) = heads.pop_first() else { return Ok(()) };
+            due.push(source);
+            while heads.first().is_some_and(|(next, _)| *next == key) {
+                due.extend(heads.pop_first().map(|(_, source)| source));
+            }
+            let found = due.iter().map(|&source| Candidate {
+                source,
+                value: cursors[source].value(),
+                at: cursors[source].timestamp(),
+            });
+            self.take(&key, &found.collect::<Vec<_>>()).await?;
+            if keys.is_multiple_of(KEYS_BETWEEN_REPORTS) {
+                recovery.operator.progress("copying", Progress { done_bytes, all_bytes });
+            }
+            keys += 1;
+        }
+    }
+
+    /// Writes the valid version of a key, if it has one.
+    async fn take(&mut self, key: &[u8], found: &[Candidate<'_>]) -> Result<()> {
+        let plan = self.plan;
+        let Some((storage, index, ..)) = key::split(key) else { return Ok(()) };
+        let (Some(table), Some((keyspace, position))) =
+            (plan.catalog.table_of_storage(storage), plan.catalog.position_of_key(key))
+        else {
+            self.unknown_keys += u64::from(plan.catalog.is_older_than_key(key));
+            return Ok(());
+        };
+        if !table.is_multi() {
+            let Some(value) = plan.claims.choose(keyspace, &position, found) else { return Ok(()) };
+            if index == IndexId::PRIMARY {
+                self.note_serials(table, value);
+            }
+            return self.write(key, value).await;
+        }
+        // Each multi-leader replica builds its own indexes.
+        if index == IndexId::PRIMARY
+            && let Some(record) = plan.claims.merge(found)?
+        {
+            let limit = Timestamp::from_millis(self.at.millis() + STAMP_AHEAD_MAX_MILLIS);
+            let record = merge::with_stamps_up_to(record, self.at, limit)?;
+            self.clock.observe(merge::latest_stamp(&record)?);
+            self.note_serials(table, merge::header(&record)?.row.unwrap_or_default());
+            self.write(key, &record).await?;
+        }
+        Ok(())
+    }
+
+    /// The checks report a row that cannot be decoded.
+    fn note_serials(&mut self, table: &Table, row: &[u8]) {
+        for SerialColumn { sequence, position, used } in self.serials.get_mut(&table.id).into_iter().flatten() {
+            let value = RowReader::new(row).and_then(|row| row.get(*position, table.columns[*position].data_type));
+            let value = value.ok().flatten().and_then(|value| value.as_integer());
+            if let Some(value) = value.filter(|value| (sequence.options.min..=sequence.options.max).contains(value)) {
+                *used = Some(used.map_or([value; 2], |[low, high]| [low.min(value), high.max(value)]));
+            }
+        }
+    }
+
+    async fn write(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        let tree = self.catalog.tablet_of_key(key).and_then(|tablet| self.trees.get_mut(tablet.0 as usize));
+        let (tree, bytes) = tree.ok_or_else(|| Error::internal("a recovered row belongs to no core"))?;
+        tree.lsm().apply([(key, Some(value))], self.at, LogPosition::default());
+        *bytes += key.len() + value.len();
+        if *bytes >= self.flush_bytes {
+            *bytes = 0;
+            tree.lsm().flush().await?;
+        }
+        Ok(())
+    }
+
+    /// The catalog and the counters. The outcomes of transactions are left out, since they may no longer be true.
+    async fn write_system_rows(&mut self, recovery: &Recovery<'_>, notes: &mut Notes) -> Result<()> {
+        let new = self.catalog;
+        for (key, value) in catalog::differences(None, new)? {
+            self.write(&key, &value.unwrap_or_default()).await?;
+        }
+        for sequence in new.sequences() {
+            let key = Counter::key(sequence.counter());
+            let stored = self.plan.system.0.get(&key).map(|row| rmp_serde::from_slice::<Counter>(row)).transpose();
+            let stored =
+                stored.map_err(|cause| Error::corrupt(format!("a sequence's counter cannot be decoded: {cause}")))?;
+            let mut counter = stored.unwrap_or_else(|| Counter::initial(sequence));
+            let columns = sequence.owned_by.and_then(|owner| self.serials.get(&owner.table));
+            let used = columns.and_then(|all| all.iter().find(|column| column.sequence.oid == sequence.oid)?.used);
+            let before = counter.value.last_value;
+            if !Broken::RecoversOldSequences.is_selected(recovery.broken) {
+                counter = advanced_counter(sequence, &counter, used.into_iter().flatten());
+            }
+            notes.add("sequence", format!("{} moves from {before} to {}", sequence.name, counter.value.last_value));
+            let row = rmp_serde::to_vec_named(&counter);
+            let row =
+                row.map_err(|cause| Error::internal("a sequence's counter cannot be encoded").with_cause(cause))?;
+            self.write(&key, &row).await?;
+        }
+        Ok(())
+    }
+}
