@@ -16,6 +16,7 @@ mod endpoint;
 mod http;
 mod import;
 mod inspect;
+mod job;
 mod login;
 mod node;
 mod partition;
@@ -113,6 +114,8 @@ enum Command {
     Node(node::Node),
     /// Move replicas, or split and merge partitions
     Partition(partition::Partition),
+    /// List running moves, splits and removals, or cancel one
+    Job(job::Job),
     /// Show and change cluster-wide settings
     Setting(setting::Setting),
     /// Print the version
@@ -147,6 +150,7 @@ pub fn main() -> ExitCode {
         Command::Token(token) => token.run(),
         Command::Node(node) => node.run(),
         Command::Partition(partition) => partition.run(),
+        Command::Job(job) => job.run(),
         Command::Setting(setting) => setting.run(),
         Command::Version => version::run(),
     };

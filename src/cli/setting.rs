@@ -19,7 +19,7 @@ Examples:
   distdb setting set max-transfer-rate 16MiB     also applies to transfers in progress
   distdb setting set replace-after 3600          before a node is taken down for an hour
   distdb setting set split-bytes 256MiB          partitions above this size are split
-  distdb setting set hot-spot-interval 60        split hot partitions every minute
+  distdb setting set hot-spot-interval 60        look for hot partitions every minute
   distdb setting set history-retention 3600      keep an hour for AS OF SYSTEM TIME
   distdb setting reset replace-after
 
@@ -61,7 +61,7 @@ enum Name {
     ReplaceAfter,
     /// Size above which a partition is split in two [default: 1GiB]
     SplitBytes,
-    /// Seconds between checks that split hot partitions and merge cold ones [default: off]
+    /// Seconds between checks that split hot partitions and merge cold ones; `reset` turns them off [new clusters: 10]
     HotSpotInterval,
     /// Operations that a core keeps for multi-leader replicas that are behind [default: 1GiB]
     OpLogBytes,

@@ -66,8 +66,12 @@ pub enum Change {
     RemoveTablets { tablets: Vec<TabletId>, claims: u64 },
     /// One node takes the place of another among a tablet's replicas, and the tablet is pinned.
     Transfer { tablet: TabletId, from: NodeId, to: NodeId },
-    /// Balancing may move all replicas again.
+    /// Balancing may move all replicas again, and resumes if it is paused.
     Unpin,
+    /// Takes a job back, and pauses balancing. This change and the next need the feature `placement_rules`.
+    Cancel(super::JobId),
+    /// Balancing resumes if its pause is over.
+    ExpirePause,
     /// A member has restarted with this many shards, of which the highest `draining` are to be emptied.
     Resize { node: NodeId, cores: u16, draining: u16 },
     /// Changes of leader-follower tablets, each with the epoch that it was planned in. Outdated ones do nothing.
@@ -113,7 +117,9 @@ impl Topology {
             Change::ClaimPool(pool) => next.claim_pool(*pool)?,
             Change::RemoveTablets { tablets, claims } => next.remove_tablets(tablets, *claims)?,
             Change::Transfer { tablet, from, to } => next.transfer(*tablet, *from, *to)?,
-            Change::Unpin => next.tablets.values_mut().for_each(|tablet| tablet.is_pinned = false),
+            Change::Unpin => next.unpin(),
+            Change::Cancel(job) => super::cancel::apply(&mut next, *job, now)?,
+            Change::ExpirePause => _ = next.settings.balancing_paused_until.take_if(|until| *until <= now),
             Change::Resize { node, cores, draining } => next.resize(*node, *cores, *draining)?,
             Change::Leadership(actions) => actions.iter().for_each(|(id, epoch, action)| {
                 next.tablets.entry(*id).and_modify(|tablet| tablet.change_leadership(*epoch, action));
@@ -162,6 +168,7 @@ impl Topology {
                 let message = format!("\"{}\" does not answer", self.name_of(*node));
                 Err(refused(message, "Start it, or choose another node."))
             }
+            Change::Cancel(job) => super::cancel::check_reach(self, *job, silent),
             Change::Leave { name } => {
                 let staying = self.members.iter().filter(|(_, member)| member.name != *name && !member.is_leaving);
                 let (missing, left): (Vec<_>, Vec<_>) = staying.partition(|(node, _)| silent.contains(node));
@@ -313,6 +320,11 @@ impl Topology {
         let gone = std::mem::replace(&mut tablet.wanted[place], coming);
         tablet.going.push(gone);
         Ok(())
+    }
+
+    fn unpin(&mut self) {
+        self.tablets.values_mut().for_each(|tablet| tablet.is_pinned = false);
+        self.settings.balancing_paused_until = None;
     }
 
     fn transfer(&mut self, id: TabletId, from: NodeId, to: NodeId) -> Result<()> {

@@ -72,6 +72,10 @@ impl Topology {
             });
         }
         begun.features = begun.common_features();
+        if !begun.is_enabled(super::Feature::PlacementRules) {
+            // A founder of an older release begins without it, and all must begin alike.
+            begun.settings.hot_spot_interval = None;
+        }
         zones::place_founders(&mut begun);
         // Nodes that have seen other zones have chosen other voters, and must not take each other for one cluster.
         let zone = |member: &Member| member.zone.map(|zone| format!("@{zone}")).unwrap_or_default();

@@ -1,8 +1,74 @@
-//! What is under way, in words.
+//! The jobs that a topology describes, with their ids and in words.
 
 use super::{Change, Place, Seat, Tablet, Topology, replace::LOST_SUFFIX};
-use crate::base::ids::{NodeId, TabletId};
-use serde::Serialize;
+use crate::{
+    base::{
+        ids::{KeyspaceId, NodeId, TabletId},
+        sqlstate::SqlState,
+    },
+    error::Error,
+};
+use serde::{Deserialize, Serialize};
+use std::{fmt, str::FromStr};
+
+/// Names a job. It follows from the topology or the catalog, so it is the same on all nodes and after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum JobId {
+    /// The removal or replacement of a node.
+    Node(NodeId),
+    /// A change of a tablet's replicas, with the newest incarnation among them.
+    Replica(TabletId, u32),
+    /// The split that fills this tablet.
+    Split(TabletId),
+    /// The merge that empties this tablet.
+    Merge(TabletId),
+    /// The move of a keyspace's rows from one tablet to another.
+    Rows(KeyspaceId, TabletId, TabletId),
+}
+
+impl JobId {
+    /// The error for a job that is not running.
+    pub fn not_running(self) -> Error {
+        Error::new(SqlState::UNDEFINED_OBJECT, format!("job {self} is not running"))
+            .with_hint("It may have ended already. `distdb job list` shows the running jobs.")
+    }
+
+    /// The error for a job that goes on.
+    pub fn not_cancellable(self, reason: &str) -> Error {
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("job {self} cannot be cancelled: {reason}"))
+            .with_hint("It goes on. `distdb setting set max-transfer-rate` limits the bandwidth that it takes.")
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            JobId::Node(node) => write!(f, "node-{node}"),
+            JobId::Replica(tablet, incarnation) => write!(f, "replica-{tablet}-{incarnation}"),
+            JobId::Split(tablet) => write!(f, "split-{tablet}"),
+            JobId::Merge(tablet) => write!(f, "merge-{tablet}"),
+            JobId::Rows(keyspace, source, target) => write!(f, "rows-{keyspace}-{source}-{target}"),
+        }
+    }
+}
+
+impl FromStr for JobId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<JobId, Error> {
+        let (kind, numbers) = text.split_once('-').unwrap_or_default();
+        let numbers: Option<Vec<u32>> = numbers.splitn(3, '-').map(|number| number.parse().ok()).collect();
+        match (kind, numbers.unwrap_or_default().as_slice()) {
+            ("node", &[node]) => Ok(JobId::Node(NodeId(node))),
+            ("replica", &[tablet, incarnation]) => Ok(JobId::Replica(TabletId(tablet), incarnation)),
+            ("split", &[tablet]) => Ok(JobId::Split(TabletId(tablet))),
+            ("merge", &[tablet]) => Ok(JobId::Merge(TabletId(tablet))),
+            ("rows", &[keyspace, from, to]) => Ok(JobId::Rows(KeyspaceId(keyspace), TabletId(from), TabletId(to))),
+            _ => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "this is not the id of a job")
+                .with_hint("`distdb job list` shows the ids, such as replica-65540-1.")),
+        }
+    }
+}
 
 /// Something that takes a while.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -15,6 +81,11 @@ impl Topology {
     /// What people call a node.
     pub fn name_of(&self, node: NodeId) -> String {
         self.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
+    }
+
+    /// Whether optional moves, splits and merges wait, because they might restart a job that was cancelled.
+    pub fn is_balancing_paused(&self) -> bool {
+        self.settings.balancing_paused_until.is_some()
     }
 
     pub(super) fn describe(&self, seat: Seat) -> String {
@@ -50,6 +121,8 @@ impl Topology {
             Change::RemoveTablets { tablets, .. } => format!("{} unused tablets are removed", tablets.len()),
             Change::Transfer { tablet, to, .. } => format!("partition {tablet} moves to {}", self.name_of(*to)),
             Change::Leadership(_) => "leaders or followers change".into(),
+            Change::Cancel(job) => format!("job {job} is cancelled"),
+            Change::ExpirePause => "balancing resumes".into(),
             Change::Unpin => "all replicas may be balanced".into(),
             Change::Resize { node, cores, .. } => format!("{} has {cores} cores", self.name_of(*node)),
             Change::Invite { .. } => "a node may join".into(),
@@ -57,46 +130,59 @@ impl Topology {
     }
 }
 
-/// All that is under way.
+/// The running jobs.
 pub fn jobs(topology: &Topology) -> Vec<Job> {
-    let there = |place: &Place| topology.describe(place.seat);
+    jobs_with_ids(topology).into_iter().map(|(_, job)| job).collect()
+}
+
+/// The same, each with its id.
+pub fn jobs_with_ids(topology: &Topology) -> Vec<(JobId, Job)> {
     let left = |id: &TabletId| topology.tablets.get(id).map_or(0, |tablet: &Tablet| tablet.partitions);
     let leaving = topology.members.iter().filter(|(_, member)| member.is_leaving).map(|(node, member)| {
         let places = topology.tablets.values().flat_map(|tablet| tablet.places());
         let left = places.filter(|place| place.seat.node == *node).count();
         let state = if left == 1 { "1 replica is".to_owned() } else { format!("{left} replicas are") };
-        match member.name.strip_suffix(LOST_SUFFIX) {
+        let job = match member.name.strip_suffix(LOST_SUFFIX) {
             None => Job { job: format!("remove node {}", member.name), state: format!("{state} still there") },
             Some(name) => {
                 let waiting = if topology.member(name).is_none() { "; waiting for the new node" } else { "" };
                 Job { job: format!("replace node {name}"), state: format!("{state} not rebuilt yet{waiting}") }
             }
-        }
+        };
+        (JobId::Node(*node), job)
     });
-    let moving = topology.tablets.iter().filter(|(_, tablet)| tablet.is_moving()).map(|(id, tablet)| {
-        let newest = tablet.wanted.iter().filter(|place| place.incarnation > 0).max_by_key(|place| place.incarnation);
-        let from: Vec<String> = tablet.going.iter().map(there).collect();
-        let to = newest.map(there).unwrap_or_default();
-        if newest.is_none() {
-            return Job {
-                job: format!("remove a replica of partition {id}"),
-                state: format!("from {}", from.join(", ")),
-            };
-        }
-        if from.is_empty() {
-            return Job { job: format!("copy partition {id}"), state: format!("to {to}") };
-        }
-        Job { job: format!("move partition {id}"), state: format!("from {} to {to}", from.join(", ")) }
-    });
+    let moving = topology.tablets.iter().filter(|(_, tablet)| tablet.is_moving());
+    let moving = moving.map(|(id, tablet)| (replica_job_id(*id, tablet), replica_job(topology, *id, tablet)));
     let filled = topology.tablets.iter().filter_map(|(id, tablet)| Some((id, tablet, tablet.filled_from?)));
-    let splitting = filled.map(|(id, tablet, from)| Job {
-        job: format!("split partition {from}"),
-        state: format!("{} of its {} parts go to partition {id}", tablet.partitions, tablet.partitions + left(&from)),
+    let splitting = filled.map(|(id, tablet, from)| {
+        let state =
+            format!("{} of its {} parts go to partition {id}", tablet.partitions, tablet.partitions + left(&from));
+        (JobId::Split(*id), Job { job: format!("split partition {from}"), state })
     });
     let emptied = topology.tablets.iter().filter_map(|(id, tablet)| Some((id, tablet.emptied_into?)));
-    let merging = emptied.map(|(id, into)| Job {
-        job: format!("merge partition {id}"),
-        state: format!("all its parts go to partition {into}"),
+    let merging = emptied.map(|(id, into)| {
+        let state = format!("all its parts go to partition {into}");
+        (JobId::Merge(*id), Job { job: format!("merge partition {id}"), state })
     });
     leaving.chain(moving).chain(splitting).chain(merging).collect()
+}
+
+/// The id that a change of a tablet's replicas has.
+pub(super) fn replica_job_id(id: TabletId, tablet: &Tablet) -> JobId {
+    JobId::Replica(id, tablet.places().map(|place| place.incarnation).max().unwrap_or(0))
+}
+
+/// The replica that a running move or copy fills. `None` if replicas are only removed, as after a cancellation.
+pub fn incoming_replica(tablet: &Tablet) -> Option<Place> {
+    let newest = tablet.places().max_by_key(|place| place.incarnation);
+    newest.filter(|place| tablet.is_moving() && place.incarnation > 0 && tablet.wanted.contains(place)).copied()
+}
+
+fn replica_job(topology: &Topology, id: TabletId, tablet: &Tablet) -> Job {
+    let from = Vec::from_iter(tablet.going.iter().map(|place| topology.describe(place.seat))).join(", ");
+    match incoming_replica(tablet).map(|place| topology.describe(place.seat)) {
+        None => Job { job: format!("remove a replica of partition {id}"), state: format!("from {from}") },
+        Some(to) if from.is_empty() => Job { job: format!("copy partition {id}"), state: format!("to {to}") },
+        Some(to) => Job { job: format!("move partition {id}"), state: format!("from {from} to {to}") },
+    }
 }

@@ -14,6 +14,7 @@
 //!
 //! Start with [`Topology`], then `founding.rs`, `change.rs`, `plan.rs`, `step.rs`.
 
+pub mod cancel;
 mod change;
 pub mod detector;
 pub mod failover;
@@ -38,7 +39,7 @@ pub mod zones;
 pub use crate::base::{features::Feature, ids::Seat};
 pub use change::{Change, Newcomer};
 pub use founding::Met;
-pub use jobs::{Job, jobs};
+pub use jobs::{Job, JobId, incoming_replica, jobs, jobs_with_ids};
 pub use plan::plan;
 pub use pool::Pool;
 pub use settings::{Reads, Settings};

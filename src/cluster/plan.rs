@@ -52,6 +52,9 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
         return None;
     }
     let copy = || load.copy(topology);
+    if topology.is_balancing_paused() {
+        return copy().or_else(|| spread_leaders(topology, &load));
+    }
     copy()
         .or_else(|| zones::correction(topology, &|accepts: &dyn Fn(Seat) -> bool| load.lightest(accepts)))
         .or_else(|| load.reshape(topology))

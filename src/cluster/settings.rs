@@ -53,6 +53,9 @@ pub struct Settings {
     pub history_generation: u64,
     /// Seconds between two checks for hot and cold partitions; `None` turns them off.
     pub hot_spot_interval: Option<u64>,
+    /// Until when balancing is paused after a cancelled job, in seconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balancing_paused_until: Option<u64>,
     /// The bytes of operations that a core keeps for multi-leader replicas that are behind; `None` is 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub op_log_bytes: Option<u64>,
@@ -85,6 +88,7 @@ impl Default for Settings {
             history_retention: None,
             history_generation: 0,
             hot_spot_interval: None,
+            balancing_paused_until: None,
             op_log_bytes: None,
             disk_reserve: None,
             anti_entropy_interval: None,

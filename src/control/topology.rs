@@ -102,7 +102,12 @@ impl TopologyStore {
     /// Asks the system tablet's leader for a change.
     pub async fn request(&self, change: Change) -> Result<Arc<Topology>> {
         let topology = self.router.topology();
-        if !topology.is_replicated() && !matches!(change, Change::Set { .. } | Change::Resize { .. } | Change::Unpin) {
+        if !topology.is_replicated()
+            && !matches!(
+                change,
+                Change::Set { .. } | Change::Resize { .. } | Change::Unpin | Change::Cancel(_) | Change::ExpirePause
+            )
+        {
             let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("To grow it into one, restart it with --certs-dir and --join naming its own address."));

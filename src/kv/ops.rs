@@ -48,6 +48,8 @@ struct Counters {
 #[derive(Clone, Default)]
 struct Usage {
     ops: u64,
+    /// `ops` when the current interval of the periodic check began.
+    earlier_ops: u64,
     keys: DistinctKeys,
 }
 
@@ -71,6 +73,7 @@ impl Counters {
         for (start, old) in self.used() {
             let new = &mut partitions[keyspace.pid_at(start)];
             new.ops += old.ops;
+            new.earlier_ops += old.earlier_ops;
             new.keys.merge(old.keys.hashes());
         }
         *self = Counters { keyspace: keyspace.clone(), partitions };
@@ -140,6 +143,9 @@ impl OpCounts {
 
     /// The same with the keys and the sampled positions.
     pub fn load(&self, filter: OpsFilter) -> LoadReport {
+        if filter.ends_interval {
+            return self.end_interval();
+        }
         let mut report = LoadReport::default();
         for (table, counters) in self.tables.borrow().iter().filter(|(table, _)| selects(filter, **table)) {
             report.partitions.extend(counters.used().map(|(start, usage)| PartitionLoad {
@@ -153,6 +159,28 @@ impl OpCounts {
             let position = sampled.position.clone().into();
             report.samples.push(SampledPosition { table: sampled.table.0, position, weight: sampled.weight });
         }
+        report
+    }
+
+    /// The operations on all tables since the last call, with their sampled positions. The counts go on.
+    fn end_interval(&self) -> LoadReport {
+        let mut report = LoadReport::default();
+        for (table, counters) in self.tables.borrow_mut().iter_mut() {
+            for (partition, usage) in counters.keyspace.partitions().iter().zip(&mut counters.partitions) {
+                let ops = usage.ops - usage.earlier_ops;
+                usage.earlier_ops = usage.ops;
+                if ops > 0 {
+                    let start = partition.start.clone().into();
+                    report.partitions.push(PartitionLoad { table: table.0, start, ops, key_hashes: Vec::new() });
+                }
+            }
+        }
+        let mut positions = self.positions.borrow_mut();
+        for sampled in positions.iter().filter(|sampled| sampled.is_recent) {
+            let position = sampled.position.clone().into();
+            report.samples.push(SampledPosition { table: sampled.table.0, position, weight: sampled.weight });
+        }
+        positions.end_interval(&self.random);
         report
     }
 

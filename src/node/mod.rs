@@ -122,6 +122,7 @@ use crate::{
 };
 use at_work::AtWork;
 use call::Command;
+use cluster::entry::Host;
 use std::{
     future::Future,
     path::Path,
@@ -151,11 +152,11 @@ pub(crate) enum Report {
 impl Node {
     /// Starts a node; returns when it serves statements, or says why it cannot.
     pub fn start(config: NodeConfig) -> Result<Node> {
-        Node::start_observed(config, &|_| {})
+        Node::start_observed(config, Host::Library, &|_| {})
     }
 
     /// `launched` gets the queues of the cores before they serve, through which another thread can stop the start.
-    fn start_observed(config: NodeConfig, launched: &dyn Fn(&[Sender<Command>])) -> Result<Node> {
+    fn start_observed(config: NodeConfig, host: Host, launched: &dyn Fn(&[Sender<Command>])) -> Result<Node> {
         // All that can be told without changing anything comes first.
         let _backend = config.select_io_backend()?;
         let config = cores::of_folder(config);
@@ -173,7 +174,7 @@ impl Node {
             if identity.is_migrating {
                 // The migration reads the trees of a single node, as format 1 has laid them out.
                 let single = NodeConfig { cores: identity.shards.into(), pg_port: 0, http_port: 0, ..config.clone() };
-                Node::launch(single, &identity, lock.clone(), &|_| {})?.stop()?;
+                Node::launch(single, host, &identity, lock.clone(), &|_| {})?.stop()?;
                 identity.is_migrating = false;
             }
             let config = config.clone();
@@ -182,9 +183,9 @@ impl Node {
                 layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
             })?;
         }
-        match Node::launch(config.clone(), &identity, lock.clone(), launched) {
+        match Node::launch(config.clone(), host, &identity, lock.clone(), launched) {
             Err(refusal) if cluster::entry::join_as_replacement(&config, identity.folder, &refusal) => {
-                Node::launch(config, &identity, lock, launched)
+                Node::launch(config, host, &identity, lock, launched)
             }
             started => started,
         }
@@ -193,6 +194,7 @@ impl Node {
     /// Starts the shards of a folder that is ready for them.
     fn launch(
         wanted: NodeConfig,
+        host: Host,
         folder: &folder::Identity,
         lock: Arc<FolderLock>,
         launched: &dyn Fn(&[Sender<Command>]),
@@ -201,7 +203,7 @@ impl Node {
         let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
         let (registry, certificates) = (Registry::new(), certificate_watch::CertificateWatch::default());
         let security = security::open(&config, &certificates)?;
-        let cluster = cluster::Cluster::of(&config, folder)?.map(Arc::new);
+        let cluster = cluster::Cluster::of(&config, folder, host)?.map(Arc::new);
         let sequencer = Arc::new(match &cluster {
             None => Sequencer::new(shards),
             Some(cluster) => Sequencer::following(shards, cluster.own().0 as u16),
@@ -394,7 +396,7 @@ impl Drop for Node {
 pub fn run(config: NodeConfig) -> Result<()> {
     env::shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
     let _glommio = env::backend::select_glommio();
-    let mut node = match Node::start(config) {
+    let mut node = match Node::start_observed(config, Host::Server, &|_| {}) {
         Err(error) if error.state() == SqlState::ADMIN_SHUTDOWN => {
             tracing::info!("{error}");
             return Ok(());

@@ -5,7 +5,7 @@ use crate::{
     base::ids::{ShardId, StorageId, TabletId},
     cluster::{
         Topology,
-        proto::{CoreMetrics, CoreReport, Proto, RowCounts, StorageRowCounts},
+        proto::{CoreMetrics, Proto, RowCounts, StorageRowCounts},
     },
     control::disk_watch,
     env::{TaskClass, queue::Receiver, signal::Signal},
@@ -206,10 +206,7 @@ impl Shard {
                 CoreReply::CancelSession(self.cancel(session, key.as_deref(), how.ends))
             }
             CoreRequest::CancelWithKey(it) => CoreReply::CancelWithKey(self.cancel(it.session, Some(&it.key), false)),
-            CoreRequest::GetReport(_) => {
-                let (replicas, ops) = (self.tablets().replica_reports(), self.kv().ops().report());
-                CoreReply::GetReport(Proto(CoreReport { replicas, ops }))
-            }
+            CoreRequest::GetReport(_) => CoreReply::GetReport(Proto(monitor::report(&self))),
             CoreRequest::GetMultiStatus(_) => CoreReply::GetMultiStatus(Proto(self.tablets().multi().status())),
             CoreRequest::GetNodeLinks(_) => CoreReply::GetNodeLinks(Proto(monitor::node_links(&self))),
             CoreRequest::GetLoad(call) => CoreReply::GetLoad(Proto(self.kv().ops().load(call.filter.0))),

@@ -3,7 +3,9 @@
 use super::Shard;
 use crate::{
     base::sqlstate::SqlState,
-    cluster::proto::{CoreMetrics, History, HistoryRequest, Latency, Metric, NodeLink, NodeLinks, NodeMetrics},
+    cluster::proto::{
+        CoreMetrics, CoreReport, History, HistoryRequest, Latency, Metric, NodeLink, NodeLinks, NodeMetrics,
+    },
     env::TaskClass,
     error::{Error, Result},
 };
@@ -28,6 +30,16 @@ pub fn node_links(shard: &Shard) -> NodeLinks {
         }
     });
     NodeLinks { nodes: nodes.collect() }
+}
+
+/// The core's replicas, operations and copies.
+pub(super) fn report(shard: &Shard) -> CoreReport {
+    let tablets = shard.tablets();
+    CoreReport {
+        replicas: tablets.replica_reports(),
+        ops: shard.kv().ops().report(),
+        transfers: tablets.transfers().reports(),
+    }
 }
 
 /// Adds the core's own metrics to those of its coordinator. Fails while it has none.

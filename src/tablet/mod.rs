@@ -33,6 +33,7 @@ mod report;
 mod scrub;
 mod set;
 pub(crate) mod together;
+pub mod transfers;
 mod upkeep;
 
 pub use call::{Call, Family};

@@ -31,6 +31,7 @@ impl TabletSet {
         });
         let replicas = self.raft().into_iter().flat_map(|replicas| replicas.all()).map(|replica| {
             let status = replica.group.borrow().status();
+            let tree = replica.lsm().map(|lsm| lsm.statistics());
             ReplicaReport {
                 tablet: replica.tablet.0,
                 is_leader: replica.leads().is_some() && !replica.is_private(),
@@ -39,7 +40,8 @@ impl TabletSet {
                 // A follower that is read must not show a lag of 0 too early.
                 commit_index: if replica.appointment.is_some() { replica.applied() } else { status.commit.0 },
                 log_entries: status.last.index.0.saturating_sub(status.base.index.0),
-                tombstones: replica.lsm().map_or(0, |lsm| lsm.statistics().tombstones),
+                tombstones: tree.as_ref().map_or(0, |tree| tree.tombstones),
+                stored_bytes: tree.map(|it| it.memtable_bytes + it.levels.iter().map(|level| level.1).sum::<u64>()),
                 is_out_of_service: replica.integrity.is_damaged()
                     || replica.appointment.as_ref().is_some_and(|appointment| appointment.has_diverged()),
             }

@@ -8,6 +8,7 @@ use super::{
     raft::{self, Replicas, Turn},
     recovery,
     scrub::Scrub,
+    transfers::Transfers,
 };
 use crate::{
     base::{
@@ -58,6 +59,8 @@ struct Inner {
     modes: Vec<Replication>,
     multi: Multi,
     scrub: Scrub,
+    /// Those of a single node. In a cluster the replicas have them.
+    transfers: Transfers,
     /// Storages of temporary tables that no session has any more.
     unused_storages: RefCell<BTreeSet<StorageId>>,
 }
@@ -73,8 +76,8 @@ impl TabletSet {
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
         let multi = Multi::new(storage, clock.sequencer.clone(), index_key, bind_rules, broken);
-        let (scrub, unused_storages) = Default::default();
-        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, unused_storages })))
+        let (scrub, transfers, unused_storages) = Default::default();
+        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, transfers, unused_storages })))
     }
 
     /// Lets garbage collection take the rows of these temporary storages.
@@ -159,6 +162,11 @@ impl TabletSet {
         if let Some(replicas) = self.raft() {
             replicas.pace(bytes).await;
         }
+    }
+
+    /// The copies that the core makes for jobs.
+    pub fn transfers(&self) -> &Transfers {
+        self.raft().map_or(&self.0.transfers, Replicas::transfers)
     }
 
     /// The core's replicas of multi-leader tablets.

@@ -51,6 +51,10 @@ pub enum Broken {
     AcknowledgesBeforeSync,
     /// A tablet accepts writes to a partition during its move to another tablet, and after it.
     WritesAnywhere,
+    /// A cancellation looks for its job before it has the catalog's lock.
+    CancelsUnlocked,
+    /// A hot partition is split although its load moves on through the keys.
+    SplitsMovingLoad,
     /// A leader serves reads whatever schema they were planned with.
     TrustsReadSchemas,
     /// A tablet neither checks nor takes explicit row locks.

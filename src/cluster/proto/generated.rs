@@ -25,6 +25,21 @@ pub struct CoreReport {
     pub replicas: ::prost::alloc::vec::Vec<ReplicaReport>,
     #[prost(message, repeated, tag = "2")]
     pub ops: ::prost::alloc::vec::Vec<PartitionOps>,
+    #[prost(message, repeated, tag = "44")]
+    pub transfers: ::prost::alloc::vec::Vec<TransferReport>,
+}
+/// A copy that a core makes for a job, or is about to make.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferReport {
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub done_bytes: u64,
+    /// An estimate. Absent if the core does not count bytes.
+    #[prost(uint64, optional, tag = "3")]
+    pub total_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub elapsed_ms: u64,
 }
 /// The term and the indexes are 0 for a tablet that is not replicated.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -45,6 +60,9 @@ pub struct ReplicaReport {
     pub tombstones: u64,
     #[prost(bool, tag = "8")]
     pub is_out_of_service: bool,
+    /// Of its SSTables and memtables.
+    #[prost(uint64, optional, tag = "44")]
+    pub stored_bytes: ::core::option::Option<u64>,
 }
 /// Reads and writes by key in the partition of a table that begins at a position.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -324,6 +342,9 @@ pub struct SstableEntry {
 pub struct OpsFilter {
     #[prost(uint32, optional, tag = "1")]
     pub table: ::core::option::Option<u32>,
+    /// For GetLoad: only the operations since the last such request. Needs the feature `placement_rules`.
+    #[prost(bool, tag = "44")]
+    pub ends_interval: bool,
 }
 /// How the operations that a core has coordinated are spread over partitions and positions.
 #[derive(Clone, PartialEq, ::prost::Message)]

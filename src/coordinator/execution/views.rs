@@ -9,7 +9,11 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Engine, Keyspace, Object, Privileges, ReplicationMode, Schema, Table},
-    coordinator::state::{report::ClusterReport, shared::Core},
+    coordinator::state::{
+        job_list::{self, JobStatus},
+        report::ClusterReport,
+        shared::Core,
+    },
     error::{Error, Result},
     sql::{execute::memory::Held, expr::Context, system},
 };
@@ -110,6 +114,9 @@ async fn rows(
         }
         "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
         "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
+        // Jobs name the tables of all databases.
+        "jobs" if !catalog.is_superuser(role) => Ok(Vec::new()),
+        "jobs" => Ok(Box::pin(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
         "links" => Ok(multi_views::link_rows(core).await),
         "conflicts" => Box::pin(conflict_views::count_rows(core, catalog, (database, role))).await,
         "conflict_log" => Box::pin(conflict_views::log_rows(core, catalog, (database, role), held)).await,
@@ -158,6 +165,18 @@ fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspa
         ]
     });
     rows.collect()
+}
+
+fn job_row(status: JobStatus) -> Row {
+    vec![
+        Value::text(status.id),
+        Value::text(status.job),
+        Value::text(status.state),
+        int8(status.bytes_done),
+        status.bytes_left.map_or(Value::Null, int8),
+        status.seconds_left.map_or(Value::Null, int8),
+        Value::Bool(status.cancellable),
+    ]
 }
 
 fn replica_rows(report: &ClusterReport) -> Vec<Row> {

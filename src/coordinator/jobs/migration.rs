@@ -18,6 +18,7 @@ use crate::{
     coordinator::state::shared::Core,
     error::{Error, Result},
     rpc::calls,
+    tablet::transfers::Meter,
     txn::{MigrationToken, Span, Transactions, Wanted, Writers},
 };
 use std::{rc::Rc, time::Duration};
@@ -71,6 +72,7 @@ pub(super) struct Migration<'a> {
     pub target: TabletClient<'a>,
     /// Those of the source, which this core leads.
     pub transactions: Transactions,
+    pub meter: &'a Meter,
 }
 
 /// While it lives, the cleanup leaves the source's closed positions alone.
@@ -170,6 +172,9 @@ impl Migration<'_> {
         let began = env.now();
         let mut pass = Pass { at: Timestamp::MAX, bytes: 0, next: None };
         loop {
+            if super::is_withdrawn(self.core, &self.span, self.source.tablet, self.target.tablet) {
+                return Err(changed());
+            }
             let page = self.source.ask(calls::ReadPage { wanted: wanted.clone() }).await?;
             // That of the first page: later changes of its keys were not seen.
             pass.at = pass.at.min(page.at);
@@ -179,7 +184,9 @@ impl Migration<'_> {
                 if pace != Pace::Unlimited {
                     self.core.shard.tablets().pace_transfer(bytes).await;
                 }
+                let row_bytes = super::meters::row_bytes(&page.writes);
                 self.target.ask(calls::Fill { token, writes: page.writes }).await?;
+                self.meter.add(row_bytes);
             }
             match page.next {
                 Some(next) if pace == Pace::Round && env.now() >= began + ROUND => {

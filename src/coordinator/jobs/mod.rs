@@ -4,10 +4,14 @@
 
 pub mod analyze;
 pub mod auto_analyze;
+pub mod cancel;
 mod catalog_transaction;
 mod cleanup;
+mod core_load;
 pub mod hot_spots;
 pub mod load;
+mod load_splits;
+mod meters;
 mod migration;
 mod multi_migration;
 mod outcomes;
@@ -20,10 +24,10 @@ use super::state::shared::Core;
 use crate::{
     base::ids::{KeyspaceId, Seat, TabletId},
     catalog::{Catalog, repartition},
-    cluster::Change,
+    cluster::{Change, Topology},
     env::TaskClass,
     error::{Error, Result},
-    tablet::raft::Turn,
+    tablet::{raft::Turn, transfers::Meter},
     txn::{Span, Transactions},
 };
 use catalog_transaction::CatalogTransaction;
@@ -31,6 +35,7 @@ use migration::Migration;
 use std::{
     collections::BTreeSet,
     rc::{Rc, Weak},
+    sync::Arc,
     time::Duration,
 };
 use tablet::TabletClient;
@@ -56,7 +61,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
     core.shard.tasks().spawn(TaskClass::Query, crate::kv::history::sampler::run(core.shard.kv().clone()));
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
-    env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, load_splits::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();
 }
 
@@ -90,6 +95,7 @@ async fn clean_tablets(core: Weak<Core>) {
 
 async fn move_partitions(core: Weak<Core>) {
     let (mut moves, mut version, mut closed_since) = (BTreeSet::new(), None, None);
+    let mut meters = meters::Meters::default();
     while let Some(core) = running(&core) {
         let mut outcome = resize_tablets(&core).await;
         let catalog = core.shard.catalog();
@@ -97,13 +103,15 @@ async fn move_partitions(core: Weak<Core>) {
             moves = repartition::pending_moves(&catalog);
         }
         outcome = outcome.and(reopen_multi(&core, &mut closed_since).await);
+        meters.follow(&core, &moves).await;
         for &(keyspace, source, target) in &moves {
             // A multi-leader replica has one fence for each keyspace, so its moves take turns.
             let is_first = || moves.iter().find(|(own, ..)| *own == keyspace) == Some(&(keyspace, source, target));
             if core.shard.control().topology().is_multi(source) && !is_first() {
                 continue;
             }
-            outcome = outcome.and(migrate(&core, keyspace, source, target).await);
+            let Some(meter) = meters.take((keyspace, source, target)) else { continue };
+            outcome = outcome.and(migrate(&core, keyspace, source, target, &meter).await);
         }
         let pause = outcome.map_or_else(|error| retry_after(&core, &error), |()| POLL);
         let env = core.shard.env().clone();
@@ -135,7 +143,13 @@ pub(super) fn retry_after(core: &Core, error: &Error) -> Duration {
 }
 
 /// Moves the partitions of a keyspace that are to go from one tablet to another, if this core leads the first.
-async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target: TabletId) -> Result<()> {
+async fn migrate(
+    core: &Rc<Core>,
+    keyspace: KeyspaceId,
+    source: TabletId,
+    target: TabletId,
+    meter: &Meter,
+) -> Result<()> {
     let Some(transactions) = led_here(core, source) else { return Ok(()) };
     core.shard.control().refresh_catalog().await?;
     let moving = core.shard.catalog().keyspace(keyspace).map(|keyspace| keyspace.moving(source, target));
@@ -144,13 +158,18 @@ async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target
     if core.shard.control().topology().is_multi(source) {
         // The token of an attempt must be above those of other nodes before it.
         core.shard.control().catch_up().await?;
-        Box::pin(multi_migration::MultiMigration::new(core, span, [source, target], transactions).run()).await?;
+        Box::pin(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
     } else {
         let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
-        Migration { core, span, source: from, target: to, transactions }.run().await?;
+        Migration { core, span, source: from, target: to, transactions, meter }.run().await?;
     }
     tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
     Ok(())
+}
+
+/// Whether the core's catalog no longer has a move, as after a cancellation.
+fn is_withdrawn(core: &Core, span: &Span, source: TabletId, target: TabletId) -> bool {
+    core.shard.catalog().keyspace(span.keyspace).is_none_or(|it| !it.moving(source, target).covers(&span.positions))
 }
 
 /// Turns the topology's splits and merges of whole tablets into partition moves, and reports their end.
@@ -167,13 +186,23 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
         }
         let plan = if source == id { repartition::empty_tablet } else { repartition::halve_tablet };
         core.shard.control().refresh_catalog().await?;
+        // A cancellation holds the catalog's lock, but this core may not have its topology yet.
+        let is_running = |latest: Arc<Topology>| {
+            let state = latest.tablets.get(&id).map(|it| (it.filled_from, it.emptied_into));
+            state == Some((tablet.filled_from, tablet.emptied_into))
+        };
         if !plan(&core.shard.catalog(), source, target).is_empty() {
-            change_catalog(core, |catalog| {
-                plan(catalog, source, target).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
-                Ok(())
-            })
-            .await?;
-        } else if !repartition::pending_moves(&core.shard.catalog()).iter().any(|(_, from, _)| *from == source) {
+            let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
+            if !is_running(cancel::latest_topology(core).await?) {
+                transaction.rollback().await;
+                continue;
+            }
+            let catalog = transaction.catalog_mut()?;
+            plan(catalog, source, target).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
+            transaction.commit().await?;
+        } else if !repartition::pending_moves(&core.shard.catalog()).iter().any(|(_, from, _)| *from == source)
+            && is_running(cancel::latest_topology(core).await?)
+        {
             core.shard.control().change_topology(Change::Reshaped { tablet: id, other }).await?;
         }
     }

@@ -23,6 +23,7 @@ use crate::{
     error::Result,
     replication::multi::proto::{Entry, Fence, FenceRequest, Freshness, MergeRequest},
     rpc::{Router, calls},
+    tablet::transfers::Meter,
     txn::{Span, Transactions, Wanted},
 };
 use bytes::Bytes;
@@ -68,6 +69,7 @@ pub(super) struct MultiMigration<'a> {
     target: Replicas,
     /// Those of the source's replica on this core.
     transactions: Transactions,
+    meter: &'a Meter,
     token: u64,
     /// A version of the catalog that has the move.
     catalog: u64,
@@ -79,18 +81,32 @@ impl<'a> MultiMigration<'a> {
         span: Span,
         tablets: [TabletId; 2],
         transactions: Transactions,
+        meter: &'a Meter,
     ) -> MultiMigration<'a> {
         let topology = core.shard.control().topology();
         let [source, target] = tablets.map(|tablet| Replicas::of(&topology, tablet));
         let (token, catalog) = (core.shard.sequencer().next().0, core.shard.catalog().version());
-        MultiMigration { core, span, source, target, transactions, token, catalog }
+        MultiMigration { core, span, source, target, transactions, meter, token, catalog }
     }
 
     fn router(&self) -> &Router {
         self.core.shard.router()
     }
 
+    fn is_withdrawn(&self) -> bool {
+        super::is_withdrawn(self.core, &self.span, self.source.tablet, self.target.tablet)
+    }
+
     pub async fn run(&self) -> Result<()> {
+        let outcome = self.attempt().await;
+        if outcome.is_err() && self.is_withdrawn() {
+            // No further attempt will have the target remove the copies.
+            self.fence(&self.target, self.core.shard.catalog().version(), &Intervals::default(), false).await?;
+        }
+        outcome
+    }
+
+    async fn attempt(&self) -> Result<()> {
         let (router, nothing) = (self.router(), Intervals::default());
         if self.target.seats.is_empty()
             || !self.source.seats.iter().chain(&self.target.seats).all(|seat| router.is_reachable(*seat))
@@ -148,6 +164,9 @@ impl<'a> MultiMigration<'a> {
         let (tablets, mut at, mut bytes) = (self.core.shard.tablets(), Timestamp::MAX, 0);
         let mut next = Some(Vec::new());
         while let Some(from) = next.filter(|_| !self.core.stopping.get()) {
+            if self.is_withdrawn() {
+                return Err(changed());
+            }
             let page = self.transactions.page(&Wanted { span: self.span.clone(), since, from, until: None }).await;
             let page = page.map_err(|failure| tablets.error(failure))?;
             (at, next) = (at.min(page.at), page.next);
@@ -163,6 +182,7 @@ impl<'a> MultiMigration<'a> {
             if is_paced {
                 tablets.pace_transfer(size).await;
             }
+            self.meter.add(size);
             // An operation has the rows of one table.
             for entries in entries.chunk_by(|left, right| left.key[..4] == right.key[..4]) {
                 let request = MergeRequest {

@@ -102,7 +102,11 @@ async fn check(core: &Rc<Core>, tablet: TabletId, transactions: &Transactions, l
             let size: u64 = own.iter().map(|sample| sample.bytes).sum();
             if let Some(middle) = median(own).filter(|_| size > split_bytes) {
                 resizes.push(Resize { partition: key, end, split_at: Some(middle.to_vec()) });
-            } else if is_due && partition.is_automatic && size < split_bytes / SMALL_FRACTION {
+            } else if is_due
+                && !topology.is_balancing_paused()
+                && partition.is_automatic
+                && size < split_bytes / SMALL_FRACTION
+            {
                 resizes.extend(last.small.contains(&key).then(|| Resize {
                     partition: key.clone(),
                     end,

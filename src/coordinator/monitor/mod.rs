@@ -141,7 +141,8 @@ impl Monitor {
 
     /// The moves of replicas and rows that this core knows of.
     pub(crate) fn jobs(&self) -> Vec<Job> {
-        super::partitions::jobs(&self.0.shard.catalog(), &self.0.shard.control().topology(), None)
+        let jobs = super::state::job_list::list(&self.0.shard.catalog(), &self.0.shard.control().topology(), None);
+        jobs.into_iter().map(|(_, job)| job).collect()
     }
 
     /// Whether every partition stays available if this node stops now, and if not, why.

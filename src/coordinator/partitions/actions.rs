@@ -17,7 +17,7 @@ use crate::{
         proto::{MedianRequest, Proto},
     },
     coordinator::jobs::{
-        change_catalog,
+        cancel, change_catalog,
         hot_spots::{concurrent_change, too_many_partitions},
         placement,
     },
@@ -75,11 +75,35 @@ impl Partitions {
 
     /// The state of an action's jobs; with `wait`, once they are done.
     pub(super) async fn state_of(&self, pending: Pending, wait: bool) -> Result<&'static str> {
+        let before = (self.0.shard.catalog(), self.0.shard.control().topology());
         if wait && self.0.shard.env().timeout(WAIT_MAX, self.wait_for(pending)).await.transpose()?.is_none() {
             let error = Error::new(SqlState::QUERY_CANCELED, "the job is still running").with_effect(Effect::Unknown);
             return Err(error.with_hint("It goes on in the background; /cluster/jobs shows it."));
         }
+        // A later action may also have replaced the job. Only a cancellation pauses balancing.
+        if self.is_withdrawn(pending, &before.0, &before.1)
+            && cancel::latest_topology(&self.0).await?.is_balancing_paused()
+        {
+            let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the job was cancelled");
+            return Err(error.with_effect(Effect::Unknown).with_hint("system.partitions shows what it has changed."));
+        }
         Ok(if wait || self.is_done(pending) { "done" } else { "running" })
+    }
+
+    /// Whether rows or replicas that were to move, by an earlier catalog and topology, now stay where they were.
+    fn is_withdrawn(&self, pending: Pending, catalog: &Catalog, topology: &Topology) -> bool {
+        let (new_catalog, new_topology) = (self.0.shard.catalog(), self.0.shard.control().topology());
+        match pending {
+            Pending::Rows(id) => catalog.keyspace(id).zip(new_catalog.keyspace(id)).is_some_and(|(old, new)| {
+                let mut moving = old.partitions().iter().filter(|it| it.target.is_some());
+                moving.any(|it| new.partitions()[new.pid_at(&it.start)].destination() == it.tablet)
+            }),
+            Pending::Replicas(id) => {
+                let tablets = topology.tablets.get(&id).zip(new_topology.tablets.get(&id));
+                tablets.is_some_and(|(old, new)| old.going.iter().any(|place| new.wanted.contains(place)))
+            }
+            Pending::Everything(_) => new_topology.is_balancing_paused(),
+        }
     }
 
     /// Has a single node keep all partitions in its first `tablets` tablets, evenly, and waits until they are there.

@@ -43,7 +43,7 @@ pub struct HotSpots(pub(in crate::coordinator) Partitions);
 impl HotSpots {
     /// The partitions with more than `threshold` times the mean number of operations.
     pub async fn partitions(&self, name: &TableName, threshold: f64) -> Result<Vec<usize>> {
-        Ok(self.load(name).await?.1.hot(HotRule { threshold, min_keys: 0 }))
+        Ok(self.load(name).await?.1.hot_in(&self.0.0.shard.control().topology(), HotRule { threshold, min_keys: 0 }))
     }
 
     /// The most used keys, most used first.
@@ -74,18 +74,18 @@ impl HotSpots {
 
     /// Splits each hot partition where its operations are divided, and then resets the table's counts. Gives the former pids.
     pub async fn split_hot(&self, name: &TableName, rule: HotRule, wait: bool) -> Result<(Vec<usize>, Vec<Job>)> {
-        let ((table, load), mut changes) = (self.load(name).await?, Repartitioning::default());
-        for pid in load.hot(rule) {
+        let ((table, load), mut bounds) = (self.load(name).await?, Vec::new());
+        let topology = self.0.0.shard.control().topology();
+        for pid in load.hot_in(&topology, rule) {
             let bound = match load.middle(pid) {
                 // One key has nearly all of the load, so there is only its neighbourhood to be divided.
                 None => self.0.middle(&load.keyspace, &table, pid).await?,
                 bound => bound,
             };
-            changes
-                .splits
-                .extend(bound.filter(|bound| *bound > load.keyspace.partitions()[pid].start).map(|it| (pid, it)));
+            bounds.extend(bound.filter(|bound| *bound > load.keyspace.partitions()[pid].start).map(|it| (pid, it)));
         }
-        let pids: Vec<usize> = changes.splits.iter().map(|(pid, _)| *pid).collect();
+        let changes = Repartitioning::halving(&topology, &load, bounds);
+        let pids: Vec<usize> = changes.splits.iter().map(|split| split.pid).collect();
         let jobs = pids.iter().map(|pid| format!("split partition {pid} of table {}", table.name)).collect();
         Ok((pids, self.carry_out(&table, load, changes, jobs, wait).await?))
     }
@@ -98,7 +98,7 @@ impl HotSpots {
         wait: bool,
     ) -> Result<(Vec<[usize; 2]>, Vec<Job>)> {
         let (table, load) = self.load(name).await?;
-        let pairs = load.cold_pairs(rule, |_| true);
+        let pairs = load.cold_pairs(rule);
         let job = |[lower, upper]: &[usize; 2]| format!("merge partitions {lower} and {upper} of table {}", table.name);
         let changes = Repartitioning { splits: Vec::new(), merges: pairs.clone() };
         let jobs = self.carry_out(&table, load, changes, pairs.iter().map(job).collect(), wait).await?;

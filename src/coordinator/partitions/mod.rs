@@ -14,16 +14,17 @@ pub use name::TableName;
 pub use repair::{Convergence, Fingerprints};
 
 use super::state::{
+    job_list::{self, JobStatus},
     report::{ClusterReport, PartitionInfo},
     shared::Core,
 };
 use crate::{
     base::{ids::KeyspaceId, sqlstate::SqlState},
-    catalog::{Catalog, Table, repartition},
-    cluster::{self, Job, Topology},
+    catalog::{Catalog, Table},
+    cluster::{Job, JobId},
     error::{Effect, Error, Result},
 };
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{rc::Rc, sync::Arc};
 
 /// The partitions of all tables, as one core reaches them.
 pub struct Partitions(pub(super) Rc<Core>);
@@ -47,9 +48,14 @@ impl Partitions {
     }
 
     /// The moves of replicas and rows that are in progress; of rows only those of the named table, if one is named.
-    pub async fn jobs(&self, name: &TableName) -> Result<Vec<Job>> {
-        let only = self.named_keyspace(name).await?;
-        Ok(jobs(&self.0.shard.catalog(), &self.0.shard.control().topology(), only))
+    pub async fn jobs(&self, name: &TableName) -> Result<Vec<JobStatus>> {
+        Ok(job_list::statuses(&self.0, self.named_keyspace(name).await?).await)
+    }
+
+    /// Cancels the job with this id. Fails with 42704 if it is not running, and with 55000 if it must go on.
+    pub async fn cancel_job(&self, id: &str) -> Result<Job> {
+        let (core, id): (_, JobId) = (self.0.clone(), id.parse()?);
+        self.detached(async move { super::jobs::cancel::run(&core, id).await }).await
     }
 
     /// Flushes and compacts a table, or all tables, on every replica.
@@ -78,23 +84,4 @@ impl Partitions {
         }
         Ok(Some(self.resolve(name).await?.1.keyspace))
     }
-}
-
-/// The jobs of the topology, and one for each pair of tablets between which rows of a keyspace are moving.
-pub(super) fn jobs(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) -> Vec<Job> {
-    let mut moves = repartition::pending_moves(catalog);
-    moves.retain(|(keyspace, ..)| only.is_none_or(|only| only == *keyspace));
-    let mut tables: BTreeMap<KeyspaceId, (&str, usize)> = BTreeMap::new();
-    for table in catalog.tables().take_while(|_| !moves.is_empty()) {
-        tables.entry(table.keyspace).or_insert((&table.name, 0)).1 += 1;
-    }
-    let moves = moves.into_iter().map(|(keyspace, source, target)| {
-        let job = match tables.get(&keyspace) {
-            Some((name, 1)) => format!("move rows of table {name}"),
-            Some((name, count)) => format!("move rows of table {name} and {} more", count - 1),
-            None => "move empty partitions".into(),
-        };
-        Job { job, state: format!("from tablet {source} to tablet {target}") }
-    });
-    cluster::jobs(topology).into_iter().chain(moves).collect()
 }

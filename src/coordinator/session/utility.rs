@@ -284,9 +284,9 @@ fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Resul
             .collect(),
         Some("jobs") => {
             let shard = &session.connection.core.shard;
-            crate::coordinator::partitions::jobs(&shard.catalog(), &shard.control().topology(), None)
+            crate::coordinator::state::job_list::list(&shard.catalog(), &shard.control().topology(), None)
                 .into_iter()
-                .map(|job| vec![job.job, job.state])
+                .map(|(_, job)| vec![job.job, job.state])
                 .collect()
         }
         Some(name) => vec![vec![session.connection.settings.show(name)?]],

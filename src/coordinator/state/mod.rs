@@ -14,6 +14,8 @@ pub mod deferred;
 pub(crate) mod drawn;
 pub(crate) mod granted;
 pub mod identity;
+pub mod job_list;
+mod job_progress;
 mod lease;
 pub(crate) mod lifecycle;
 pub mod live;

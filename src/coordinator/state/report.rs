@@ -6,7 +6,10 @@ use crate::{
         join::join_all,
     },
     catalog::{Keyspace, Table},
-    cluster::{Topology, proto::ReplicaReport},
+    cluster::{
+        Topology,
+        proto::{ReplicaReport, TransferReport},
+    },
     coordinator::state::shared::Core,
     rpc::calls::{self, CoreRequest},
     sql::bounds::bound_text,
@@ -78,6 +81,8 @@ pub struct PartitionInfo {
 pub struct ClusterReport {
     pub topology: Arc<Topology>,
     pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
+    /// By the id of their job.
+    pub transfers: BTreeMap<String, Vec<TransferReport>>,
     answered: BTreeSet<Seat>,
     /// By table and by the lower bound that the partition had on the reporting core.
     ops: BTreeMap<(TableId, Vec<u8>), u64>,
@@ -88,9 +93,18 @@ impl ClusterReport {
         let topology = core.shard.control().topology();
         let replies = ask_all_cores(core, &topology, ANSWER_MAX, || calls::GetReport).await;
         let answered = replies.iter().filter(|(_, reply)| reply.is_some()).map(|(seat, _)| *seat).collect();
-        let mut all = ClusterReport { topology, answered, replicas: BTreeMap::new(), ops: BTreeMap::new() };
+        let mut all = ClusterReport {
+            topology,
+            answered,
+            replicas: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            ops: BTreeMap::new(),
+        };
         for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply?.0))) {
             all.replicas.extend(report.replicas.into_iter().map(|replica| ((TabletId(replica.tablet), seat), replica)));
+            for transfer in report.transfers {
+                all.transfers.entry(transfer.job.clone()).or_default().push(transfer);
+            }
             for counted in report.ops {
                 *all.ops.entry((TableId(counted.table), counted.start.to_vec())).or_default() += counted.ops;
             }

@@ -2,6 +2,8 @@
 //!
 //! At first every operation is taken. Whenever the sample is full, the rate is halved and so is the sample, and what stays counts
 //! double (adaptive Bernoulli sampling). Each entry has its own weight, so one table's entries can be dropped without skewing others'.
+//!
+//! For the same reason the rate can start over with each interval of the periodic check, which so gets enough recent entries.
 
 use super::Random;
 use crate::base::ids::TableId;
@@ -25,6 +27,8 @@ pub(super) struct Sampled {
     pub position: Vec<u8>,
     /// The operations that it stands for: a power of two.
     pub weight: u64,
+    /// It was taken in the current interval.
+    pub is_recent: bool,
 }
 
 impl PositionSample {
@@ -38,11 +42,22 @@ impl PositionSample {
             self.entries.push(Sampled::default());
         }
         let entry = &mut self.entries[self.len];
-        (entry.table, entry.weight) = (table, weight.max(1 << self.level));
+        (entry.table, entry.weight, entry.is_recent) = (table, weight.max(1 << self.level), true);
         entry.position.clear();
         entry.position.extend_from_slice(position);
         self.len += 1;
-        while self.len == ENTRIES {
+        self.thin_below(ENTRIES, random);
+    }
+
+    /// Makes room for the entries of the next interval, and takes every operation again.
+    pub fn end_interval(&mut self, random: &Random) {
+        self.thin_below(ENTRIES * 3 / 4, random);
+        self.entries.iter_mut().for_each(|entry| entry.is_recent = false);
+        self.level = 0;
+    }
+
+    fn thin_below(&mut self, limit: usize, random: &Random) {
+        while self.len >= limit {
             self.level += 1;
             let weight = 1 << self.level;
             self.keep(|entry| {

@@ -31,9 +31,22 @@ use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, time::D
 /// How soon an address is tried again at the latest: the others may be started at any time, and nobody serves before.
 const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 
+/// The setting `hot-spot-interval` of a new cluster of servers.
+const HOT_SPOT_INTERVAL_SECONDS: u64 = 10;
+
+/// The program that a node runs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Host {
+    /// `distdb start`.
+    Server,
+    /// Any other. It may send its calls to the cores that own the keys, so load must not move them unasked.
+    Library,
+}
+
 /// The cluster that a node's settings lead to. It may have to wait for others; meanwhile it says so over HTTP, and can be stopped.
-pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result<Topology> {
-    let settings = settings(config);
+pub(super) fn first_topology(config: &NodeConfig, identity: &Identity, host: Host) -> Result<Topology> {
+    let hot_spot_interval = (host == Host::Server).then_some(HOT_SPOT_INTERVAL_SECONDS);
+    let settings = Settings { hot_spot_interval, ..settings(config) };
     if config.join.is_empty() && names::seeds(config).all(|node| node.look_up().is_ok()) {
         return listed(config, identity.folder, settings);
     }

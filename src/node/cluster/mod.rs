@@ -105,7 +105,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// The cluster that a node is a member of, if it is; joins or begins it if need be.
-    pub fn of(config: &NodeConfig, folder: &folder::Identity) -> Result<Option<Cluster>> {
+    pub fn of(config: &NodeConfig, folder: &folder::Identity, host: entry::Host) -> Result<Option<Cluster>> {
         if !folder.is_member {
             return Ok(None);
         }
@@ -115,7 +115,7 @@ impl Cluster {
                 warn_of_other_nodes(config, &topology);
                 topology
             }
-            None => entry::first_topology(config, &identity)?,
+            None => entry::first_topology(config, &identity, host)?,
         };
         Cluster::new(config, identity, topology).map(Some)
     }

@@ -76,8 +76,10 @@ pub(super) fn start_together(configs: Vec<NodeConfig>) -> Result<Vec<Node>> {
             launches.cores.drain(..).for_each(|core| drop(core.try_send(Command::Stop)));
         }
     };
-    let start =
-        |config| Node::start_observed(config, &|cores| update(cores, None)).map_err(|error| update(&[], Some(error)));
+    let start = |config| {
+        Node::start_observed(config, crate::node::Host::Library, &|cores| update(cores, None))
+            .map_err(|error| update(&[], Some(error)))
+    };
     let nodes = threads::in_parallel(configs, start).into_iter().flatten().collect();
     launches.into_inner().unwrap_or_else(PoisonError::into_inner).failure.map_or(Ok(nodes), Err)
 }

@@ -109,6 +109,19 @@ pub const ALL: &[Relation] = &[
             ("stalls", INT8),
         ],
     ),
+    view(
+        13_909,
+        "jobs",
+        &[
+            ("id", TEXT),
+            ("job", TEXT),
+            ("state", TEXT),
+            ("bytes_done", INT8),
+            ("bytes_left", INT8),
+            ("seconds_left", INT8),
+            ("cancellable", BOOL),
+        ],
+    ),
     view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),
     view(13_912, "hints", &[("node", TEXT), ("hinted_for", TEXT), ("tablet", INT8), ("ops", INT8)]),
     view(

@@ -11,7 +11,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::{Catalog, RECORDS_STORAGE},
-    cluster::proto::Proto,
+    cluster::{JobId, proto::Proto},
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
@@ -299,6 +299,8 @@ pub(super) async fn sync(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     tracing::info!(tablet = %replica.tablet.id, node, "a replica is synchronised from a peer's Merkle tree");
     replica.set_needs_sync(true);
     let _needs_sync = NeedsSync(replica);
+    let job = JobId::Replica(replica.tablet.id, replica.name.1);
+    let _meter = replica.host.raft.as_ref().map(|raft| raft.transfers().begin(replica.env(), job, None));
     let applied = pull::fetch(replica, peer, Some(&AppliedSet::default())).await?.applied;
     let mut repair = Repair::new(replica, peer);
     repair.all().await?;

@@ -16,10 +16,12 @@ use crate::{
         limits::{SNAPSHOT_PIECE_BYTES, SNAPSHOTS_PER_CORE_MAX},
         sqlstate::SqlState,
     },
+    cluster::JobId,
     env::{Env, TaskClass, signal::Signal},
     error::{Error, Result},
     replication::raft::{ReplicaId, RoleName, Snapshot, Term},
     storage::lsm::{Image, Imaging, Lsm},
+    tablet::transfers::{Meter, Transfers},
 };
 use bytes::Bytes;
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -34,6 +36,7 @@ pub struct Sending {
     over: Signal,
     /// When the next piece may go.
     next: Cell<Duration>,
+    transfers: Transfers,
 }
 
 /// A place among those that are sent.
@@ -76,6 +79,11 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Replicas {
+    /// The copies that the core makes for jobs.
+    pub fn transfers(&self) -> &Transfers {
+        &self.0.sending.transfers
+    }
+
     /// Waits until so many bytes may leave this core for other nodes, whatever they are.
     pub async fn pace(&self, bytes: usize) {
         let set = self.0.link.borrow().as_ref().and_then(|link| link.transfer_bytes_per_second_max());
@@ -145,8 +153,12 @@ impl Transfer<'_> {
     pub async fn send_image(&self, lsm: &Lsm, imaging: &Imaging) -> Result<()> {
         let image = lsm.imaged(imaging).await?;
         let missing = self.send_manifest(image.manifest().into()).await?;
-        for number in part::decode_missing(&missing)? {
-            if let Err(error) = self.send_table(&image, number).await {
+        let missing = part::decode_missing(&missing)?;
+        let total: u64 = missing.iter().filter_map(|number| image.file_bytes(*number)).sum();
+        let job = JobId::Replica(self.replica.tablet, super::placed_incarnation(self.to.incarnation));
+        let meter = self.replicas.transfers().begin(&self.replicas.0.common.env, job, Some(total));
+        for number in missing {
+            if let Err(error) = self.send_table(&image, number, &meter).await {
                 // Only the receiver checks the blocks, and the damage may be here.
                 if error.state() == SqlState::DATA_CORRUPTED {
                     lsm.verify(number, async |_: u64| Ok(())).await?;
@@ -168,13 +180,14 @@ impl Transfer<'_> {
         Ok(missing)
     }
 
-    async fn send_table(&self, image: &Image, number: u64) -> Result<()> {
+    async fn send_table(&self, image: &Image, number: u64, meter: &Meter) -> Result<()> {
         let length = image.file_bytes(number).ok_or_else(|| Error::internal("a table is missed that is none"))?;
         let mut offset = 0;
         while offset < length {
             let piece = image.read(number, offset, (length - offset).min(SNAPSHOT_PIECE_BYTES as u64) as usize).await?;
             self.ask(number, length, offset, Bytes::copy_from_slice(&piece)).await?;
             offset += piece.len() as u64;
+            meter.add(piece.len());
         }
         Ok(())
     }

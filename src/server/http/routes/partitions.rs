@@ -17,6 +17,7 @@ pub(super) fn group() -> Group {
         Route::get("/cluster/partitions", list).with_level(Level::Table),
         Route::get("/cluster/locate", locate).with_level(Level::Table),
         Route::get("/cluster/jobs", jobs).with_level(Level::Table),
+        Route::post("/cluster/actions/cancel_job", cancel_job),
         Route::post("/cluster/actions/split_partition", |request| act(request, split)),
         Route::post("/cluster/actions/merge_partitions", |request| act(request, merge)),
         Route::post("/cluster/actions/transfer_partition", |request| act(request, transfer)),
@@ -43,6 +44,15 @@ async fn locate(request: Request) -> Result<Response> {
 async fn jobs(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
     Response::json(&json!({ "jobs": request.reader_of(&table).await?.partitions().jobs(&table).await? }))
+}
+
+async fn cancel_job(request: Request) -> Result<Response> {
+    let mut parameters = request.parameters()?;
+    let id = parameters.required("id")?;
+    // Like every action it takes `wait`, though it answers only when the job is cancelled.
+    parameters.flag("wait")?;
+    parameters.finish()?;
+    Response::json(&json!({ "jobs": [request.coordinator()?.partitions().cancel_job(&id).await?] }))
 }
 
 async fn failover(request: Request) -> Result<Response> {
