@@ -54,7 +54,6 @@ impl Answer {
     }
 
     /// The error that the body describes, under a SQLSTATE that gives exit status 1.
-    /// The error that the node has answered with.
     pub fn error(&self) -> Error {
         self.error_as(SqlState::INVALID_PARAMETER_VALUE)
     }

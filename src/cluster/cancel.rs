@@ -136,3 +136,60 @@ fn stop_merge(topology: &mut Topology, id: TabletId) -> Option<()> {
     topology.tablets.get_mut(&id)?.partitions = half;
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Change, Member};
+
+    const TABLET: TabletId = TabletId(1);
+    const MOVE: JobId = JobId::Replica(TABLET, 1);
+
+    fn seat(node: u32) -> Seat {
+        Seat { node: NodeId(node), core: ShardId(0) }
+    }
+
+    /// Three nodes and a tablet on the first two, after some changes.
+    fn after(changes: &[Change]) -> Topology {
+        let members = ["a", "b", "c"].map(|name| Member::new(name, ([10, 0, 0, 1], 5000).into(), 1));
+        let first = Topology::first(members.into(), [TABLET], 2);
+        changes.iter().fold(first, |topology, change| topology.changed(change, 0).unwrap().unwrap_or(topology))
+    }
+
+    fn moving() -> Change {
+        Change::Move { tablet: TABLET, from: seat(1), to: seat(3) }
+    }
+
+    #[test]
+    fn the_late_end_of_a_cancelled_move_removes_nothing() {
+        let end = Change::Settle { tablet: TABLET, voters: vec![(NodeId(3), 1), (NodeId(2), 0)] };
+        let cancelled = after(&[moving(), Change::Cancel(MOVE), end.clone()]);
+        assert_eq!(Vec::from_iter(cancelled.places(TABLET).map(|place| place.seat)), [1, 2, 3].map(seat));
+        assert_eq!(check(&after(&[moving(), end]), MOVE).unwrap_err().state().as_str(), "42704");
+        assert!(check_reach(&cancelled, MOVE, &[NodeId(1)].into()).is_err());
+        assert!(check_reach(&cancelled, MOVE, &[NodeId(3)].into()).is_ok());
+        assert_eq!(cancelled.changed(&Change::ExpirePause, PAUSE_SECONDS - 1).unwrap(), None);
+        assert!(!cancelled.changed(&Change::ExpirePause, PAUSE_SECONDS).unwrap().unwrap().is_balancing_paused());
+    }
+
+    #[test]
+    fn necessary_jobs_go_on() {
+        for (changes, job, reason) in [
+            (vec![Change::Copy { tablet: TABLET, to: seat(3) }], MOVE, "replication factor"),
+            (vec![Change::Leave { name: "a".into() }, moving()], MOVE, "part of job node-1"),
+            (vec![moving(), Change::Cancel(MOVE)], MOVE, "surplus"),
+            (vec![Change::Replace { name: "a".into(), until: 1 }], JobId::Node(NodeId(1)), "lost"),
+        ] {
+            let error = check(&after(&changes), job).unwrap_err();
+            assert!(error.state().as_str() == "55000" && error.message().contains(reason), "{error}");
+        }
+        let upgrading = Topology { features: Default::default(), ..after(&[moving()]) };
+        assert_eq!(check(&upgrading, MOVE).unwrap_err().state().as_str(), "0A000");
+    }
+
+    #[test]
+    fn the_stored_pause_keeps_its_encoding() {
+        let settings: crate::cluster::Settings = rmp_serde::from_slice(b"\x81\xb6balancing_paused_until\x2a").unwrap();
+        assert_eq!(settings.balancing_paused_until, Some(42));
+    }
+}

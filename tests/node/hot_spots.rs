@@ -114,6 +114,15 @@ fn checks_on_request(nodes: &[Node]) {
     assert_eq!(post(admin, "check_hot_partitions?table=hashed&threshold=0.5&wait=true")["split"], json!([0]));
     touch(&mut clients[0], "hashed", 0..100);
     assert_eq!(Vec::from_iter(partitions(admin, "hashed").iter().map(|it| it["ops"].clone())), [50, 50]);
+
+    // One partition is never above its table's mean, but it is above the mean core.
+    for (mode, split) in [("raft", json!([0])), ("leader", json!([]))] {
+        let options = format!("PARTITION BY RANGE (id) WITH (replication = '{mode}')");
+        rows(&mut clients[0], &format!("CREATE TABLE whole (id int PRIMARY KEY, n int) {options}"));
+        touch(&mut clients[0], "whole", 0..300);
+        assert_eq!(post(admin, "check_hot_partitions?table=whole&wait=true")["split"], split, "{mode}");
+        rows(&mut clients[0], "DROP TABLE whole");
+    }
 }
 
 /// Goes on from the bounds 940, made by load, and 1000 and 3000, which were declared.
@@ -124,15 +133,18 @@ fn periodic_checks(nodes: &[Node]) {
         assert!(distdb(admin, &["setting", "set", "hot-spot-interval", bad]).unwrap_err().contains("hint:"));
     }
     assert!(distdb(admin, &["setting", "set", "hot-spot-interval", "1"]).unwrap().contains("1 s"));
+    let mut counted = 0;
     eventually("a split of the hot end and a merge of the cold one", || {
-        touch(&mut client, "ranged", 5000..5050);
+        counted += 500;
+        touch(&mut client, "ranged", 5000..5500);
         let bounds = bounds(admin, "ranged");
         assert!(bounds.contains(&1000) && bounds.contains(&3000), "declared bounds stay: {bounds:?}");
-        !bounds.contains(&940) && bounds.iter().any(|bound| (5001..5050).contains(bound))
+        !bounds.contains(&940) && bounds.iter().any(|bound| (5001..5500).contains(bound))
     });
     assert!(distdb(admin, &["setting", "reset", "hot-spot-interval"]).unwrap().contains("off"));
     eventually("the end of the moves", || get(admin, "/cluster/jobs")["jobs"] == json!([]));
-    assert_eq!(rows(&mut client, "SELECT count(*) FROM ranged"), ["1051"]);
+    assert_eq!(rows(&mut client, "SELECT count(*) FROM ranged"), ["1501"]);
+    assert!(sum(&partitions(admin, "ranged"), "ops") >= counted, "the checks reset no counts");
 }
 
 fn bad_requests(node: &Node) {

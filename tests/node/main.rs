@@ -38,6 +38,7 @@ mod import;
 mod inspect;
 mod io_backend;
 mod isolation;
+mod jobs;
 mod key_value;
 mod key_value_transactions;
 mod kill;

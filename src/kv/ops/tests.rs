@@ -106,3 +106,16 @@ fn local_calls_are_counted_exactly_at_first_and_without_bias_later() {
     assert_eq!(total(4000), 4000);
     assert!((950_000..1_050_000).contains(&total(1_000_000)));
 }
+
+#[test]
+fn an_interval_gets_its_own_sample_and_the_total_stays() {
+    let (mut sample, random) = (PositionSample::default(), Random::default());
+    for interval in 0..20u8 {
+        (0..10_000).for_each(|_| sample.record(TABLE, &[interval], 1, &random));
+        let recent = Vec::from_iter(sample.iter().filter(|entry| entry.is_recent));
+        assert!(recent.len() > ENTRIES / 10 && recent.iter().all(|entry| entry.position == [interval]));
+        sample.end_interval(&random);
+    }
+    let total: u64 = sample.iter().map(|entry| entry.weight).sum();
+    assert!((170_000..230_000).contains(&total), "{total}");
+}

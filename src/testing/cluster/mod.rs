@@ -38,6 +38,8 @@ mod handover_tests;
 #[cfg(test)]
 mod history_tests;
 #[cfg(test)]
+mod job_tests;
+#[cfg(test)]
 mod key_value_tests;
 #[cfg(test)]
 mod late_write_tests;
@@ -45,6 +47,8 @@ mod late_write_tests;
 mod leader_tests;
 mod limits;
 mod linearizable;
+#[cfg(test)]
+mod load_split_tests;
 #[cfg(test)]
 mod load_tests;
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub struct Plan {
     pub tables: Tables,
     /// Their partitions are split, merged and rebalanced meanwhile.
     pub repartitions: bool,
+    /// With that, moves, splits and merges are also cancelled.
+    pub cancels_jobs: bool,
     pub clients: u64,
     /// Further clients, which run key-value transactions.
     pub booking_clients: u64,
@@ -98,6 +100,7 @@ impl Plan {
             grows_without_flush: false,
             tables: Plan::tables(seed),
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
+            cancels_jobs: false,
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
             books_rows: false,

@@ -19,8 +19,42 @@ const MULTI_TABLES: [(&str, u64); 4] =
 /// Actions name partitions below this number. Those that a table does not have are refused.
 const PIDS: u64 = 3;
 
-/// Begins an action now and then, for as long as this runs.
+/// Acts for as long as this runs.
 pub async fn run(env: Env, machines: Rc<Machines>, plan: super::Plan) {
+    if !plan.cancels_jobs {
+        return begin_actions(env, machines, plan).await;
+    }
+    let cancelling = cancel_jobs(env.clone(), machines.clone(), Random::new(plan.seed, 115));
+    futures_lite::future::or(begin_actions(env, machines, plan), cancelling).await;
+}
+
+/// Cancels some job now and then, except removals of nodes, for which the run waits.
+async fn cancel_jobs(env: Env, machines: Rc<Machines>, mut random: Random) {
+    loop {
+        env.sleep(Duration::from_millis(random.below(400))).await;
+        let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
+        let Some(door) = doors.get(random.below(doors.len().max(1) as u64) as usize) else { continue };
+        let (partitions, trace, draw) = (door.coordinator.partitions(), machines.trace.clone(), random.below(1000));
+        let cancelling = async move {
+            let mut jobs = partitions.jobs(&TableName::Unspecified).await.unwrap_or_default();
+            jobs.retain(|job| !job.id.starts_with("node"));
+            let Some(job) = jobs.get(draw as usize % jobs.len().max(1)) else { return };
+            let outcome = partitions.cancel_job(&job.id).await;
+            trace.count("jobs cancelled", u64::from(outcome.is_ok()));
+            match outcome {
+                Err(error) if error.state().as_str().starts_with("XX") => {
+                    trace.violation(format!("cancel {}: {error:?}", job.id));
+                }
+                Err(error) => trace.note(format!("cancel {}: {error}", job.id)),
+                Ok(_) => trace.note(format!("cancel {}: done", job.id)),
+            }
+        };
+        door.env.spawn(TaskClass::Query, cancelling).detach();
+    }
+}
+
+/// Begins an action now and then.
+async fn begin_actions(env: Env, machines: Rc<Machines>, plan: super::Plan) {
     let (mut random, has_bookings, has_multi) =
         (Random::new(plan.seed, 15), plan.booking_clients > 0, plan.multi_clients > 0);
     loop {

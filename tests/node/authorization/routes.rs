@@ -41,6 +41,7 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "POST /backup/end",
     "POST /backup/read",
     "POST /cluster/actions/anti_entropy",
+    "POST /cluster/actions/cancel_job",
     "POST /cluster/actions/check_cold_partitions",
     "POST /cluster/actions/check_hot_partitions",
     "POST /cluster/actions/compact",

@@ -5,6 +5,15 @@ export interface Job {
   state: string;
 }
 
+/** The figures are estimates, and null while they are not known. */
+export interface RunningJob extends Job {
+  id: string;
+  bytes_done: number;
+  bytes_left: number | null;
+  seconds_left: number | null;
+  cancellable: boolean;
+}
+
 export interface Member {
   node: string;
   state: string;
@@ -107,8 +116,8 @@ export async function loadNodes(signal: AbortSignal): Promise<Member[]> {
   return (await request<{ nodes: Member[] }>("GET", "/nodes", { signal })).nodes;
 }
 
-export async function loadJobs(signal: AbortSignal): Promise<Job[]> {
-  return (await request<{ jobs: Job[] }>("GET", "/cluster/jobs", { signal })).jobs;
+export async function loadJobs(signal: AbortSignal): Promise<RunningJob[]> {
+  return (await request<{ jobs: RunningJob[] }>("GET", "/cluster/jobs", { signal })).jobs;
 }
 
 export function runAction<T>(name: string, parameters: object = {}): Promise<T> {

@@ -1,5 +1,5 @@
 // The cluster actions, each with the text of its confirmation.
-import { type Job, runAction } from "../api/cluster";
+import { type Job, type RunningJob, runAction } from "../api/cluster";
 import { type Partition, tableParameters } from "../api/partitions";
 import { plural } from "../lib/format";
 import { type TableName, dottedName } from "../lib/quote";
@@ -23,6 +23,15 @@ export const rebalanceAction = (table?: TableName): Action => ({
   verb: "Rebalance",
   admin: true,
   run: () => startJobs("rebalance", target(table)),
+});
+
+export const cancelJobAction = ({ id, job, state }: RunningJob): Action => ({
+  title: `Cancel job ${id}?`,
+  description: `${job}: ${state}. Unfinished copies are discarded, and automatic balancing pauses for ten minutes.`,
+  verb: "Cancel job",
+  danger: true,
+  admin: true,
+  run: () => runAction("cancel_job", { id }).then(() => `Cancelled: ${job}`),
 });
 
 export const compactAction = (): Action => ({

@@ -1,11 +1,15 @@
-import { loadJobs } from "../../api/cluster";
+import { type RunningJob, loadJobs } from "../../api/cluster";
 import { restrictedUser, session } from "../../api/session";
 import { POLL_MS } from "../../app/monitor";
 import { address } from "../../app/router";
+import { bytes, uptime } from "../../lib/format";
 import { useResource } from "../../lib/resource";
+import { Button } from "../../ui/Button";
 import { Card } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
 import { Table } from "../../ui/Table";
+import { confirm } from "../../ui/confirm";
+import { cancelJobAction } from "../actions";
 
 export function Jobs() {
   if (restrictedUser(session.value) === undefined) return <AllJobs />;
@@ -18,6 +22,11 @@ export function Jobs() {
 
 function AllJobs() {
   const jobs = useResource([], loadJobs, POLL_MS);
+  const cancel = (job: RunningJob) => (
+    <Button kind="quiet" disabled={!job.cancellable} onClick={() => confirm(cancelJobAction(job), jobs.reload)}>
+      Cancel
+    </Button>
+  );
   return (
     <Card
       title="Jobs"
@@ -37,6 +46,10 @@ function AllJobs() {
                 columns={[
                   { title: "Job", cell: (row) => row.job },
                   { title: "State", cell: (row) => row.state },
+                  { title: "Copied", kind: "number", cell: (row) => bytes(row.bytes_done) },
+                  { title: "Left", kind: "number", cell: (row) => bytes(row.bytes_left) },
+                  { title: "Time left", kind: "number", cell: (row) => uptime(row.seconds_left) },
+                  { title: "Actions", kind: "actions", cell: cancel },
                 ]}
               />
             </div>
