@@ -115,7 +115,7 @@ async fn rows(
         "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
         "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
         // Jobs name the tables of all databases.
-        "jobs" if !catalog.is_superuser(role) => Ok(Vec::new()),
+        "jobs" if !catalog.roles().is_superuser(role) => Ok(Vec::new()),
         "jobs" => Ok(Box::pin(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
         "links" => Ok(multi_views::link_rows(core).await),
         "conflicts" => Box::pin(conflict_views::count_rows(core, catalog, (database, role))).await,
