@@ -11,6 +11,7 @@ mod acl;
 mod address;
 pub(crate) mod constraint;
 pub mod control_rows;
+pub mod deal;
 mod delta;
 mod descriptor;
 mod divergent;

@@ -62,6 +62,8 @@ pub enum Change {
     Set { name: String, value: Option<u64> },
     /// A keyspace is about to use a pool, which gets the tablets that it lacks.
     ClaimPool(Pool),
+    /// A step of spreading or balancing.
+    Spread(super::SpreadChange),
     /// Unused tablets are deleted, unless a pool was claimed after the count had this value.
     RemoveTablets { tablets: Vec<TabletId>, claims: u64 },
     /// One node takes the place of another among a tablet's replicas, and the tablet is pinned.
@@ -115,6 +117,7 @@ impl Topology {
             Change::Enable(features) => next.enable(*features),
             Change::Set { name, value } => next.settings.set(name, *value)?,
             Change::ClaimPool(pool) => next.claim_pool(*pool)?,
+            Change::Spread(step) => step.apply(&mut next)?,
             Change::RemoveTablets { tablets, claims } => next.remove_tablets(tablets, *claims)?,
             Change::Transfer { tablet, from, to } => next.transfer(*tablet, *from, *to)?,
             Change::Unpin => next.unpin(),
@@ -153,6 +156,7 @@ impl Topology {
             }
         }
         next.let_go();
+        super::spread::follow(self, change, &mut next);
         if next == *self {
             return Ok(None);
         }
@@ -342,11 +346,16 @@ impl Topology {
 
     fn split(&mut self, id: TabletId, to: &[Seat]) -> Result<()> {
         self.check_reshapable(id)?;
+        // The planner splits the heaviest tablet. Once all weigh 1, the weights must grow to tell the halves from the others.
+        let pool = self.pool_of(id);
+        if self.tablets.values().all(|tablet| tablet.pool != pool || tablet.partitions <= 1) {
+            self.tablets.values_mut().filter(|tablet| tablet.pool == pool).for_each(|tablet| tablet.partitions *= 2);
+        }
         let tablet = self.tablet(id)?;
         if tablet.partitions == 0 {
             return Err(refused(format!("partition {id} is empty"), "Choose another one: /cluster shows them."));
         }
-        let (half, pool, anchor) = ((tablet.partitions / 2).max(1), tablet.pool, tablet.anchor);
+        let (half, anchor) = ((tablet.partitions / 2).max(1), tablet.anchor);
         tablet.partitions = (tablet.partitions - half).max(1);
         let seats: Vec<Seat> = match to {
             [] => tablet.wanted.iter().map(|place| place.seat).collect(),
@@ -389,7 +398,7 @@ impl Topology {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_hint("Split or merge the partitions of its tables: POST /cluster/actions/split_partition."));
         }
-        if self.is_reshaped(id) {
+        if self.is_reshaped(id) || self.tablet(id)?.is_surplus {
             let message = format!("partition {id} is being split or merged already");
             return Err(refused(message, "`SHOW JOBS` shows how that goes on; try again when it is over."));
         }
@@ -405,7 +414,10 @@ impl Topology {
         // In clusters that began before this was counted, nobody knows what is empty.
         let with_tables = self.tablets.iter().filter(|(id, _)| self.founded > 0 && **id != TabletId::FIRST_REPLICATED);
         let mut empty = with_tables.filter(|(id, tablet)| {
-            tablet.partitions == 0 && (tablet.pool, tablet.anchor) == (pool, anchor) && !self.is_reshaped(**id)
+            tablet.partitions == 0
+                && !tablet.is_surplus
+                && (tablet.pool, tablet.anchor) == (pool, anchor)
+                && !self.is_reshaped(**id)
         });
         empty.next().map(|(id, _)| *id)
     }

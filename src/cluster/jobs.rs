@@ -22,6 +22,8 @@ pub enum JobId {
     Split(TabletId),
     /// The merge that empties this tablet.
     Merge(TabletId),
+    /// The spreading of all tables after the cores have changed.
+    Spread,
     /// The move of a keyspace's rows from one tablet to another.
     Rows(KeyspaceId, TabletId, TabletId),
 }
@@ -47,6 +49,7 @@ impl fmt::Display for JobId {
             JobId::Replica(tablet, incarnation) => write!(f, "replica-{tablet}-{incarnation}"),
             JobId::Split(tablet) => write!(f, "split-{tablet}"),
             JobId::Merge(tablet) => write!(f, "merge-{tablet}"),
+            JobId::Spread => f.write_str("spread"),
             JobId::Rows(keyspace, source, target) => write!(f, "rows-{keyspace}-{source}-{target}"),
         }
     }
@@ -63,6 +66,7 @@ impl FromStr for JobId {
             ("replica", &[tablet, incarnation]) => Ok(JobId::Replica(TabletId(tablet), incarnation)),
             ("split", &[tablet]) => Ok(JobId::Split(TabletId(tablet))),
             ("merge", &[tablet]) => Ok(JobId::Merge(TabletId(tablet))),
+            _ if text == "spread" => Ok(JobId::Spread),
             ("rows", &[keyspace, from, to]) => Ok(JobId::Rows(KeyspaceId(keyspace), TabletId(from), TabletId(to))),
             _ => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "this is not the id of a job")
                 .with_hint("`distdb job list` shows the ids, such as replica-65540-1.")),
@@ -118,6 +122,7 @@ impl Topology {
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),
             Change::ClaimPool(_) => "tablets are provided for a table".into(),
+            Change::Spread(step) => step.describe(self),
             Change::RemoveTablets { tablets, .. } => format!("{} unused tablets are removed", tablets.len()),
             Change::Transfer { tablet, to, .. } => format!("partition {tablet} moves to {}", self.name_of(*to)),
             Change::Leadership(_) => "leaders or followers change".into(),
@@ -164,7 +169,12 @@ pub fn jobs_with_ids(topology: &Topology) -> Vec<(JobId, Job)> {
         let state = format!("all its parts go to partition {into}");
         (JobId::Merge(*id), Job { job: format!("merge partition {id}"), state })
     });
-    leaving.chain(moving).chain(splitting).chain(merging).collect()
+    let mut jobs = Vec::from_iter(leaving.chain(moving).chain(splitting).chain(merging));
+    // It fills the gaps between the other jobs, so that an empty list means that the cluster is at rest.
+    if jobs.is_empty() && topology.spread.is_due() && !topology.is_balancing_paused() {
+        jobs.push((JobId::Spread, Job { job: "spread tables".into(), state: "planning the next moves".into() }));
+    }
+    jobs
 }
 
 /// The id that a change of a tablet's replicas has.

@@ -20,6 +20,7 @@ pub mod detector;
 pub mod failover;
 mod founding;
 mod jobs;
+mod leaders;
 pub(crate) mod mesh;
 mod plan;
 mod pool;
@@ -29,21 +30,27 @@ mod replace;
 mod resize;
 mod settings;
 mod single;
+mod spread;
+#[cfg(test)]
+mod spread_tests;
 mod step;
 pub mod tablet_count;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod weigh;
 pub mod zones;
 
 pub use crate::base::{features::Feature, ids::Seat};
 pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, JobId, incoming_replica, jobs, jobs_with_ids};
-pub use plan::plan;
+pub use plan::{can_change, is_settled, plan};
 pub use pool::Pool;
 pub use settings::{Reads, Settings};
+pub use spread::{Spread, SpreadChange};
 pub use step::{Standing, Step, next_step};
+pub use weigh::{Usage, weigh};
 
 use crate::{
     base::{
@@ -89,6 +96,8 @@ pub struct Topology {
     /// Counts [`Change::ClaimPool`].
     #[serde(default)]
     claims: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub spread: Spread,
     /// The enabled features; see `upgrade.rs`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub features: Features,
@@ -240,6 +249,9 @@ pub struct Tablet {
     /// An operator has placed its replicas, so balancing leaves them alone until [`Change::Unpin`].
     #[serde(default)]
     pub is_pinned: bool,
+    /// Its pool has more tablets than there are cores, so it is being emptied and will be removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_surplus: bool,
     /// Present exactly in mode [`Mode::Leader`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leadership: Option<failover::Leadership>,
@@ -261,6 +273,7 @@ impl Tablet {
             pool: Pool::default(),
             anchor: None,
             is_pinned: false,
+            is_surplus: false,
             leadership: None,
         }
     }
@@ -362,6 +375,7 @@ impl Topology {
             copies,
             settings: Settings::default(),
             claims: 0,
+            spread: Spread::default(),
             features: Features::default(),
             replacements: BTreeMap::new(),
         };

@@ -16,6 +16,7 @@ use crate::{
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Which pool a tablet is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,12 +79,12 @@ impl Topology {
         id != TabletId::FIRST_REPLICATED && !is_empty && !is_resizing && !self.is_retiring(tablet)
     }
 
-    /// Whether a tablet is bound to a node or a core that is going away.
-    fn is_retiring(&self, tablet: &Tablet) -> bool {
+    /// Whether a tablet is bound to a node or a core that is going away, or is one too many for the cores.
+    pub(super) fn is_retiring(&self, tablet: &Tablet) -> bool {
         match (tablet.anchor, tablet.mode) {
             (Some(node), _) => self.members.get(&node).is_none_or(|member| member.is_leaving),
             (None, Mode::Local) => tablet.wanted.iter().any(|place| self.is_draining(place.seat)),
-            (None, _) => false,
+            (None, _) => tablet.is_surplus,
         }
     }
 
@@ -100,7 +101,10 @@ impl Topology {
         let members = self.tablets.values().filter(|tablet| tablet.pool == pool && !self.is_retiring(tablet));
         for tablet in members {
             // Replicas move, so only the count matters; in a ring it matters for each node.
-            if let Some(at) = seats.iter().position(|seat| tablet.anchor.is_none_or(|node| node == seat.node)) {
+            let fits = |seat: &Seat| tablet.anchor.is_none_or(|node| node == seat.node);
+            let own =
+                seats.iter().position(|seat| fits(seat) && tablet.wanted.first().is_some_and(|it| it.seat == *seat));
+            if let Some(at) = own.or_else(|| seats.iter().position(fits)) {
                 seats.remove(at);
             }
         }
@@ -117,18 +121,36 @@ impl Topology {
     pub(super) fn claim_pool(&mut self, pool: Pool) -> Result<()> {
         self.claims += 1;
         let copies = pool.copies.map_or(self.default_copies(), usize::from);
-        for first in self.missing_tablets(pool) {
-            let (load, usable, mut seats) = (self.load(), self.usable_seats(), vec![first]);
+        let (firsts, mut usable) = (self.missing_tablets(pool), self.usable_seats());
+        usable.sort_by_key(|seat| (seat.core, seat.node));
+        let present = self.tablets.values().filter(|tablet| tablet.pool == pool).flat_map(|tablet| &tablet.wanted);
+        let mut counts = BTreeMap::<Seat, usize>::new();
+        present.map(|place| place.seat).chain(firsts.clone()).for_each(|seat| *counts.entry(seat).or_default() += 1);
+        for first in firsts {
+            // The followers are on the next cores that lack their share, which is exactly even among equal nodes.
+            let at = usable.iter().position(|seat| *seat == first).unwrap_or(0);
+            usable.rotate_left(at);
+            let mut seats = vec![first];
             while seats.len() < copies {
                 let free = usable.iter().filter(|seat| seats.iter().all(|taken| taken.node != seat.node));
-                let crowding = |node| zones::crowding(self, seats.iter().map(|taken| taken.node), node);
-                let Some(next) = free.min_by_key(|seat| (crowding(seat.node), load.get(seat))) else { break };
-                seats.push(*next);
+                let rank = |seat: &&Seat| {
+                    let crowding = zones::crowding(self, seats.iter().map(|taken| taken.node), seat.node);
+                    let excess = counts.get(*seat).copied().filter(|count| *count >= copies);
+                    (crowding, self.spread.short_of_space.contains(&seat.node), excess)
+                };
+                let Some(&next) = free.min_by_key(rank) else { break };
+                *counts.entry(next).or_default() += 1;
+                seats.push(next);
             }
-            let anchor = pool.is_ring.then_some(first.node);
-            self.add_tablet(&seats, |wanted| Tablet { mode: pool.mode, pool, anchor, ..Tablet::new(wanted, 1) })?;
+            self.add_pool_tablet(pool, &seats)?;
         }
         Ok(())
+    }
+
+    /// Adds an empty tablet to a pool.
+    pub(super) fn add_pool_tablet(&mut self, pool: Pool, seats: &[Seat]) -> Result<()> {
+        let anchor = seats.first().filter(|_| pool.is_ring).map(|first| first.node);
+        self.add_tablet(seats, |wanted| Tablet { mode: pool.mode, pool, anchor, ..Tablet::new(wanted, 1) })
     }
 
     /// Adds a tablet with replicas on these cores, unless one of them is full (53400).

@@ -25,7 +25,7 @@ pub(super) fn staying_cores(topology: &Topology) -> usize {
 }
 
 /// Whether the cluster began with one tablet for each of the cores that it has now.
-pub(super) fn is_compact(topology: &Topology) -> bool {
+fn is_compact(topology: &Topology) -> bool {
     let cores = staying_cores(topology);
     // A lost node's successor may not have joined yet.
     let lost: usize = topology.members.values().filter(|it| it.is_lost).map(|it| usize::from(it.cores)).sum();

@@ -284,6 +284,13 @@ impl Control {
         self.0.router.network().is_some_and(|network| network.misses(node))
     }
 
+    /// The members that send no heartbeats. Only the leader of the system tablet knows, and not right after its election.
+    pub fn silent_members(&self) -> Option<BTreeSet<NodeId>> {
+        let (heartbeats, topology) = (&self.0.topology.heartbeats, self.topology());
+        let (own, now) = (self.0.router.node(), self.0.router.env().now());
+        (!heartbeats.expects_some(&topology, own, now)).then(|| heartbeats.silent(&topology, own, now))
+    }
+
     /// How a node answers pings, if it ever has. Only the first core knows.
     pub fn pulse(&self, node: NodeId) -> Option<Pulse> {
         self.0.pings.pulse(node, self.0.router.env().now())

@@ -36,6 +36,7 @@ pub fn node_links(shard: &Shard) -> NodeLinks {
 pub(super) fn report(shard: &Shard) -> CoreReport {
     let tablets = shard.tablets();
     CoreReport {
+        free_bytes: shard.tablets().reserve().available_bytes(),
         replicas: tablets.replica_reports(),
         ops: shard.kv().ops().report(),
         transfers: tablets.transfers().reports(),

@@ -51,6 +51,10 @@ pub enum Broken {
     AcknowledgesBeforeSync,
     /// A tablet accepts writes to a partition during its move to another tablet, and after it.
     WritesAnywhere,
+    /// Partitions stay in their tablets when the cluster gets more cores.
+    SkipsSpreading,
+    /// Replicas are balanced by their number alone.
+    IgnoresUsage,
     /// A cancellation looks for its job before it has the catalog's lock.
     CancelsUnlocked,
     /// A hot partition is split although its load moves on through the keys.

@@ -89,6 +89,7 @@ mod seeds;
 mod session_memory;
 mod shell;
 mod show;
+mod spreading;
 mod sql;
 mod sqlx;
 mod start;

@@ -25,6 +25,9 @@ pub struct CoreReport {
     pub replicas: ::prost::alloc::vec::Vec<ReplicaReport>,
     #[prost(message, repeated, tag = "2")]
     pub ops: ::prost::alloc::vec::Vec<PartitionOps>,
+    /// The free space of the node's disk, if it is known.
+    #[prost(uint64, optional, tag = "40")]
+    pub free_bytes: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "44")]
     pub transfers: ::prost::alloc::vec::Vec<TransferReport>,
 }

@@ -19,12 +19,9 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind, check_key_bytes},
     },
-    catalog::{self, Catalog, Keyspace, Partition, Partitioner, Table, ring},
+    catalog::{self, Catalog, Table},
     coordinator::{
-        jobs::{
-            change_catalog,
-            placement::{claim_pool, pool_of, ring_tablets},
-        },
+        jobs::{change_catalog, spread::place},
         state::shared::Core,
     },
     error::{Error, Result},
@@ -160,33 +157,6 @@ fn from_the_future() -> Error {
         "the backup has timestamps that are ahead of this node's clock",
     )
     .with_hint("Upgrade all nodes of this cluster, and run the restore again.")
-}
-
-/// A keyspace of the backup on this cluster's tablets. It keeps its bounds, but for a ring, whose bounds follow from the nodes.
-async fn place(core: &Core, keyspace: &Keyspace) -> Result<Keyspace> {
-    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
-    if keyspace.replication.leader_zone.is_some() {
-        core.shard.router().require_feature(Feature::PlacementRules)?;
-    }
-    let pool = pool_of(&core.shard.control().topology(), keyspace);
-    let topology = claim_pool(core, pool).await?;
-    let mut tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
-    // So that tables with few partitions do not all begin in the same tablet.
-    let first = (keyspace.id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(|| {
-        Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the backup's tables now")
-            .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
-    })?;
-    tablets.rotate_left(first);
-    if let Partitioner::Ring { tokens_per_node, .. } = *keyspace.partitioner() {
-        let nodes = ring_tablets(&topology, pool);
-        return Ok(ring::create(keyspace.id, keyspace.name.clone(), keyspace.replication, tokens_per_node, &nodes));
-    }
-    Ok(keyspace.edited(|partitions| {
-        partitions.retain(|partition| !partition.is_merging);
-        for (partition, tablet) in partitions.iter_mut().zip(tablets.iter().cycle()) {
-            *partition = Partition { tablet: *tablet, target: None, ..partition.clone() };
-        }
-    }))
 }
 
 async fn finish(kv: &Kv, backup: &Catalog, restore: StorageId) -> Result<()> {

@@ -1,27 +1,29 @@
 //! Finds or makes the keyspace of a new table.
 
 use crate::{
-    base::{
-        ids::{KeyspaceId, TabletId},
-        sqlstate::SqlState,
-    },
+    base::ids::{KeyspaceId, TabletId},
     catalog::{
-        Catalog, Keyspace, Partition, Partitioner, Partitioning, Placement, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
-        Table, ring,
+        Catalog, Keyspace, Partition, Partitioner, Partitioning, Placement, ReplicationMode, SQL_KEYSPACE,
+        SQL_PARTITIONS_PER_SHARD, Table,
     },
-    cluster::{Pool, Topology},
+    cluster::Topology,
     coordinator::{
         execution::Execution,
-        jobs::placement::{claim_pool, pool_for, ring_tablets},
+        jobs::{
+            placement::{claim_pool, pool_for},
+            spread,
+        },
     },
-    error::{Error, Result},
+    error::Result,
+    sql::{define::CreateTable, syntax::table_change::AlterTable},
 };
 
 /// Partitions that a hashed namespace begins with.
 const NAMESPACE_PARTITIONS: u16 = 128;
 
 /// The keyspace for these options. Hash and ring tables with equal options share one, so that their joins are co-located. A
-/// key-value namespace has its own, so that it is split and moved alone.
+/// key-value namespace has its own, so that it is split and moved alone. So has a leader-follower table with few partitions, or
+/// all of them would share one core.
 pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: &Placement) -> Result<KeyspaceId> {
     let is_namespace =
         execution.connection.catalog().namespace_schema() == Some(table.schema) && table.namespace_type().is_some();
@@ -38,7 +40,8 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let pool = pool_for(&core.shard.control().topology(), &placement.replication, is_ring);
     let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;
-    let mut keyspace = create(KeyspaceId(catalog.next_oid()), &placement, &topology, pool)?;
+    let bounds = create(KeyspaceId(catalog.next_oid()), &placement, &topology);
+    let mut keyspace = spread::placed(catalog, &topology, &bounds)?;
     if is_namespace {
         // No other table asks for a keyspace of this name.
         keyspace.name = "namespace".into();
@@ -50,18 +53,28 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     Ok(id)
 }
 
-fn create(id: KeyspaceId, placement: &Placement, topology: &Topology, pool: Pool) -> Result<Keyspace> {
-    let mut tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
-    // So that tables with few partitions do not all begin in the same tablet.
-    let first = (id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(|| {
-        Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the table now")
-            .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
-    })?;
-    tablets.rotate_left(first);
+/// The keyspace of the first leader-follower table with equal options that a new one references. Sharing it keeps their transactions
+/// in one tablet, where they do not wait for followers.
+pub fn of_parent(catalog: &Catalog, create: &CreateTable) -> Option<KeyspaceId> {
+    let Placement { partitioning: Partitioning::Hash { partitions: Some(count) }, replication } = create.placement
+    else {
+        return None;
+    };
+    let mut parents = create.steps.iter().filter_map(|step| match step {
+        AlterTable::AddForeignKey(key) => catalog.keyspace(catalog.table(key.parent?)?.keyspace),
+        _ => None,
+    });
+    let name = Partitioner::Hash { buckets: 1 }.name();
+    let equal = parents
+        .find(|it| it.name == name && it.replication == replication && it.partitions().len() == usize::from(count));
+    equal.filter(|_| replication.mode == ReplicationMode::Leader).map(|keyspace| keyspace.id)
+}
+
+/// The bounds of a new keyspace, which lies in no tablet yet.
+fn create(id: KeyspaceId, placement: &Placement, topology: &Topology) -> Keyspace {
     let (partitioner, starts) = match &placement.partitioning {
         Partitioning::Ring { partitions_per_node } => {
-            let nodes = ring_tablets(topology, pool);
-            return Ok(ring::create(id, "ring".into(), placement.replication, *partitions_per_node, &nodes));
+            (Partitioner::Ring { tokens_per_node: *partitions_per_node, nodes: Vec::new() }, Vec::new())
         }
         Partitioning::Hash { partitions } => {
             let cores: usize = topology.members.values().map(|member| usize::from(member.cores)).sum();
@@ -71,14 +84,13 @@ fn create(id: KeyspaceId, placement: &Placement, topology: &Topology, pool: Pool
         }
         Partitioning::Range { bounds } => (Partitioner::Range, [&[Vec::new()], &bounds[..]].concat()),
     };
-    let partitions =
-        starts.into_iter().zip(tablets.iter().cycle()).map(|(start, tablet)| Partition::new(start, *tablet));
-    Ok(Keyspace::new(id, partitioner.name().into(), placement.replication, partitioner, partitions.collect()))
+    let partitions = starts.into_iter().map(|start| Partition::new(start, TabletId::default()));
+    Keyspace::new(id, partitioner.name().into(), placement.replication, partitioner, partitions.collect())
 }
 
 /// A keyspace of other tables that still has exactly the bounds and options of a new one.
 fn equal_to(catalog: &Catalog, new: &Keyspace) -> Option<KeyspaceId> {
-    if new.partitioner().is_ordered() {
+    if new.partitioner().is_ordered() || (new.replication.mode == ReplicationMode::Leader && spread::is_narrow(new)) {
         return None;
     }
     let is_equal = |old: &Keyspace| {

@@ -46,9 +46,11 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     let id = table.id;
     quorums::check(execution, &table, &create.placement.replication)?;
     // Last of what the options decide, so that a statement that is refused for them creates no tablets.
-    table.keyspace = match id.is_temporary() {
-        true => super::temporary::keyspace_for(create)?,
-        false => keyspace::for_table(execution, &table, &create.placement).await?,
+    let shared = keyspace::of_parent(&execution.connection.catalog(), create);
+    table.keyspace = match shared {
+        _ if id.is_temporary() => super::temporary::keyspace_for(create)?,
+        Some(shared) => shared,
+        None => keyspace::for_table(execution, &table, &create.placement).await?,
     };
     replace_table(execution, table)?;
     super::access::adopt(execution, crate::catalog::Object::Table(id))?;

@@ -4,6 +4,7 @@
 
 pub mod analyze;
 pub mod auto_analyze;
+mod balance;
 pub mod cancel;
 mod catalog_transaction;
 mod cleanup;
@@ -17,6 +18,7 @@ mod multi_migration;
 mod outcomes;
 pub mod placement;
 mod sizes;
+pub mod spread;
 mod tablet;
 mod temporary;
 

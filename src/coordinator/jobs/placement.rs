@@ -2,13 +2,10 @@
 //!
 //! It runs on the core that leads the system tablet, and only plans: the moves are carried out like any others.
 
-use super::{change_catalog, running};
+use super::{balance::Balancer, change_catalog, running, spread};
 use crate::{
     base::ids::{NodeId, TabletId},
-    catalog::{
-        Catalog, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
-        repartition, ring,
-    },
+    catalog::{Catalog, Keyspace, Partitioner, Replication, ReplicationMode, repartition, ring},
     cluster::{Change, Member, Mode, Pool, Topology},
     coordinator::state::shared::Core,
     error::Result,
@@ -81,22 +78,8 @@ pub async fn claim_pool(core: &Core, pool: Pool) -> Result<Arc<Topology>> {
     Ok(topology)
 }
 
-/// The keyspace with its partitions spread evenly over the tablets that may have them.
-pub fn balanced(topology: &Topology, keyspace: &Keyspace) -> Keyspace {
-    let pool = pool_of(topology, keyspace);
-    if pool.is_ring {
-        let nodes = ring_tablets(topology, pool).into_values();
-        return nodes.fold(keyspace.clone(), |ring, own| ring.evened_out(&own, |arc| own.contains(&arc.destination())));
-    }
-    let tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
-    let cores = topology.members.values().map(|member| usize::from(member.cores.saturating_sub(member.draining)));
-    let least =
-        if keyspace.id == SQL_KEYSPACE { cores.sum::<usize>() * usize::from(SQL_PARTITIONS_PER_SHARD) } else { 0 };
-    keyspace.with_at_least(least).evened_out(&tablets, |_| true)
-}
-
 /// The keyspaces that do not fit the topology, as they should be.
-fn corrections(catalog: &Catalog, topology: &Topology) -> Vec<Keyspace> {
+pub(super) fn corrections(catalog: &Catalog, topology: &Topology) -> Vec<Keyspace> {
     let staying = topology.members.values().filter(|member| !member.is_leaving);
     let members: BTreeSet<String> = staying.map(|member| member.name.clone()).collect();
     let correct = |keyspace: &Keyspace| {
@@ -124,7 +107,7 @@ fn used_pools(catalog: &Catalog, topology: &Topology) -> BTreeSet<Pool> {
     catalog.keyspaces().map(|keyspace| pool_of(topology, keyspace)).collect()
 }
 
-/// Pools that need more tablets: rings on every node, others only if they have none, since their replicas are balanced anyway.
+/// Pools that need more tablets: rings on every node, others only if they have none, since the planner adds the rest.
 fn lacking_pools(catalog: &Catalog, topology: &Topology) -> Vec<Pool> {
     let lacks = |pool: &Pool| pool.is_ring || topology.open_tablets(*pool).is_empty();
     used_pools(catalog, topology)
@@ -140,18 +123,24 @@ fn unused_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
 
 pub(super) async fn run(core: Weak<Core>) {
     // The versions of the catalog and the topology at which nothing was left to do.
-    let (mut settled, mut unused_since) = (None, None);
+    let (mut settled, mut unused_since, mut balancer) = (None, None, Balancer::default());
     let mut unused = UnusedTablets::default();
     while let Some(core) = running(&core) {
         let (topology, env) = (core.shard.control().topology(), core.shard.env().clone());
         let versions = Some((core.shard.catalog().version(), topology.version));
-        if settled != versions && core.shard.tablets().peek(topology.system_tablet()).is_some() {
+        let leads = core.shard.tablets().peek(topology.system_tablet()).is_some();
+        if !leads {
+            balancer = Balancer::default();
+        } else if let Err(error) = balancer.poll(&core, &topology).await {
+            tracing::debug!(%error, "replicas are not balanced by their usage for now");
+        }
+        if settled != versions && leads {
             match step(&core, &mut unused_since, &mut unused).await {
-                Ok(is_done) => settled = versions.filter(|_| is_done),
+                Ok(is_done) => settled = versions.filter(|_| is_done && !topology.spread.is_due()),
                 Err(error) => tracing::debug!(%error, "keyspaces are not placed as they should be yet"),
             }
         }
-        if core.shard.tablets().peek(topology.system_tablet()).is_none() {
+        if !leads {
             // Under another leader, they may be used and given up again.
             unused = UnusedTablets::default();
         }
@@ -176,6 +165,9 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
             Ok(())
         };
         return change_catalog(core, correct).await.map(|()| false);
+    }
+    if topology.spread.is_due() {
+        spread::follow_cores(core, &topology).await?;
     }
     let mut removable = |catalog: &Catalog| unused.without_history(core.shard.kv(), unused_tablets(catalog, &topology));
     if removable(&core.shard.catalog()).is_empty() {

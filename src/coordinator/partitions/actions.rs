@@ -11,7 +11,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{Catalog, Keyspace, Table, repartition},
+    catalog::{Catalog, Keyspace, Table},
     cluster::{
         self, Change, Job, Topology,
         proto::{MedianRequest, Proto},
@@ -20,6 +20,7 @@ use crate::{
         cancel, change_catalog,
         hot_spots::{concurrent_change, too_many_partitions},
         placement,
+        spread::{self, Occasion},
     },
     env::TaskClass,
     error::{Effect, Error, Result},
@@ -223,18 +224,7 @@ impl Partitions {
 
     async fn balance(&self, topology: &Topology, only: Option<KeyspaceId>) -> Result<()> {
         self.await_topology(topology).await?;
-        let changes = |catalog: &Catalog| -> Vec<Keyspace> {
-            let named = repartition::movable(catalog).filter(|keyspace| only.is_none_or(|only| only == keyspace.id));
-            named.filter_map(|old| Some(placement::balanced(topology, old)).filter(|new| new != old)).collect()
-        };
-        if changes(&self.0.shard.catalog()).is_empty() {
-            return Ok(());
-        }
-        change_catalog(&self.0, |catalog| {
-            changes(catalog).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
-            Ok(())
-        })
-        .await
+        spread::commit(&self.0, topology, Occasion::Request(only)).await
     }
 
     /// Changes the newest version of a keyspace.

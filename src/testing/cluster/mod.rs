@@ -106,6 +106,8 @@ mod serializable_tests;
 #[cfg(test)]
 mod snapshot_tests;
 #[cfg(test)]
+mod spread_tests;
+#[cfg(test)]
 mod stale_catalog_tests;
 #[cfg(test)]
 mod statement_tests;
