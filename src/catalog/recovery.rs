@@ -56,3 +56,25 @@ pub(crate) fn advanced_counter(sequence: &Sequence, old: &Counter, used: impl In
     let value = SequenceValue { last_value, is_called: true };
     Counter { value, version: old.version + 1, epoch: old.epoch + 1, ..Counter::initial(sequence) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{base::types::{DataType, TypeKind}, catalog::SequenceOptions};
+
+    fn advanced(increment: i64, (min, max): (i64, i64), start: i64, used: &[i64]) -> i64 {
+        let options = SequenceOptions { data_type: DataType::of(TypeKind::Int8), start, increment, min, max, cache: 1, cycle: false };
+        let (initial, name) = (SequenceValue { last_value: start, is_called: false }, "s".to_owned());
+        let sequence =
+            Sequence { oid: 1, schema: Default::default(), name, options, generation: 0, initial, owned_by: None };
+        advanced_counter(&sequence, &Counter::initial(&sequence), used.iter().copied()).value.last_value
+    }
+
+    #[test]
+    fn a_sequence_skips_ahead_in_its_own_steps_and_within_its_range() {
+        assert_eq!(advanced(1, (1, i64::MAX), 1, &[]), 1_000_000_001);
+        assert_eq!(advanced(-2, (i64::MIN, -1), -1, &[-11, 5]), -2_000_000_011);
+        assert_eq!(advanced(10, (0, 1000), 0, &[205]), 250);
+        assert_eq!(advanced(1, (i64::MIN, i64::MAX), i64::MIN, &[i64::MAX]), i64::MAX);
+    }
+}

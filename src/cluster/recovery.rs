@@ -27,5 +27,6 @@ pub(crate) fn successor(old: &Topology, node: NodeId, member: Member, id: Cluste
     // Clients' session tokens name leader-follower and multi-leader tablets, whose positions start over.
     new.next_tablet = old.next_tablet.max(new.next_tablet) + TABLET_MARGIN;
     new.settings = Settings { starts_compact: false, ..old.settings };
+    new.settings.restart_history();
     new
 }

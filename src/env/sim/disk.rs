@@ -162,6 +162,23 @@ impl Disk {
         state.size_bytes.map(|size| (size.saturating_sub(state.used_bytes()), size))
     }
 
+    /// Copies a directory of another disk to this one, durably.
+    #[cfg(test)]
+    pub fn copy_directory(&self, to: &Path, other: &Disk, from: &Path) {
+        let (mut state, other) = (self.0.state.borrow_mut(), other.0.state.borrow());
+        let moved =
+            |path: &PathBuf| path.strip_prefix(from).ok().map(|rest| to.iter().chain(rest).collect::<PathBuf>());
+        state.folders.extend(other.folders.iter().filter_map(moved).chain(to.ancestors().map(Path::to_path_buf)));
+        for (path, inode) in &other.names {
+            let (Some(path), live) = (moved(path), other.inodes[inode].live.clone()) else { continue };
+            let number = state.next_inode + 1;
+            state.next_inode = number + 1;
+            state.inodes.insert(number, Inode { safe: live.clone(), live, ..Inode::default() });
+            state.names.insert(path.clone(), number);
+            state.safe_names.insert(path, number);
+        }
+    }
+
     /// How many operations have failed.
     pub fn failed_operations(&self) -> u64 {
         self.0.failed.get()

@@ -88,6 +88,8 @@ mod read_tests;
 #[cfg(test)]
 mod record_batch_tests;
 #[cfg(test)]
+mod recover_tests;
+#[cfg(test)]
 mod repair_tests;
 mod repartition;
 #[cfg(test)]
