@@ -59,6 +59,8 @@ case "${1:-30}" in
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
     DISTDB_PARSER_FIRST=$now DISTDB_PARSER_SEEDS=$((minutes * 500)) run node -- generator::parsers || status=1
     writes $((now * 10000)) $((minutes * 3)) || status=1
+    DISTDB_RECOVER_FIRST=$now DISTDB_RECOVER_SEEDS=$minutes DISTDB_RECOVER_POINTS=$((minutes * 30)) \
+      cargo test --workspace --profile checked --lib -- recover_tests || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests || status=1
     cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1

@@ -60,10 +60,21 @@ pub(crate) fn advanced_counter(sequence: &Sequence, old: &Counter, used: impl In
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{base::types::{DataType, TypeKind}, catalog::SequenceOptions};
+    use crate::{
+        base::types::{DataType, TypeKind},
+        catalog::SequenceOptions,
+    };
 
     fn advanced(increment: i64, (min, max): (i64, i64), start: i64, used: &[i64]) -> i64 {
-        let options = SequenceOptions { data_type: DataType::of(TypeKind::Int8), start, increment, min, max, cache: 1, cycle: false };
+        let options = SequenceOptions {
+            data_type: DataType::of(TypeKind::Int8),
+            start,
+            increment,
+            min,
+            max,
+            cache: 1,
+            cycle: false,
+        };
         let (initial, name) = (SequenceValue { last_value: start, is_called: false }, "s".to_owned());
         let sequence =
             Sequence { oid: 1, schema: Default::default(), name, options, generation: 0, initial, owned_by: None };

@@ -215,3 +215,22 @@ fn a_newer_format_is_refused_whatever_else_its_label_says() {
     let scrubbed = distdb(&["scrub"], &data);
     assert!(!scrubbed.status.success() && String::from_utf8_lossy(&scrubbed.stderr).contains("has format 3"));
 }
+
+#[test]
+fn one_directory_of_an_older_cluster_is_recovered() {
+    for name in ["1-cluster.tar.xz", "2-cluster.tar.xz", "2-ingested.tar.xz"] {
+        let (folder, mut expected) = unpack(name);
+        let survivor = Member { flags: vec!["--certs-dir".into(), "certs".into()], ..expected.nodes.remove(1) };
+        let output = distdb(&["recover", "--yes"], &folder.path().join(&survivor.data));
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains("no faults"),
+            "{name}: {output:?}"
+        );
+        let nodes = start(folder.path(), &[survivor]);
+        // The partitions of a ring follow the number of nodes.
+        for Query { sql, rows: wanted } in expected.queries.iter().filter(|query| !query.sql.contains("system.tables"))
+        {
+            assert_eq!(&rows(&nodes[0], sql), wanted, "{name}: {sql}");
+        }
+    }
+}

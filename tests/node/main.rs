@@ -79,6 +79,7 @@ mod pruning;
 mod query_operators;
 mod read_programs;
 mod records_api;
+mod recover;
 mod repair;
 mod routines;
 mod row_locks;
