@@ -3,6 +3,7 @@
 use super::{
     HiddenColumn, Index, IndexColumn, MultiOptions, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
+    replacement::ReplicationChange,
     trigger::Trigger,
 };
 use crate::{
@@ -100,6 +101,9 @@ pub struct Table {
     /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
+    /// Present in the hidden table that takes the rows of one whose replication changes. Needs the feature `replication_changes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Box<ReplicationChange>>,
 }
 
 /// What a table descriptor stores the rows of.
@@ -146,6 +150,7 @@ impl Table {
             foreign_keys_disabled: false,
             unlogged: false,
             parameters: Vec::new(),
+            replaces: None,
         }
     }
 

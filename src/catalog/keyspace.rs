@@ -23,6 +23,12 @@ pub enum ReplicationMode {
 }
 
 impl ReplicationMode {
+    /// The hash partitions of a table that declares none; `None` if that follows the cores. A leader-follower table has one, since
+    /// only transactions within one tablet commit without their followers.
+    pub(crate) fn default_partitions(self) -> Option<u16> {
+        (self == ReplicationMode::Leader).then_some(1)
+    }
+
     /// The value of the table option `replication`.
     pub fn name(self) -> &'static str {
         match self {

@@ -32,6 +32,7 @@ mod records;
 pub(crate) mod recovery;
 mod redefinition;
 pub mod repartition;
+pub(crate) mod replacement;
 mod restore;
 pub(crate) mod retired;
 pub mod ring;
@@ -520,6 +521,7 @@ impl Catalog {
 
     /// Removes a table with its indexes and statistics, and its keyspace unless that is built in or has other tables.
     pub fn remove_table(&mut self, id: TableId) {
+        replacement::discard(self, id);
         if let Some(companion) = self.table(id).and_then(|table| table.salting()).map(|salting| salting.companion) {
             self.forget_table(companion);
             self.security.remove(&companion.0);
@@ -552,7 +554,9 @@ impl Catalog {
         for (name, _) in relations_of(&table) {
             remove_name(&mut self.relations, table.schema, name);
         }
-        self.storages.remove(&table.storage);
+        if self.storages.get(&table.storage) == Some(&id) {
+            self.storages.remove(&table.storage);
+        }
         count_down(&mut self.keyspace_tables, table.keyspace);
     }
 }

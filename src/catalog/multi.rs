@@ -98,9 +98,18 @@ impl Table {
         self.multi.as_ref().map(|options| options.conflict)
     }
 
-    /// Makes a new table a multi-leader table, and adds its hidden columns.
+    /// Makes it a multi-leader table, and adds its hidden columns. One that has had them before gets their positions back.
     pub fn set_multi(&mut self, options: MultiOptions) {
         for &hidden in HiddenColumn::of(options.conflict) {
+            let is_former =
+                |it: &&mut Column| it.dropped && it.name == hidden.name() && it.data_type == hidden.data_type();
+            // A generated column after a hidden one would count as computed.
+            if let Some(former) = self.columns.iter_mut().rev().take_while(|it| it.generated.is_none()).find(is_former)
+            {
+                let column = Column::new(former.id, hidden.name(), hidden.data_type());
+                *former = Column { dropped: true, hidden: Some(hidden), ..column };
+                continue;
+            }
             self.columns.push(Column {
                 dropped: true,
                 hidden: Some(hidden),

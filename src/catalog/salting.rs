@@ -46,7 +46,7 @@ impl Table {
         self.multi.as_ref()?.salting.as_ref()
     }
 
-    /// Whether it is hidden: it holds the buckets of another table's salted keys, or is being restored (`restore.rs`).
+    /// Whether it is hidden: it holds the buckets of another table's salted keys, or is being filled (`restore.rs`, `replacement.rs`).
     pub fn is_companion(&self) -> bool {
         self.schema == NO_SCHEMA
     }

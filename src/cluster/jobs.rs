@@ -3,7 +3,7 @@
 use super::{Change, Place, Seat, Tablet, Topology, replace::LOST_SUFFIX};
 use crate::{
     base::{
-        ids::{KeyspaceId, NodeId, TabletId},
+        ids::{KeyspaceId, NodeId, TableId, TabletId},
         sqlstate::SqlState,
     },
     error::Error,
@@ -26,6 +26,8 @@ pub enum JobId {
     Spread,
     /// The move of a keyspace's rows from one tablet to another.
     Rows(KeyspaceId, TabletId, TabletId),
+    /// The change of this table's replication.
+    Table(TableId),
 }
 
 impl JobId {
@@ -48,6 +50,7 @@ impl fmt::Display for JobId {
             JobId::Node(node) => write!(f, "node-{node}"),
             JobId::Replica(tablet, incarnation) => write!(f, "replica-{tablet}-{incarnation}"),
             JobId::Split(tablet) => write!(f, "split-{tablet}"),
+            JobId::Table(table) => write!(f, "table-{table}"),
             JobId::Merge(tablet) => write!(f, "merge-{tablet}"),
             JobId::Spread => f.write_str("spread"),
             JobId::Rows(keyspace, source, target) => write!(f, "rows-{keyspace}-{source}-{target}"),
@@ -65,6 +68,7 @@ impl FromStr for JobId {
             ("node", &[node]) => Ok(JobId::Node(NodeId(node))),
             ("replica", &[tablet, incarnation]) => Ok(JobId::Replica(TabletId(tablet), incarnation)),
             ("split", &[tablet]) => Ok(JobId::Split(TabletId(tablet))),
+            ("table", &[table]) => Ok(JobId::Table(TableId(table))),
             ("merge", &[tablet]) => Ok(JobId::Merge(TabletId(tablet))),
             _ if text == "spread" => Ok(JobId::Spread),
             ("rows", &[keyspace, from, to]) => Ok(JobId::Rows(KeyspaceId(keyspace), TabletId(from), TabletId(to))),

@@ -12,7 +12,7 @@ pub use crate::tablet::{
     calls::{CommitResult, KeyValue, Lookup, Version},
     multi::calls::{
         CatchUp, Digest, FetchUpdates, MergeRecords, MultiReply, MultiRequest, Mutate, PushBatch, PushOperations,
-        ReadRecords, Repair, ScanRecords, SetFence,
+        ReadChanges, ReadRecords, Repair, ScanRecords, SetFence,
     },
 };
 

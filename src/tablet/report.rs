@@ -101,5 +101,6 @@ pub(super) async fn find_median(tablet: &Tablet, Proto(request): Proto<MedianReq
     let Some((table, keyspace)) = found else { return Ok(Proto::default()) };
     let positions = Intervals::between(&request.start, request.end.as_deref());
     let samples = tablet.transactions.sample_positions(keyspace, &[table], &positions, MEDIAN_SAMPLES).await?;
-    Ok(Proto(Median { position: median(&samples).map(|position| position.to_vec().into()) }))
+    let row_bytes = samples.iter().map(|sample| sample.bytes).sum();
+    Ok(Proto(Median { position: median(&samples).map(|position| position.to_vec().into()), row_bytes }))
 }

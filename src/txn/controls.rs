@@ -105,6 +105,10 @@ pub enum Broken {
     DiscardsEvictedReplicas,
     /// A schema change does not record the storages that it retires, so late writes to them are not listed.
     ForgetsRetiredStorages,
+    /// A table changes its replication without the writes since the last round of its copy.
+    SkipsLastChanges,
+    /// A multi-leader table changes its replication while hints are stored.
+    SwitchesBeforeHints,
     /// An origin stamps a write without reading the clocks of its quorum.
     StampsAlone,
     /// A last-write-wins record does not name the writes that it has replaced, so overwrites look like conflicts.

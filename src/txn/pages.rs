@@ -56,15 +56,21 @@ struct Filling {
 impl Transactions {
     /// The next page. A caller that will ask for later changes must keep a snapshot open, or deletions may be compacted away.
     pub async fn page(&self, wanted: &Wanted) -> Result<Page, Failure> {
+        let page = self.page_of_remaining(wanted).await?;
+        if wanted.since != Timestamp::MIN && wanted.since < self.0.retained.retention.horizon.get() {
+            return Err(too_long_ago());
+        }
+        Ok(page)
+    }
+
+    /// The same for a caller that needs no deletions, and so no snapshot.
+    pub(crate) async fn page_of_remaining(&self, wanted: &Wanted) -> Result<Page, Failure> {
         let at = self.settled_until().await?;
         let mut filling = Filling { page: Page { writes: Vec::new(), next: None, at }, bytes: 0, keys_seen: 0 };
         let mut from = wanted.from.clone().max(index_start(RECORDS_STORAGE, IndexId::PRIMARY));
         while let Some(next) = self.read_range(wanted, from, &mut filling).await? {
             from = next;
             self.0.env.yield_if_needed().await;
-        }
-        if wanted.since != Timestamp::MIN && wanted.since < self.0.retained.retention.horizon.get() {
-            return Err(too_long_ago());
         }
         self.check_leads()?;
         Ok(filling.page)

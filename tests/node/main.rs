@@ -81,6 +81,7 @@ mod read_programs;
 mod records_api;
 mod recover;
 mod repair;
+mod replication_changes;
 mod routines;
 mod row_locks;
 mod scaling;

@@ -92,6 +92,9 @@ pub struct Median {
     /// Absent if the interval has fewer than two positions with rows.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub position: ::core::option::Option<::prost::bytes::Bytes>,
+    /// An estimate of the bytes of the rows in the interval.
+    #[prost(uint64, tag = "63")]
+    pub row_bytes: u64,
 }
 /// What one node knows about the snapshots of all nodes, its own first (src/control/horizon.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -7,7 +7,7 @@
 use super::{
     column, constraint,
     edit::{annotate_table, change_parameters, change_table, current_table, skipping},
-    like, quorums, retype,
+    like, quorums, replication, retype,
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
@@ -70,6 +70,9 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         }
         A::SetParameters { set, reset } => {
             annotate_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset))
+        }
+        A::SetReplication { replication: new, multi } => {
+            replication::start(execution, table, *new, multi.as_ref()).await
         }
         A::SetUnlogged(_) if table.kind == TableKind::Temporary => {
             let message = format!("cannot change logged status of table \"{}\" because it is temporary", table.name);

@@ -39,14 +39,19 @@ pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {
     execution.connection.not_in_a_block(statement)
 }
 
+/// Whether earlier statements of the batch have changed anything.
+pub fn has_changes(execution: &Execution<'_>) -> bool {
+    let connection = &*execution.connection;
+    connection.kv().is_some_and(|open| !open.participants().is_empty())
+        || connection.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty())
+        || connection.temporary.is_changed()
+        || connection.catalog_change().is_some_and(|change| *change.base != change.current.without_overlay())
+}
+
 /// If not, the index is built under the table's lock. Committing early must not commit earlier statements of the same batch.
 pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> bool {
     let connection = &*execution.connection;
-    let has_changes = connection.kv().is_some_and(|open| !open.participants().is_empty())
-        || connection.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty())
-        || connection.temporary.is_changed()
-        || connection.catalog_change().is_some_and(|change| *change.base != change.current.without_overlay());
-    !has_changes
+    !has_changes(execution)
         && index.method.has_entries()
         && !index.deferral.is_deferrable()
         && table.kind != TableKind::Temporary

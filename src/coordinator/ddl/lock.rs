@@ -37,7 +37,9 @@ pub async fn lock_for_statement(execution: &mut Execution<'_>, define: &Define, 
 /// An action with SHARE UPDATE EXCLUSIVE runs beside writers, so it may change the table only with `annotate_table`.
 fn mode_of(action: &AlterTable) -> LockMode {
     match action {
-        AlterTable::ValidateConstraint(_) | AlterTable::SetParameters { .. } => LockMode::ShareUpdateExclusive,
+        AlterTable::ValidateConstraint(_) | AlterTable::SetParameters { .. } | AlterTable::SetReplication { .. } => {
+            LockMode::ShareUpdateExclusive
+        }
         AlterTable::AddForeignKey(_) | AlterTable::SetTriggers { .. } => LockMode::ShareRowExclusive,
         _ => LockMode::AccessExclusive,
     }

@@ -25,6 +25,7 @@ pub(crate) mod like;
 mod lock;
 mod older_definitions;
 mod quorums;
+mod replication;
 mod restricted;
 pub(crate) mod retype;
 mod schema;
@@ -42,7 +43,7 @@ use crate::{
         define::Define,
         edit::MISSING_TEMPORARY_SCHEMA,
         plan::{Body, Statement},
-        syntax::access::AccessStatement,
+        syntax::{access::AccessStatement, table_change::AlterTable},
     },
 };
 use alter::alter_table;
@@ -109,6 +110,11 @@ async fn attempt(
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
+    if let Define::AlterTable { table, actions } = define
+        && matches!(actions[..], [AlterTable::SetReplication { .. }])
+    {
+        Box::pin(replication::finish(execution, *table)).await?;
+    }
     Ok(tag)
 }
 

@@ -3,7 +3,7 @@
 use super::edit::replace_table;
 use crate::{
     base::{modes::Quorum, sqlstate::SqlState},
-    catalog::{Replication, Table},
+    catalog::{Replication, Table, replacement},
     coordinator::execution::Execution,
     error::{Error, Result},
 };
@@ -15,7 +15,7 @@ pub fn check(execution: &Execution<'_>, table: &Table, replication: &Replication
     let too_many = |name: &str, value: String| {
         let message = format!("{name} = {value} is too large for a replication factor of {factor}");
         Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-            .with_hint("Ask for fewer replicas, or create the table with a greater replication_factor."))
+            .with_hint("Ask for fewer replicas, or for a greater replication_factor."))
     };
     if usize::from(replication.sync_followers) >= factor {
         return too_many("sync_followers", replication.sync_followers.to_string());
@@ -36,6 +36,10 @@ pub fn change(
     sloppy: Option<bool>,
     conflict_log: Option<bool>,
 ) -> Result<()> {
+    // The switch would undo it.
+    if replacement::pending_for(&execution.connection.catalog(), table.id).is_some_and(|it| it.hidden.is_multi()) {
+        return Err(super::replication::in_progress(table));
+    }
     let mut changed = table.clone();
     if let Some(options) = &mut changed.multi {
         options.write_quorum = write.unwrap_or(options.write_quorum);

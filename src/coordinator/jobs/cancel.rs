@@ -7,9 +7,9 @@ use super::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction};
 use crate::{
     base::{
         features::Feature,
-        ids::{ShardId, TabletId},
+        ids::{ShardId, TableId, TabletId},
     },
-    catalog::{Catalog, Keyspace, repartition},
+    catalog::{Catalog, Keyspace, repartition, replacement},
     cluster::{Change, Job, JobId, Topology},
     coordinator::state::{job_list, shared::Core},
     error::{Effect, Result},
@@ -32,9 +32,23 @@ pub async fn run(core: &Rc<Core>, id: JobId) -> Result<Job> {
     let job = match id {
         // These must not wait for a long schema change.
         JobId::Node(_) | JobId::Replica(..) => cancel_in_topology(core, &core.shard.catalog(), id).await?.0,
+        JobId::Table(table) => return keep_replication(core, table).await,
         _ => cancel_in_catalog(core, id).await?,
     };
     tracing::info!(%id, job, "a job was cancelled, and balancing is paused");
+    Ok(Job { job, state: "cancelled".into() })
+}
+
+/// Balancing goes on, since it would not start this job again.
+async fn keep_replication(core: &Rc<Core>, table: TableId) -> Result<Job> {
+    let id = JobId::Table(table);
+    let discard = |catalog: &mut Catalog| {
+        let found = job_list::list(catalog, &core.shard.control().topology(), None).into_iter().find(|it| it.0 == id);
+        replacement::discard(catalog, table);
+        found.map(|(_, found)| found.job).ok_or_else(|| id.not_running())
+    };
+    let job = super::change_catalog(core, discard).await?;
+    tracing::info!(%id, job, "a job was cancelled");
     Ok(Job { job, state: "cancelled".into() })
 }
 

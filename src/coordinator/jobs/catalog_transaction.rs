@@ -1,13 +1,38 @@
 //! A transaction of a background job that changes the catalog, together with rows of any tablets. It needs no session.
 
 use crate::{
-    base::{ids::TabletId, time::Timestamp, write::Write},
+    base::{
+        ids::{TableId, TabletId},
+        lock_mode::LockMode,
+        time::Timestamp,
+        write::Write,
+    },
     catalog::Catalog,
     coordinator::state::{cancel::Cancel, shared::Core},
     error::Result,
-    kv::Transaction,
+    kv::{CatalogAccess, CatalogLocks, Fencing, LockTarget, Transaction},
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{future::pending, rc::Rc, sync::Arc, time::Duration};
+
+/// How long a table's open writers are waited for. New ones go on meanwhile.
+const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long a lock is waited for while other sessions queue behind this transaction.
+const BLOCKING_WAIT_MAX: Duration = Duration::from_millis(250);
+/// How long [`await_catalog_commit`] waits.
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Waits until the change of the catalog that is being committed, if any, has reached all nodes that answer.
+pub async fn await_catalog_commit(core: &Core) {
+    let mut transaction = Transaction::begin(core.shard.kv());
+    let locking = async {
+        let mut locks = CatalogLocks(&mut transaction);
+        locks.begin(CatalogAccess::Metadata, None, pending()).await?;
+        locks.before_commit(None, pending()).await
+    };
+    // After a failure the other nodes find the change as they find any that they have missed.
+    let _ = core.shard.env().timeout(COMMIT_WAIT_MAX, Box::pin(locking)).await;
+    transaction.rollback().await;
+}
 
 /// Holds the catalog's lock from [`begin`](Self::begin) to its end. Dropping it rolls it back in the background.
 pub struct CatalogTransaction {
@@ -34,6 +59,22 @@ impl CatalogTransaction {
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
         let mut transaction = Transaction::begin(core.shard.kv());
         transaction.lock_catalog(Some(lock_timeout), cancel.requested()).await?;
+        Ok(CatalogTransaction { transaction, _process: process })
+    }
+
+    /// The same with a table locked in ACCESS EXCLUSIVE mode. It fails with 55P03 rather than keep the table's writers waiting
+    /// for other schema changes.
+    pub async fn begin_with_table(core: &Rc<Core>, table: TableId) -> Result<CatalogTransaction> {
+        let cancel = Rc::new(Cancel::default());
+        let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
+        let (mut transaction, briefly) = (Transaction::begin(core.shard.kv()), Some(BLOCKING_WAIT_MAX));
+        transaction.begin_statement();
+        cancel
+            .race(transaction.lock_name(LockTarget::Table(table), (LockMode::AccessExclusive, true), briefly))
+            .await?;
+        let fencing = Fencing { yields: true, ..Fencing::default() };
+        transaction.fence_table(table, fencing, Some(WRITERS_WAIT_MAX), cancel.requested()).await?;
+        transaction.lock_catalog(briefly, cancel.requested()).await?;
         Ok(CatalogTransaction { transaction, _process: process })
     }
 

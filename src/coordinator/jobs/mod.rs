@@ -17,6 +17,7 @@ mod migration;
 mod multi_migration;
 mod outcomes;
 pub mod placement;
+pub mod replication;
 mod sizes;
 pub mod spread;
 mod tablet;
@@ -25,7 +26,7 @@ mod temporary;
 use super::state::shared::Core;
 use crate::{
     base::ids::{KeyspaceId, Seat, TabletId},
-    catalog::{Catalog, repartition},
+    catalog::{Catalog, repartition, replacement},
     cluster::{Change, Topology},
     env::TaskClass,
     error::{Error, Result},
@@ -33,6 +34,7 @@ use crate::{
     txn::{Span, Transactions},
 };
 use catalog_transaction::CatalogTransaction;
+pub use catalog_transaction::await_catalog_commit;
 use migration::Migration;
 use std::{
     collections::BTreeSet,
@@ -59,6 +61,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, replication::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
     core.shard.tasks().spawn(TaskClass::Query, crate::kv::history::sampler::run(core.shard.kv().clone()));
@@ -103,6 +106,7 @@ async fn move_partitions(core: Weak<Core>) {
         let catalog = core.shard.catalog();
         if version.replace(catalog.version()) != Some(catalog.version()) {
             moves = repartition::pending_moves(&catalog);
+            moves.retain(|(keyspace, ..)| !replacement::is_copied_from(&catalog, *keyspace));
         }
         outcome = outcome.and(reopen_multi(&core, &mut closed_since).await);
         meters.follow(&core, &moves).await;

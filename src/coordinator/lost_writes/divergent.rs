@@ -17,7 +17,7 @@ use crate::{
         value::Value,
     },
     catalog::{
-        Catalog, Table, key_text,
+        Catalog, Table, key_text, replacement,
         retired::{NamedTable, RetiredStorage},
         system_tablet,
     },
@@ -155,13 +155,18 @@ async fn save_hinted(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
 }
 
 /// Saves records of multi-leader tables, and returns the number of rows. A record's siblings are numbered in the column `epoch`.
-/// A late delete of a row that is gone has lost nothing.
+/// A late delete has lost nothing, unless a change of replication has taken its row to another keyspace.
 pub(super) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result<usize> {
     let (catalog, mut versions, mut saved) = (core.shard.catalog(), Vec::new(), 0);
     let mut tables = Tables { core, catalog: &catalog, last: None };
     for Entry { key, record } in records {
         let Some((storage, ..)) = key::split(&key) else { continue };
         let Some(table) = tables.of(storage).await? else { continue };
+        let header = merge::header(&record)?;
+        if header.row.is_none() && replacement::has_switched(&catalog, &table.table) {
+            let (table, key) = (table.clone(), key.to_vec());
+            versions.push(RowVersion { table, tablet: None, epoch: 0, key, row: None, at: header.stamp });
+        }
         for (epoch, sibling) in (0..).zip(merge::versions(&record)?) {
             let (table, key, row) = (table.clone(), key.to_vec(), Some(sibling.row.to_vec()));
             versions.push(RowVersion { table, tablet: None, epoch, key, row, at: sibling.stamp });

@@ -11,9 +11,10 @@ use crate::{
         modes::Conflict,
         sqlstate::SqlState,
     },
-    catalog::Table,
+    catalog::{Table, replacement},
     error::{Effect, Error, Result},
     kv::Kv,
+    replication::multi::proto::Entry,
     sql::{execute::memory::Held, own_rows::OwnRow},
     tablet::multi::records_of,
 };
@@ -54,6 +55,25 @@ impl Buffer {
         let keys = records_of(table.storage);
         let range = self.by_key.range::<[u8], _>((Bound::Included(&keys.start[..]), Bound::Excluded(&keys.end[..])));
         range.filter_map(|(_, places)| self.last_of(places))
+    }
+
+    /// The written rows, as records, of each table that is changing its replication or has done so.
+    fn copies_for_changing_tables(&self, kv: &Kv) -> Result<Vec<(Arc<Table>, Vec<Entry>)>> {
+        let (catalog, mut copies) = (kv.router().catalog(), Vec::<(Arc<Table>, Vec<Entry>)>::new());
+        let record = |own: OwnRow<'_>| -> Result<Entry> {
+            let change = own.row.map_or(Change::Delete, |row| Change::Put(row.to_vec()));
+            let record = change.apply(None, kv.router().tablets().multi().now());
+            let record = record.map_err(|error| failed_after_commit("multi-leader tables", &error))?;
+            Ok(Entry { key: own.key.to_vec().into(), record: record.into() })
+        };
+        for StatementWrites { table, .. } in &self.statements {
+            if (replacement::pending_for(&catalog, table.id).is_some() || replacement::has_switched(&catalog, table))
+                && copies.iter().all(|(copied, _)| copied.storage != table.storage)
+            {
+                copies.push((table.clone(), self.rows(table).map(record).collect::<Result<_>>()?));
+            }
+        }
+        Ok(copies)
     }
 
     fn last_of(&self, places: &[(usize, usize)]) -> Option<OwnRow<'_>> {
@@ -130,13 +150,16 @@ impl DeferredWrites {
     }
 
     /// Fails before the commit if the writes are known to fail after it: with 57P03 if too few replicas are live, with 23502
-    /// or 23514 if another session has added a constraint, and with 40001 if it has truncated or dropped a table.
+    /// or 23514 if another session has added a constraint, and with 40001 if a table has lost its storage.
     pub fn check(&self, kv: &Kv) -> Result<()> {
         let Some(buffer) = self.buffer() else { return Ok(()) };
         let committed = kv.router().catalog();
         for StatementWrites { table, access, .. } in &buffer.statements {
             if committed.is_gone(table.storage) {
-                let message = format!("table \"{}\" was truncated or dropped during the transaction", table.name);
+                let message = format!(
+                    "table \"{}\" was truncated, dropped or replicated anew during the transaction",
+                    table.name
+                );
                 return Err(
                     Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.")
                 );
@@ -146,9 +169,26 @@ impl DeferredWrites {
         buffer.check_definitions(kv)
     }
 
-    /// Sends them, unless their table has been dropped or truncated since. A row gets only its last version, but in a CRDT table.
+    /// Sends them after the commit. If a change of replication has overtaken them, it lists them and fails with 40003.
     pub async fn send(self, kv: &Kv) -> Result<()> {
         let Some(buffer) = self.0.map(|buffer| buffer.take()) else { return Ok(()) };
+        let mut copies = buffer.copies_for_changing_tables(kv)?;
+        let is_skipped = copies.iter().any(|(table, _)| replacement::has_switched(&kv.router().catalog(), table));
+        let sent = DeferredWrites::write(buffer, kv).await;
+        if copies.is_empty() || sent.is_ok() && !is_skipped {
+            return sent;
+        }
+        Box::pin(kv.control().try_refresh_catalog()).await;
+        copies.retain(|(table, _)| kv.router().catalog().is_gone(table.storage));
+        let Some(name) = copies.first().map(|(table, _)| format!("\"{}\"", table.name)) else { return sent };
+        let records = copies.into_iter().flat_map(|(_, records)| records).collect();
+        kv.hints().save_late(records).await.map_err(|error| failed_after_commit(&name, &error))?;
+        let cause = "the table has changed its replication, and the rows are listed in system.divergent_ops";
+        Err(failed_after_commit(&name, &Error::new(SqlState::SERIALIZATION_FAILURE, cause)))
+    }
+
+    /// Leaves out the tables that have lost their storages. A row gets only its last version, but in a CRDT table.
+    async fn write(buffer: Buffer, kv: &Kv) -> Result<()> {
         // The replicas refuse the writes if they have a newer definition than the one that is checked here.
         let catalog = kv.router().catalog();
         buffer.check_definitions(kv).map_err(|error| failed_after_commit("multi-leader tables", &error))?;

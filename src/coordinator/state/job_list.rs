@@ -3,7 +3,7 @@
 use super::{job_progress::Progress, report::ClusterReport, shared::Core};
 use crate::{
     base::ids::{KeyspaceId, TabletId},
-    catalog::{Catalog, Keyspace, Partitioner, repartition},
+    catalog::{Catalog, Keyspace, Partitioner, repartition, replacement},
     cluster::{self, Job, JobId, Topology},
     error::Result,
 };
@@ -23,7 +23,7 @@ pub struct JobStatus {
     pub cancellable: bool,
 }
 
-/// The jobs of the topology, and one for each pair of tablets between which rows of a keyspace are moving.
+/// The jobs of the topology, the changes of replication, and one for each pair of tablets between which rows of a keyspace are moving.
 pub fn list(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) -> Vec<(JobId, Job)> {
     let mut moves = repartition::pending_moves(catalog);
     moves.retain(|(keyspace, ..)| only.is_none_or(|only| only == *keyspace));
@@ -39,7 +39,26 @@ pub fn list(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) ->
         };
         (JobId::Rows(keyspace, source, target), Job { job, state: format!("from tablet {source} to tablet {target}") })
     });
-    cluster::jobs_with_ids(topology).into_iter().chain(moves).collect()
+    cluster::jobs_with_ids(topology)
+        .into_iter()
+        .chain(moves)
+        .chain(replication_changes(catalog, topology, only))
+        .collect()
+}
+
+fn replication_changes(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) -> Vec<(JobId, Job)> {
+    let jobs = replacement::pending(catalog).filter_map(|pending| {
+        let table = catalog.table(pending.change.table).filter(|it| only.is_none_or(|only| only == it.keyspace))?;
+        let new = catalog.keyspace(pending.hidden.keyspace)?.replication;
+        let factor = new.factor.map_or(topology.default_copies(), usize::from);
+        let activity = match &pending.change.obstacle {
+            Some(obstacle) => format!("waiting: {obstacle}"),
+            None => format!("{} copies the rows", topology.name_of(pending.change.runner)),
+        };
+        let state = format!("to {} with factor {factor}; {activity}", new.mode.name());
+        Some((JobId::Table(table.id), Job { job: format!("change replication of table {}", table.name), state }))
+    });
+    jobs.collect()
 }
 
 /// The same with their progress, for which all cores are asked if there is a job.

@@ -17,7 +17,7 @@
 
 use crate::{
     base::{fiber, ids::TableId},
-    catalog::{Catalog, Header, IdKind, Index, Object, Table, TableKind},
+    catalog::{Catalog, Header, IdKind, Index, Object, Table, TableKind, replacement},
     sql::{
         access::Need,
         plan::{Body, Node, Statement},
@@ -128,9 +128,12 @@ impl Newer {
     pub fn between(then: &Made, now: &Made) -> Newer {
         let Some(catalog) = now.0.as_deref().filter(|_| then != now) else { return Newer(None) };
         let nothing = Header::default();
+        // Their storages had been issued, but were not complete.
+        let unfilled = then.0.as_deref().into_iter().flat_map(replacement::pending).map(|it| it.hidden.storage.0);
         let then = then.0.as_deref().map_or(&nothing, Catalog::header);
         let issued = |kind| catalog.header().issued_since(then, kind).collect();
-        let ids = NewerIds { storages: issued(IdKind::Storage), oids: issued(IdKind::Oid) };
+        let mut ids = NewerIds { storages: issued(IdKind::Storage), oids: issued(IdKind::Oid) };
+        ids.storages.extend(unfilled.map(|storage| storage..storage + 1));
         Newer((ids != NewerIds::default()).then(|| Box::new(ids)))
     }
 

@@ -115,6 +115,11 @@ impl HintStore {
         self.save_late.get_or_init(|| save);
     }
 
+    /// Lists records in `system.divergent_ops`. It works on every core.
+    pub async fn save_late(&self, records: Vec<Entry>) -> Result<()> {
+        self.save_late.get().ok_or_else(|| Error::internal("the node has not started yet"))?(records).await
+    }
+
     /// Handles [`calls::StoreHint`]. The hints of a node may take as many bytes as an op log (53400).
     pub async fn store(&self, hint: Hint) -> Result<()> {
         // A tablet that this node has not heard of yet would be taken for one that is gone.
@@ -267,9 +272,8 @@ impl HintStore {
                 false => retired.push(entry),
             }
         }
-        let save = self.save_late.get().ok_or_else(|| Error::internal("the node has not started yet"));
         if !retired.is_empty() {
-            save.clone()?(retired).await?;
+            self.save_late(retired).await?;
         }
         for (tablet, entries) in by_tablet {
             let request =
@@ -279,7 +283,7 @@ impl HintStore {
                 // A replica of an older version does not say which.
                 let is_dropped = |position: &u32| reply.dropped.is_empty() || reply.dropped.contains(position);
                 let late = (0..).zip(entries).filter(|(position, _)| is_dropped(position)).map(|(_, entry)| entry);
-                save.clone()?(late.collect()).await?;
+                self.save_late(late.collect()).await?;
                 tracing::warn!(rows = reply.too_old, %tablet, "hinted writes came too late, and are in system.divergent_ops");
             }
         }

@@ -9,7 +9,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     catalog::{
-        Catalog, Table,
+        Catalog, Table, replacement,
         retired::{RetiredStorage, WrittenBefore},
         system_tablet,
     },
@@ -23,8 +23,10 @@ use std::collections::BTreeSet;
 /// The writes for the system tablet that go with the change from `base` to `catalog`. The caller holds the catalog's lock.
 pub(super) async fn writes(kv: &Kv, base: &Catalog, catalog: &Catalog) -> Result<Vec<Write>> {
     let (router, tables) = (kv.router(), catalog.retired_since(base));
+    // A single node's only late writes are those of a COMMIT that a change of replication overtakes.
+    let has_moved = tables.iter().any(|old| replacement::has_switched(catalog, old));
     if tables.is_empty()
-        || router.network().is_none()
+        || router.network().is_none() && !has_moved
         || !router.is_enabled(Feature::IntegrityChecks)
         || router.tablets().own().is_broken(Broken::ForgetsRetiredStorages)
     {

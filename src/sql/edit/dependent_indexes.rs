@@ -37,7 +37,7 @@ pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
 
 /// `is_affected` gets the search path under which an index was built.
 fn note_indexes(edit: &mut Editor<'_>, mut is_affected: impl FnMut(&Catalog, &Index, &[String]) -> bool) {
-    for table in edit.catalog.tables() {
+    for table in edit.catalog.tables().filter(|table| table.replaces.is_none()) {
         for index in table.indexes.iter().filter(|index| index.is_maintained()) {
             let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
             if is_affected(&edit.catalog, index, path) && !edit.effects.stale_indexes.contains(&(table.id, index.oid)) {

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
     },
-    catalog::{Deferral, ReferentialAction, TriggerFiring},
+    catalog::{Deferral, MultiOptions, ReferentialAction, Replication, TriggerFiring},
 };
 
 /// One action of ALTER TABLE. Its names are looked up in the table as the actions before it leave it.
@@ -66,6 +66,11 @@ pub enum AlterTable {
         read: Option<Quorum>,
         sloppy: Option<bool>,
         conflict_log: Option<bool>,
+    },
+    /// SET (…) that moves the table to other tablets, with all options that it then has. It is the only action of its statement.
+    SetReplication {
+        replication: Replication,
+        multi: Option<MultiOptions>,
     },
     /// Storage parameters: `name=value` to set, and names to reset.
     SetParameters {

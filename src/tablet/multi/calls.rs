@@ -8,6 +8,7 @@ use crate::{
         RepairReply, RepairRequest, ScanReply, ScanRequest, Summary,
     },
     tablet::call::define_calls,
+    txn::{Page, Wanted},
 };
 
 /// Passes the table to a macro: here it declares the types, and in `rpc` their encoding.
@@ -36,6 +37,9 @@ macro_rules! multi_calls {
             178 Repair { request: Proto<RepairRequest> } -> Proto<RepairReply>, repeatable;
             /// Takes a step in moving rows to or from the tablet. Replies whether the replica has removed its stray rows.
             181 SetFence { request: Proto<FenceRequest> } -> bool, repeatable;
+            /// Reads the records that this incarnation of the replica has written since some time of its own clock. Needs the feature
+            /// `replication_changes`.
+            165 ReadChanges { wanted: Wanted, incarnation: u32 } -> Page, repeatable;
             /// Delivers operations to several replicas of one core.
             94 PushBatch { request: Proto<PushBatchRequest> } -> Proto<PushBatchReply>, repeatable;
         }

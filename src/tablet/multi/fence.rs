@@ -5,17 +5,20 @@
 //! current version therefore closes the keyspace until the move, or any other change of the catalog, has committed.
 //!
 //! A keyspace without a fence has never had rows moved to or from this tablet, so every catalog agrees on what it owns.
+//!
+//! A change of a table's replication (`coordinator/jobs/replication`) fences that table alone. Its fence has the table's oid in place
+//! of a keyspace's, and keeps the table's tombstones until the job has ended.
 
 use super::{batch::Batch, not_yet, replica::Replica, state::rows_between, unavailable, writer::Work};
 use crate::{
     base::{
-        ids::{IndexId, KeyspaceId, PartitionId, StorageId, TabletId},
+        ids::{IndexId, KeyspaceId, PartitionId, StorageId, TableId, TabletId},
         key::{self, PREFIX_BYTES},
         position::Intervals,
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::Catalog,
+    catalog::{Catalog, replacement},
     error::{Error, Result},
     replication::multi::proto::{self, FenceRequest},
 };
@@ -75,6 +78,11 @@ impl Fences {
         self.0.first_key_value().and_then(|_| self.0.get(&catalog.table_of_storage(storage)?.keyspace))
     }
 
+    fn of_table(&self, catalog: &Catalog, storage: StorageId) -> Option<(TableId, &Fence)> {
+        let table = self.0.first_key_value().and_then(|_| catalog.table_of_storage(storage))?.id;
+        Some((table, self.0.get(&KeyspaceId(table.0))?))
+    }
+
     /// The version of the catalog that has the last move of rows; 0 if there was none. A closed keyspace waits for a later one.
     pub fn last_move(&self, catalog: &Catalog) -> u64 {
         self.0.values().map(|fence| fence.catalog).max().map_or(0, |version| version.min(catalog.version()))
@@ -92,9 +100,11 @@ impl Fences {
 
     /// A table that the catalog does not have yet may be in any keyspace.
     pub fn is_closed(&self, catalog: &Catalog, storage: StorageId) -> bool {
-        match self.of_storage(catalog, storage) {
-            Some(fence) => fence.catalog > catalog.version(),
-            None => self.any_closed(catalog) && catalog.table_of_storage(storage).is_none(),
+        let is_closed = |id: KeyspaceId| self.0.get(&id).is_some_and(|fence| fence.catalog > catalog.version());
+        match self.0.first_key_value().map(|_| catalog.table_of_storage(storage)) {
+            None => false,
+            Some(None) => self.any_closed(catalog),
+            Some(Some(table)) => is_closed(table.keyspace) || is_closed(KeyspaceId(table.id.0)),
         }
     }
 
@@ -103,6 +113,7 @@ impl Fences {
         let keyspace = || catalog.keyspace(catalog.table_of_storage(storage)?.keyspace);
         self.is_closed(catalog, storage)
             || self.of_storage(catalog, storage).is_some() && keyspace().is_some_and(|it| it.is_changing())
+            || self.of_table(catalog, storage).is_some_and(|(id, _)| replacement::pending_for(catalog, id).is_some())
     }
 
     /// Whether a row has moved away, or is left from a copy that was given up.
@@ -157,7 +168,8 @@ impl Fences {
         }
         new.is_swept = is_same && old.is_some_and(|old| old.is_swept && old.catalog == new.catalog);
         new.purged = new.purged.max(self.purged_elsewhere(keyspace));
-        self.0.retain(|id, _| !catalog.header().has_issued_oid(id.0) || catalog.keyspace(*id).is_some());
+        let exists = |id: KeyspaceId| catalog.keyspace(id).is_some() || catalog.table(TableId(id.0)).is_some();
+        self.0.retain(|id, _| !catalog.header().has_issued_oid(id.0) || exists(*id));
         self.0.insert(keyspace, new);
         Ok(())
     }

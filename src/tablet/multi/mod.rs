@@ -340,6 +340,7 @@ impl Multi {
                 Reply::FetchUpdates(Proto(Box::pin(pull::serve(replica, call.request.0)).await?))
             }
             Request::SetFence(call) => Reply::SetFence(Box::pin(fence::set(replica, call.request.0)).await?),
+            Request::ReadChanges(call) => Reply::ReadChanges(Box::pin(read::changes(replica, call)).await?),
             Request::Digest(call) => Reply::Digest(Proto(Box::pin(repair::digest(replica, call.request.0)).await?)),
             Request::Repair(call) => Reply::Repair(Proto(Box::pin(repair::page(replica, call.request.0)).await?)),
         })

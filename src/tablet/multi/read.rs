@@ -2,6 +2,7 @@
 
 use super::{
     batch::storage_of,
+    calls::ReadChanges,
     fence, index, long_entries, pull,
     replica::Replica,
     state::State,
@@ -19,7 +20,7 @@ use crate::{
     error::{Error, Result},
     replication::multi::proto::{Entry, Freshness, OperationId, ReadReply, ReadRequest, ScanReply, ScanRequest},
     storage::lsm::Direction,
-    txn::ReadView,
+    txn::{Page, ReadView},
 };
 use bytes::Bytes;
 use std::{cell::RefCell, ops::Bound, rc::Rc, time::Duration};
@@ -132,6 +133,20 @@ pub(super) async fn point(
     replica.for_each_seen(|run| session.note_operation(tablet, NodeId(run.node), run.last));
     session.note_catalog(replica.last_move());
     Some(record)
+}
+
+/// Handles [`ReadChanges`]. The table's fence keeps its tombstones, so a deleted row is a changed record too.
+pub(super) async fn changes(replica: &Rc<Replica>, call: ReadChanges) -> Result<Page> {
+    if replica.name.1 != call.incarnation {
+        return Err(unavailable("the replica has been replaced"));
+    }
+    prepare(replica, None).await?;
+    // The clock can fall back in a restart, but not behind the last commit.
+    let at = replica.state.borrow().promise;
+    let page = replica.transactions().page_of_remaining(&call.wanted).await;
+    let mut page = page.map_err(|failure| replica.tablet.error(failure))?;
+    page.writes.retain(|write| write.value().is_some());
+    Ok(Page { at, ..page })
 }
 
 /// Handles [`ScanRecords`](super::calls::ScanRecords).

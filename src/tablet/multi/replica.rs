@@ -339,7 +339,11 @@ impl Replica {
 
     /// A stamp, or the age at which a storage's tombstones may be purged if that is earlier.
     pub fn delayed(&self, catalog: &Catalog, storage: StorageId, stable: Timestamp) -> Timestamp {
-        let options = catalog.table_of_storage(storage).and_then(|table| table.multi.as_ref());
+        let options = match catalog.table_of_storage(storage) {
+            // Copies of tombstones are old when they arrive, and a repeated copy of their rows may follow.
+            Some(table) if table.replaces.is_some() => return Timestamp::MIN,
+            table => table.and_then(|table| table.multi.as_ref()),
+        };
         let delay = if options.is_some_and(|options| !options.sloppy) { PURGE_DELAY } else { SLOPPY_PURGE_DELAY };
         stable.min(Timestamp::from_millis(self.host.wall().millis().saturating_sub(delay.as_millis() as u64)))
     }

@@ -93,6 +93,8 @@ mod recover_tests;
 mod repair_tests;
 mod repartition;
 #[cfg(test)]
+mod replication_change_tests;
+#[cfg(test)]
 mod reserve_tests;
 mod restarts;
 #[cfg(test)]
@@ -375,6 +377,10 @@ impl Scenario {
         if let Some(enforcement) = families {
             let family = |number| workload.clone().use_families(self.client(180 + number), enforcement);
             tasks.extend((0..FAMILY_CLIENTS).map(|number| self.env.spawn(TaskClass::Query, family(number))));
+        }
+        if self.plan.changes_replication {
+            let clients = [660, 661, 662].map(|number| self.client(number));
+            tasks.push(self.env.spawn(TaskClass::Query, workload::conversions::run(workload.clone(), clients)));
         }
         let shift = |number| self.env.spawn(TaskClass::Query, workload.clone().work_shifts(self.client(190 + number)));
         tasks.extend((0..self.plan.serializable_clients).map(shift));

@@ -36,6 +36,8 @@ pub struct Plan {
     pub multi_clients: u64,
     /// Each node has a further client, which writes to leader-follower tables.
     pub leader_tables: bool,
+    /// Tables change their replication modes and factors.
+    pub changes_replication: bool,
     /// Further clients, which run serializable transactions.
     pub serializable_clients: u64,
     /// Further clients, which keep transactions open for seconds.
@@ -108,6 +110,7 @@ impl Plan {
             serializable_clients: if seed >= 1000 && Random::new(seed, 60).one_in(5) { 3 } else { 0 },
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             leader_tables: seed >= 1000 && Random::new(seed, 72).one_in(5),
+            changes_replication: false,
             ledger_clients: 0,
             counter_clients: if seed >= 1000 && Random::new(seed, 84).one_in(6) { 4 } else { 0 },
             migration_clients: if seed >= 1000 && Random::new(seed, 81).one_in(8) { 3 } else { 0 },

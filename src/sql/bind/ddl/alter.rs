@@ -103,12 +103,28 @@ pub(super) fn alter_table(
             Action::SetOwner(owner) => {
                 actions.push(AlterTable::SetOwner(owner_role(binder.context, binder.source, owner)?))
             }
+            Action::Plain(AlterTable::SetParameters { set: _, reset })
+                if !reset.is_empty() && reset.iter().all(|name| modes::is_resettable(name)) =>
+            {
+                actions.extend(modes::change(binder.context.catalog, &table, &Default::default(), reset)?);
+            }
             Action::Plain(action) => actions.push(action.clone()),
             Action::Nothing => {}
         }
     }
     actions.extend((!types.is_empty()).then_some(AlterTable::SetTypes(types)));
     actions.iter().try_for_each(|action| check_action(binder.source, &table, action, name.span))?;
+    // Its job could be refused after they have been committed.
+    let is_mixed =
+        actions.len().max(trees.len()) > 1 && actions.iter().any(|it| matches!(it, AlterTable::SetReplication { .. }));
+    let feature = "a change of replication together with other changes";
+    reject_feature(
+        binder.source,
+        is_mixed,
+        feature,
+        "Give its options in one SET, in a statement of its own.",
+        name.span,
+    )?;
     actions.sort_by_key(pass);
     Ok(Define::AlterTable { table: table.id, actions })
 }
@@ -120,12 +136,10 @@ fn set_options(
     options: &[ast::SqlOption],
     span: Span,
 ) -> Result<Vec<AlterTable>> {
-    let keyspace = context.catalog.keyspace(table.keyspace);
-    let mode = keyspace.map(|keyspace| keyspace.replication.mode).unwrap_or_default();
     let (placement, set) = table_parameters(source, options, span)?;
-    let quorums = modes::change(&placement, mode).map_err(|error| source.at(error, span))?;
+    let action = modes::change(context.catalog, table, &placement, &[]).map_err(|error| source.at(error, span))?;
     let parameters = (!set.is_empty()).then_some(AlterTable::SetParameters { set, reset: Vec::new() });
-    Ok(quorums.into_iter().chain(parameters).collect())
+    Ok(action.into_iter().chain(parameters).collect())
 }
 
 fn check_action(source: &SourceText, table: &Table, action: &AlterTable, span: Span) -> Result<()> {

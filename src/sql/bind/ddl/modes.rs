@@ -10,7 +10,7 @@ use crate::{
         value::Value,
         zone::Zone,
     },
-    catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table},
+    catalog::{Catalog, HiddenColumn, MultiOptions, Replication, ReplicationMode, Table, replacement},
     error::{Error, Result},
     sql::{
         define::CreateTable,
@@ -32,7 +32,8 @@ pub(super) const MODE_OPTIONS: &[(&str, ReplicationMode)] = &[
     ("failover", ReplicationMode::Leader),
 ];
 
-const CHANGEABLE: [&str; 4] = ["write_quorum", "read_quorum", "sloppy", "conflict_log"];
+/// The options that change without a copy of the rows.
+const IN_DESCRIPTOR: [&str; 4] = ["write_quorum", "read_quorum", "sloppy", "conflict_log"];
 /// A graph is stored in the table's descriptor.
 const GRAPH_BYTES_MAX: usize = 16 << 10;
 const TOPOLOGIES: &str =
@@ -41,46 +42,90 @@ const TOPOLOGIES: &str =
 /// Sets the replication options of a table whose columns and keys are bound. Quorums are checked against the replication
 /// factor when the table is created, since the default factor is the cluster's.
 pub(super) fn replicate(options: &PlacementOptions<'_>, is_namespace: bool, table: &mut CreateTable) -> Result<()> {
-    let mode = match options.word("replication", &["raft", "leader", "multi"])? {
-        Some("leader") => ReplicationMode::Leader,
-        Some("multi") => ReplicationMode::Multi,
-        _ => ReplicationMode::Raft,
-    };
-    check_mode(options, mode)?;
-    let factor = options.count("replication_factor", REPLICATION_FACTOR_MAX.into())?.map(|factor| factor as u8);
-    let followers = |value: &str| value.trim().parse::<u8>().ok().filter(|count| *count < REPLICATION_FACTOR_MAX);
-    let valid = "Valid values are whole numbers from 0 to the replication factor less one.";
-    let sync_followers = options.value("sync_followers", valid, followers)?.unwrap_or(0);
-    let failover = match options.word("failover", &["freshest", "sequential"])? {
-        Some("sequential") => Failover::Sequential,
-        _ => Failover::Freshest,
-    };
-    let (links, graph) = topology(options)?;
-    let leader_zone = options.value("leader_zone", Zone::HINT, Zone::parse)?;
-    table.placement.replication = Replication { mode, factor, links, sync_followers, failover, leader_zone };
-    if mode == ReplicationMode::Multi {
+    table.placement.replication = replication(options, Replication::default())?;
+    if table.placement.replication.mode == ReplicationMode::Multi {
         let has_crdt = table.columns.iter().any(|column| column.crdt.is_some());
-        let named = options.word("conflict", &Conflict::ALL.map(Conflict::name))?;
-        let conflict = Conflict::ALL.into_iter().find(|conflict| Some(conflict.name()) == named);
-        table.multi = Some(MultiOptions {
-            conflict: conflict.unwrap_or(if has_crdt { Conflict::Crdt } else { Conflict::Lww }),
-            write_quorum: quorum(options, "write_quorum")?.unwrap_or_default(),
-            read_quorum: quorum(options, "read_quorum")?.unwrap_or_default(),
-            sloppy: boolean(options, "sloppy")?.unwrap_or(is_namespace),
-            conflict_log: boolean(options, "conflict_log")?.unwrap_or(false),
-            graph,
-            salting: None,
-        });
+        let conflict = if has_crdt { Conflict::Crdt } else { Conflict::Lww };
+        table.multi =
+            Some(multi_options(options, MultiOptions { conflict, sloppy: is_namespace, ..Default::default() })?);
     }
     check_declarations(table)
 }
 
-/// The action of ALTER TABLE … SET; `None` if it has only storage parameters.
-pub(super) fn change(options: &PlacementOptions<'_>, mode: ReplicationMode) -> Result<Option<AlterTable>> {
+/// The options that decide the pool. Those that are not given are as in `old`, unless they belong to a mode that ends.
+fn replication(options: &PlacementOptions<'_>, old: Replication) -> Result<Replication> {
+    let mode = match options.word("replication", &["raft", "leader", "multi"])? {
+        Some("leader") => ReplicationMode::Leader,
+        Some("multi") => ReplicationMode::Multi,
+        Some(_) => ReplicationMode::Raft,
+        None => old.mode,
+    };
     check_mode(options, mode)?;
-    if let Some(name) = options.names().find(|name| !CHANGEABLE.contains(name)) {
+    let of_mode = if mode == old.mode { old } else { Replication::default() };
+    let factor = options.count("replication_factor", REPLICATION_FACTOR_MAX.into())?.map(|factor| factor as u8);
+    let followers = |value: &str| value.trim().parse::<u8>().ok().filter(|count| *count < REPLICATION_FACTOR_MAX);
+    let valid = "Valid values are whole numbers from 0 to the replication factor less one.";
+    let sync_followers = options.value("sync_followers", valid, followers)?.unwrap_or(of_mode.sync_followers);
+    let failover = match options.word("failover", &["freshest", "sequential"])? {
+        Some("sequential") => Failover::Sequential,
+        Some(_) => Failover::Freshest,
+        None => of_mode.failover,
+    };
+    let links = if options.get("topology").is_some() { topology(options)?.0 } else { of_mode.links };
+    let leader_zone = options.value("leader_zone", Zone::HINT, Zone::parse)?.or(old.leader_zone);
+    Ok(Replication { mode, factor: factor.or(old.factor), links, sync_followers, failover, leader_zone })
+}
+
+/// The options of a multi-leader table. Those that are not given are as in `old`.
+fn multi_options(options: &PlacementOptions<'_>, old: MultiOptions) -> Result<MultiOptions> {
+    let named = options.word("conflict", &Conflict::ALL.map(Conflict::name))?;
+    Ok(MultiOptions {
+        conflict: Conflict::ALL.into_iter().find(|conflict| Some(conflict.name()) == named).unwrap_or(old.conflict),
+        write_quorum: quorum(options, "write_quorum")?.unwrap_or(old.write_quorum),
+        read_quorum: quorum(options, "read_quorum")?.unwrap_or(old.read_quorum),
+        sloppy: boolean(options, "sloppy")?.unwrap_or(old.sloppy),
+        conflict_log: boolean(options, "conflict_log")?.unwrap_or(old.conflict_log),
+        graph: if options.get("topology").is_some() { topology(options)?.1 } else { old.graph },
+        salting: None,
+    })
+}
+
+/// Whether ALTER TABLE … RESET takes a placement option. These have defaults that SET cannot name.
+pub(super) fn is_resettable(name: &str) -> bool {
+    matches!(name, "replication_factor" | "rf" | "leader_zone")
+}
+
+/// The action of ALTER TABLE … SET, or of a RESET of the options `reset`. `None` if no placement option changes.
+pub(super) fn change(
+    catalog: &Catalog,
+    table: &Table,
+    options: &PlacementOptions<'_>,
+    reset: &[String],
+) -> Result<Option<AlterTable>> {
+    let old = catalog.keyspace(table.keyspace).map(|keyspace| keyspace.replication).unwrap_or_default();
+    let mut new = replication(options, old)?;
+    for name in reset {
+        match name.as_str() {
+            "leader_zone" => new.leader_zone = None,
+            _ => new.factor = None,
+        }
+    }
+    let first = || MultiOptions { sloppy: catalog.is_namespace(table), ..Default::default() };
+    let multi = (new.mode == ReplicationMode::Multi).then(|| table.multi.clone().unwrap_or_else(first));
+    let multi = multi.map(|old| multi_options(options, old)).transpose()?;
+    let is_fixed = |name: &&str| match *name {
+        "conflict" => table.is_multi() && table.conflict() != multi.as_ref().map(|new| new.conflict),
+        "replication" => false,
+        name => !is_resettable(name) && MODE_OPTIONS.iter().all(|(option, _)| *option != name),
+    };
+    if let Some(name) = options.names().find(is_fixed) {
         let error = Error::unsupported(format_args!("changing the option \"{name}\" of a table"));
         return Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."));
+    }
+    // While a job runs, the current options are not those that the table will have.
+    let names_pool = !reset.is_empty() || options.names().any(|name| !IN_DESCRIPTOR.contains(&name));
+    if new != old || names_pool && replacement::pending_for(catalog, table.id).is_some() {
+        return Ok(Some(AlterTable::SetReplication { replication: new, multi }));
     }
     let (write, read) = (quorum(options, "write_quorum")?, quorum(options, "read_quorum")?);
     let action = AlterTable::SetQuorums {
@@ -89,7 +134,7 @@ pub(super) fn change(options: &PlacementOptions<'_>, mode: ReplicationMode) -> R
         sloppy: boolean(options, "sloppy")?,
         conflict_log: boolean(options, "conflict_log")?,
     };
-    Ok(options.names().next().map(|_| action))
+    Ok(options.names().any(|name| IN_DESCRIPTOR.contains(&name)).then_some(action))
 }
 
 fn check_mode(options: &PlacementOptions<'_>, mode: ReplicationMode) -> Result<()> {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
-    catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode},
+    catalog::{Engine, Partitioning, RECORDS_COLUMNS},
     error::{Error, Result},
     sql::{
         bind::{BindContext, relation::located},
@@ -164,8 +164,7 @@ pub(super) fn place_table(
             Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
         }
         _ => {
-            // Only transactions within one tablet commit without their followers.
-            let default = (table.placement.replication.mode == ReplicationMode::Leader).then_some(1);
+            let default = table.placement.replication.mode.default_partitions();
             Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)?.or(default) }
         }
     };

@@ -7,6 +7,7 @@
 //!   are there, and an index knows the same rows as the table.
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
+//! - `conversions`, in some runs: a table that changes its replication mode keeps all acknowledged writes.
 //! - `counters`, in some runs: hot rows; no increment is lost or applied twice, and no reply tells of a value that is lost.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
@@ -21,6 +22,7 @@
 
 mod accounts;
 mod bookings;
+pub(super) mod conversions;
 pub(super) mod counters;
 mod events;
 pub(super) mod failovers;

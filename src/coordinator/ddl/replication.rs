@@ -1,0 +1,127 @@
+//! ALTER TABLE … SET of the options that decide a table's pool. The statement commits a job (`jobs/replication`) and waits for it.
+
+use super::{concurrent, keyspace, quorums};
+use crate::{
+    base::{features::Feature, ids::TableId, sqlstate::SqlState},
+    catalog::{
+        Catalog, Keyspace, MultiOptions, Partitioner, Partitioning, Placement, Replication, ReplicationMode,
+        SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD, Table, replacement,
+    },
+    cluster::Topology,
+    coordinator::{execution::Execution, jobs::replication::definition},
+    error::{Effect, Error, Result},
+};
+use std::time::Duration;
+
+const STATEMENT: &str = "ALTER TABLE that changes replication";
+/// Jobs in the whole cluster. Each holds some pages of rows in memory.
+const JOBS_MAX: usize = 16;
+/// How often the statement looks at its core's catalog, and after how many looks it asks for a newer one.
+const POLL: Duration = Duration::from_millis(20);
+const POLLS_PER_REFRESH: u64 = 100;
+
+/// Adds the job to the transaction's catalog, unless the table has that very job.
+pub async fn start(
+    execution: &mut Execution<'_>,
+    table: &Table,
+    replication: Replication,
+    multi: Option<&MultiOptions>,
+) -> Result<()> {
+    let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
+    core.shard.router().require_feature(Feature::ReplicationChanges)?;
+    concurrent::check_alone(execution, STATEMENT).map_err(|error| error.with_hint("Run it in autocommit."))?;
+    if concurrent::has_changes(execution) {
+        let message = format!("{STATEMENT} cannot follow other changes in one query");
+        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).with_hint("Send it by itself."));
+    }
+    if let Some(running) = replacement::pending_for(&catalog, table.id) {
+        let is_same = replication_of(&catalog, running.hidden.id) == Some(replication);
+        return if is_same && running.hidden.multi.as_ref() == multi { Ok(()) } else { Err(in_progress(table)) };
+    }
+    if replacement::pending(&catalog).count() >= JOBS_MAX {
+        let message = format!("{JOBS_MAX} tables are changing their replication already");
+        return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .with_hint("Try again when SHOW JOBS lists fewer."));
+    }
+    definition::check_indexes_built(table)?;
+    let mut changed = definition::changed(&catalog, table, multi)?;
+    if changed.needs_multi_leader_checks() {
+        core.shard.router().require_feature(Feature::MultiLeaderChecks)?;
+    }
+    quorums::check(execution, &changed, &replication)?;
+    let old = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
+    let partitioning = partitioning(&core.shard.control().topology(), old, replication.mode);
+    changed.keyspace = keyspace::for_table(execution, &changed, &Placement { partitioning, replication }).await?;
+    let catalog = execution.connection.catalog_mut()?;
+    // Only a refused one can be left, which has no keyspace of its own.
+    replacement::discard(catalog, table.id);
+    let id = TableId(catalog.next_oid());
+    replacement::stage(catalog, id, &changed, core.shard.router().node());
+    Ok(())
+}
+
+/// The error for a statement that would contradict a table's job.
+pub fn in_progress(table: &Table) -> Error {
+    Error::new(SqlState::OBJECT_IN_USE, format!("table \"{}\" is changing its replication", table.name))
+        .with_hint("Wait until SHOW JOBS no longer lists the job, or cancel it.")
+}
+
+/// The options of a table's keyspace.
+pub fn replication_of(catalog: &Catalog, table: TableId) -> Option<Replication> {
+    Some(catalog.keyspace(catalog.table(table)?.keyspace)?.replication)
+}
+
+/// The partitioning that declares a keyspace's partitions. The default number of one mode becomes that of the other.
+fn partitioning(topology: &Topology, old: &Keyspace, mode: ReplicationMode) -> Partitioning {
+    let starts = old.partitions().iter().filter(|partition| !partition.is_merging).map(|it| it.start.clone());
+    match old.partitioner() {
+        Partitioner::Ring { tokens_per_node, .. } => Partitioning::Ring { partitions_per_node: *tokens_per_node },
+        Partitioner::Range => Partitioning::Range { bounds: starts.skip(1).collect() },
+        Partitioner::Hash { .. } => {
+            let cores: usize = topology.members.values().map(|member| usize::from(member.cores)).sum();
+            let usual = cores * usize::from(SQL_PARTITIONS_PER_SHARD);
+            let default = old.replication.mode.default_partitions().map_or(usual, usize::from);
+            let partitions = match starts.count() {
+                count if count == default || old.id == SQL_KEYSPACE => mode.default_partitions(),
+                count => Some(u16::try_from(count).unwrap_or(u16::MAX)),
+            };
+            Partitioning::Hash { partitions }
+        }
+    }
+}
+
+/// Commits the statement's transaction, and waits for the end of the table's job.
+pub async fn finish(execution: &mut Execution<'_>, table: TableId) -> Result<()> {
+    let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
+    let own = execution.connection.catalog();
+    let Some(id) = replacement::pending_for(&own, table).map(|it| it.hidden.id) else { return Ok(()) };
+    let wanted = replication_of(&own, id);
+    drop(own);
+    execution.connection.commit().await?;
+    let is_pending = || replacement::pending(&core.shard.catalog()).any(|it| it.hidden.id == id);
+    let waiting = async {
+        for poll in (1..u64::MAX).take_while(|_| is_pending()) {
+            core.shard.env().sleep(POLL).await;
+            if poll.is_multiple_of(POLLS_PER_REFRESH) {
+                core.shard.control().try_refresh_catalog().await;
+            }
+        }
+        // This core installs the switch first. The client's next statement may go to any node.
+        crate::coordinator::jobs::await_catalog_commit(&core).await;
+        Ok(())
+    };
+    cancel.race(Box::pin(waiting)).await.map_err(|error| {
+        let error = error.with_detail("The change of replication goes on as a job.").with_effect(Effect::Unknown);
+        error.with_hint("SHOW JOBS lists it. Run the statement again to wait for it, or cancel the job.")
+    })?;
+    let catalog = core.shard.catalog();
+    match catalog.table(id).and_then(|hidden| hidden.replaces.as_ref()?.refusal.as_ref()) {
+        Some(refusal) => Err(refusal.to_error()),
+        None if replication_of(&catalog, table) == wanted => Ok(()),
+        None if catalog.table(table).is_none() => {
+            Err(Error::new(SqlState::UNDEFINED_TABLE, "the table was dropped during the change of its replication"))
+        }
+        None => Err(Error::new(SqlState::QUERY_CANCELED, "the change of replication was cancelled")
+            .with_detail("The table keeps its replication options.")),
+    }
+}

@@ -1,0 +1,71 @@
+//! The definition that a table has after a change of its replication, and what cannot carry over.
+
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::{Address, Catalog, IndexState, MultiOptions, Table},
+    error::{Error, Result},
+    sql::bind::multi_rules,
+};
+
+/// The table with these multi-leader options or none, still in its old keyspace and storage.
+pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -> Result<Table> {
+    check_movable(catalog, table)?;
+    let mut changed = table.clone();
+    match (table.is_multi(), multi) {
+        (false, Some(options)) => {
+            changed.set_multi(options.clone());
+            // As after CREATE INDEX … USING hash on such a table.
+            changed.indexes.iter_mut().for_each(|index| index.hash = false);
+        }
+        (true, None) => {
+            check_may_leave_multi(catalog, table)?;
+            changed.columns.iter_mut().for_each(|column| column.hidden = None);
+            changed.multi = None;
+        }
+        _ => changed.multi = multi.cloned(),
+    }
+    if changed.is_multi() {
+        multi_rules::check_definition(catalog, &changed)?;
+    }
+    Ok(changed)
+}
+
+/// The error that says why a table keeps its replication.
+pub(super) fn refused(state: SqlState, table: &Table, reason: &str) -> Error {
+    Error::new(state, format!("cannot change the replication of table \"{}\": {reason}", table.name))
+}
+
+fn check_movable(catalog: &Catalog, table: &Table) -> Result<()> {
+    let (state, reason, hint) = if table.id.is_temporary() {
+        (SqlState::FEATURE_NOT_SUPPORTED, "it is temporary", "Use a permanent table.")
+    } else if catalog.is_built_in(table) || table.has_record_limits() {
+        (SqlState::FEATURE_NOT_SUPPORTED, "it is built in", "Create a namespace with these options.")
+    } else if table.salting().is_some() {
+        (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "it has salted keys", "End their salting with buckets=1.")
+    } else {
+        return Ok(());
+    };
+    Err(refused(state, table, reason).with_hint(hint))
+}
+
+fn check_may_leave_multi(catalog: &Catalog, table: &Table) -> Result<()> {
+    if let Some((name, kind)) = table.live_columns().find_map(|(_, column)| Some((&column.name, column.crdt?))) {
+        let reason = format!("column \"{name}\" has the CRDT type {}", kind.name());
+        return Err(refused(SqlState::FEATURE_NOT_SUPPORTED, table, &reason)
+            .with_hint("Copy its values into an ordinary column, and drop it."));
+    }
+    let mut hidden = table.columns.iter().filter(|column| column.hidden.is_some());
+    if let Some(column) = hidden.find(|it| !catalog.dependents(Address::column(table.id.0, it.id)).is_empty()) {
+        let reason = format!("other objects depend on its hidden column \"{}\"", column.name);
+        return Err(refused(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, table, &reason)
+            .with_hint("Drop the views and routines that read it."));
+    }
+    Ok(())
+}
+
+/// Fails with 55006 during CREATE INDEX CONCURRENTLY, which would not find its place in another storage.
+pub fn check_indexes_built(table: &Table) -> Result<()> {
+    let Some(index) = table.indexes.iter().find(|index| index.state == IndexState::Building) else { return Ok(()) };
+    Err(refused(SqlState::OBJECT_IN_USE, table, &format!("index \"{}\" is being built", index.name))
+        .with_hint("Wait for the build. If it was interrupted, use REINDEX or drop the index."))
+}

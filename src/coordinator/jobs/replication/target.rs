@@ -1,0 +1,201 @@
+//! Writes pages of a table into its replacement, and converts between rows and multi-leader records.
+//!
+//! Invariant: a write that is repeated, or that arrives after a later one, does no harm. Records are merged, and a commit fails if
+//! one of its keys was written after it was made.
+
+use super::{copy::outdated, definition::refused};
+use crate::{
+    base::{
+        ids::TabletId,
+        join::join_all,
+        key,
+        limits::LOAD_PACK_BYTES,
+        merge::{self, Cell, Change, Mutation, VersionVector},
+        modes::{Conflict, Quorum},
+        sqlstate::SqlState,
+        write::{Write, WriteKind},
+    },
+    catalog::{Catalog, Keyspace, Table},
+    coordinator::state::shared::Core,
+    error::{Error, Result},
+    kv::{
+        followers::await_followers,
+        quorum::{Consistency, Quorums},
+    },
+    rpc::calls::{self, CommitResult},
+    sql::modify::Layout,
+    txn::{ReadView, TableUse},
+};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+
+/// A user key of the replacement with its value; `None` deletes it.
+type Entry = (Vec<u8>, Option<Vec<u8>>);
+
+/// A table and its replacement, as an attempt has found them.
+pub(super) struct Target {
+    pub table: Arc<Table>,
+    pub old_keyspace: Arc<Keyspace>,
+    pub hidden: Arc<Table>,
+    /// The epochs in which leader-follower tablets were first read or written. A later leader may lack some of those rows.
+    epochs: RefCell<BTreeMap<TabletId, u64>>,
+}
+
+impl Target {
+    pub fn new(table: Arc<Table>, old_keyspace: Arc<Keyspace>, hidden: Arc<Table>) -> Target {
+        Target { table, old_keyspace, hidden, epochs: RefCell::default() }
+    }
+
+    /// Precedes the use of a tablet, and tells whether it has followers.
+    pub fn note_epoch(&self, core: &Core, tablet: TabletId) -> bool {
+        let Some(epoch) = core.shard.control().topology().leadership(tablet).map(|it| it.epoch) else { return false };
+        self.epochs.borrow_mut().entry(tablet).or_insert(epoch);
+        true
+    }
+
+    /// The table's current descriptor. Fails if the copied rows may not fit it, or the job has ended.
+    pub fn check_current<'c>(&self, core: &Core, catalog: &'c Catalog) -> Result<&'c Arc<Table>> {
+        let (old, new) = (&self.table, catalog.table(self.table.id).ok_or_else(outdated)?);
+        let topology = core.shard.control().topology();
+        let is_same_epoch =
+            |(id, epoch): (&TabletId, &u64)| topology.leadership(*id).is_none_or(|it| it.epoch == *epoch);
+        let is_current = !core.stopping.get()
+            && (old.storage, &old.columns, &old.indexes) == (new.storage, &new.columns, &new.indexes)
+            && new.salting().is_none()
+            && catalog.table(self.hidden.id).is_some_and(|hidden| hidden.storage == self.hidden.storage)
+            && catalog.keyspace(new.keyspace).is_some_and(|now| now.tablets().eq(self.old_keyspace.tablets()))
+            && self.epochs.borrow().iter().all(is_same_epoch);
+        if is_current { Ok(new) } else { Err(outdated()) }
+    }
+
+    /// Returns when a page is durable: on all replicas of multi-leader tablets, and on the followers in sync.
+    pub async fn write(&self, core: &Core, page: &[Write]) -> Result<()> {
+        let catalog = core.shard.catalog();
+        let table = self.check_current(core, &catalog)?;
+        let keyspace = catalog.keyspace(self.hidden.keyspace).ok_or_else(outdated)?;
+        let mut by_tablet = BTreeMap::<TabletId, Vec<Entry>>::new();
+        for write in page {
+            let (_, index, _, columns) =
+                key::split(&write.key).ok_or_else(|| Error::internal("a key has no prefix"))?;
+            let position =
+                keyspace.partitioner().position(self.hidden.partition_key_of(index, columns).ok_or_else(outdated)?);
+            let key = [&key::prefix(self.hidden.storage, index, position.bucket())[..], columns].concat();
+            by_tablet.entry(keyspace.tablet_at(&position)).or_default().push((key, self.convert(core, write.value())?));
+            core.shard.env().yield_if_needed().await;
+        }
+        // A single node keeps no tombstones, so a merge would mix a deleted row with its successor. There, records are overwritten.
+        if self.hidden.is_multi() && core.shard.router().network().is_some() {
+            return self.merge(core, table, by_tablet.into_values().flatten()).await;
+        }
+        let commits =
+            by_tablet.iter().map(|(tablet, entries)| Box::pin(self.overwrite(core, keyspace, *tablet, entries)));
+        let outcomes = join_all(commits.collect()).await;
+        outcomes.into_iter().collect()
+    }
+
+    fn convert(&self, core: &Core, value: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+        match (self.table.is_multi(), self.hidden.conflict(), value) {
+            (true, None, Some(record)) => self.row_of(core, record),
+            (false, Some(conflict), row) if row.is_some() || core.shard.router().network().is_some() => {
+                // All stamps are this node's, so in every conflict mode a later record replaces an earlier one.
+                self.change_to(conflict, row)?.apply(None, core.shard.tablets().multi().stamp()?).map(Some)
+            }
+            _ => Ok(value.map(<[u8]>::to_vec)),
+        }
+    }
+
+    fn row_of(&self, core: &Core, record: &[u8]) -> Result<Option<Vec<u8>>> {
+        if merge::versions(record)?.len() > 1 {
+            return Err(refused(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, &self.table, "a row has siblings")
+                .with_hint("Find such rows with WHERE _siblings > 1, and UPDATE each with its _context."));
+        }
+        let Some(row) = merge::header(record)?.row else { return Ok(None) };
+        let row = core.shard.tablets().multi().complete(&core.shard.catalog(), &self.table, row)?.into_owned();
+        if let Some(column) = self.table.forbidden_null(&row)? {
+            let reason = format!("column \"{}\" contains null values", column.name);
+            return Err(refused(SqlState::NOT_NULL_VIOLATION, &self.table, &reason)
+                .with_hint("Update or delete the rows that `distdb verify` lists."));
+        }
+        Ok(Some(row))
+    }
+
+    fn change_to(&self, conflict: Conflict, row: Option<&[u8]>) -> Result<Change> {
+        Ok(match (conflict, row) {
+            (Conflict::Lww, Some(row)) => Change::Put(row.to_vec()),
+            (Conflict::Lww, None) => Change::Delete,
+            (Conflict::Vector, Some(row)) => {
+                Change::PutVersion { row: row.to_vec(), context: VersionVector::default() }
+            }
+            (Conflict::Vector, None) => Change::DeleteVersions(VersionVector::default()),
+            (Conflict::Crdt, Some(row)) => Change::Update {
+                version: self.table.version,
+                cells: self.hidden.row_values(row)?.iter().map(Cell::set).collect(),
+            },
+            (Conflict::Crdt, None) => Change::Clear,
+        })
+    }
+
+    /// All replicas must take the records, for the reasons that a restore has (`backup/restore.rs`).
+    async fn merge(&self, core: &Core, current: &Table, entries: impl Iterator<Item = Entry>) -> Result<()> {
+        let mutations =
+            Vec::from_iter(entries.filter_map(|(key, record)| Some(Mutation { key, change: Change::Merge(record?) })));
+        // With the table's own id and version, replicas refuse a call that is delayed until after the switch.
+        let (id, name, version) = (current.id, current.name.clone(), current.version);
+        let table = Table { id, name, version, ..Table::clone(&self.hidden) };
+        let consistency = Consistency { write: Some(Quorum::All), read: None, sloppy: Some(false) };
+        let session = RefCell::default();
+        let quorums = Quorums { kv: core.shard.kv(), table: &table, consistency, session: &session };
+        quorums.write(mutations, false).await.map(drop)
+    }
+
+    /// Commits entries in one tablet. The rows of a multi-leader table come without index entries, which are derived here.
+    async fn overwrite(&self, core: &Core, keyspace: &Keyspace, tablet: TabletId, mut entries: &[Entry]) -> Result<()> {
+        let (router, layout) = (core.shard.router(), Layout::new(&self.hidden, keyspace));
+        let derives_entries = self.table.is_multi() && !self.hidden.indexes.is_empty();
+        while !entries.is_empty() {
+            let view = ReadView::at(router.call(tablet, calls::LatestTimestamp { key: None }).await?);
+            let keys = entries.iter().map(|(key, _)| key.clone());
+            let old_rows = match derives_entries {
+                true => router.call(tablet, calls::GetMany { view, keys: keys.collect() }).await?,
+                false => vec![None; entries.len()],
+            };
+            let (mut writes, mut bytes, mut taken) = (BTreeMap::new(), 0, 0);
+            for ((key, new), old) in entries.iter().zip(&old_rows) {
+                let mut add = |key: Vec<u8>, kind: WriteKind| {
+                    bytes += key.len();
+                    writes.insert(key, kind);
+                };
+                if let Some(old) = old {
+                    layout
+                        .index_entries(key, &self.hidden.row_values(old)?, |entry, _| add(entry, WriteKind::Delete))?;
+                }
+                if let Some(new) = new.as_ref().filter(|_| derives_entries) {
+                    layout.index_entries(key, &self.hidden.row_values(new)?, &mut add)?;
+                }
+                add(key.clone(), new.clone().map_or(WriteKind::Delete, WriteKind::Put));
+                (bytes, taken) = (bytes + new.as_ref().map_or(0, Vec::len), taken + 1);
+                if bytes >= LOAD_PACK_BYTES {
+                    break;
+                }
+                core.shard.env().yield_if_needed().await;
+            }
+            self.commit(core, tablet, view, writes.into_iter().map(|(key, kind)| Write { key, kind }).collect())
+                .await?;
+            entries = &entries[taken..];
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, core: &Core, tablet: TabletId, view: ReadView, writes: Vec<Write>) -> Result<()> {
+        let (router, sent) = (core.shard.router(), self.note_epoch(core, tablet).then(|| writes.clone()));
+        let tables = vec![TableUse::of(&self.hidden)].into();
+        let committed = router.call(tablet, calls::CommitOne { snapshot: view.snapshot, writes, tables }).await?;
+        let CommitResult::Committed(at) = committed else { return Err(outdated()) };
+        let Some(sent) = sent else { return Ok(()) };
+        // A leader that was deposed before the noted epoch may have taken them.
+        await_followers(router, tablet).await?;
+        let keys = Vec::from_iter(sent.iter().map(|write| (tablet, write.key.clone())));
+        let stored = core.shard.kv().get_many(ReadView::at(at), &keys, |_| Ok(())).await?;
+        let is_stored = stored.iter().zip(&sent).all(|(value, write)| value.as_deref() == write.value());
+        if is_stored { Ok(()) } else { Err(outdated()) }
+    }
+}

@@ -1,0 +1,256 @@
+//! ALTER TABLE … SET of the replication options: under all faults, and where it meets hints, commits, locks and lost nodes.
+
+use super::{
+    statement_tests::{ask, session, shard},
+    tests::{found, plan, with_table_of},
+    *,
+};
+use crate::{
+    catalog::replacement,
+    cluster::{Change, Settings},
+    error::Effect,
+    txn::Broken,
+};
+use futures_lite::future::zip;
+
+const ROWS: &str = "SELECT string_agg(k || '=' || v, ' ' ORDER BY k) FROM t";
+const LISTED: &str = "SELECT string_agg(key || '=' || (data->>'v'), ' ' ORDER BY key) FROM system.divergent_ops";
+const MODE: &str = "SELECT replication FROM system.tables WHERE table_name = 't'";
+const STATE: &str = "SELECT state FROM system.jobs WHERE job LIKE 'change %'";
+
+fn small(seed: u64) -> Plan {
+    Plan { settings: Settings { tablets_per_core: 1, ..Settings::default() }, ..plan(seed) }
+}
+
+/// The one text that a statement returns; empty if there is none.
+async fn text(machine: &Machine, sql: &str) -> String {
+    let answer = ask(&mut session(machine), sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    answer.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"')).map_or("", |(text, _)| text).to_owned()
+}
+
+async fn await_text(env: &Env, machine: &Machine, query: &str, part: &str) {
+    let until = env.now() + HEALED_MAX;
+    while !text(machine, query).await.contains(part) {
+        assert!(env.now() < until, "{query}: {}; {}", text(machine, query).await, text(machine, STATE).await);
+        env.sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// Creates `t` with one row, in a cluster that replaces no replica.
+async fn create(scenario: &Scenario, options: &str) {
+    let first = &scenario.machines.all[0];
+    let never = Change::Set { name: "replace_after".into(), value: Some(3600) };
+    shard(first).control().change_topology(never).await.unwrap();
+    text(first, &format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) WITH ({options})")).await;
+    text(first, "INSERT INTO t VALUES (1, 'old')").await;
+    scenario.env.sleep(Duration::from_secs(10)).await;
+}
+
+/// Starts a job that cannot end yet.
+async fn start_blocked(machine: &Machine, options: &str) {
+    let mut session = session(machine);
+    ask(&mut session, "SET statement_timeout = '8s'").await.unwrap();
+    let error = ask(&mut session, &format!("ALTER TABLE t SET ({options})")).await.unwrap_err();
+    assert_eq!((error.state(), error.effect()), (SqlState::QUERY_CANCELED, Effect::Unknown), "{error:?}");
+}
+
+fn cut_off(machines: &Machines, away: &Machine) {
+    for other in machines.all.iter().filter(|other| other.id != away.id) {
+        machines.simulation.cut(away.address, other.address);
+        machines.simulation.cut(other.address, away.address);
+    }
+}
+
+/// A machine with the leader or a replica of the first tablet of `t`, and another one.
+fn owner_and_other(machines: &Machines) -> [&Machine; 2] {
+    let catalog = shard(&machines.all[0]).catalog();
+    let table = catalog.tables().find(|table| table.name == "t").unwrap();
+    let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
+    let owner = machines.all.iter().find(|machine| shard(machine).tablets().peek(tablet).is_some()).unwrap();
+    [owner, machines.all.iter().find(|other| other.id != owner.id).unwrap()]
+}
+
+#[test]
+fn tables_change_their_replication_under_faults() {
+    let range = std::env::var("DISTDB_SEEDS").unwrap_or_else(|_| "0..3".into());
+    let (first, end) = range.split_once("..").unwrap();
+    let mut changes = 0;
+    for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+        let outcome = run(&Plan { changes_replication: true, ..Plan::of(Plan::SMALL_FROM + seed) });
+        assert!(outcome.violations.is_empty(), "{}\nseed {seed}: {:#?}", outcome.trace.join("\n"), outcome.violations);
+        changes += outcome.counts.get("replication changes").copied().unwrap_or(0);
+    }
+    println!("{changes} changes");
+    assert!(changes > 0);
+}
+
+#[test]
+fn a_switch_without_the_last_changes_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SkipsLastChanges);
+    let broken = |seed| Plan {
+        changes_replication: true,
+        clients: 0,
+        faults: 4,
+        kinds: &[Fault::ProcessKilled],
+        sync_latency: Duration::from_millis(10),
+        adjust,
+        ..small(seed)
+    };
+    found(broken, &["of converted is"]);
+}
+
+#[test]
+fn the_job_waits_for_a_replica_that_is_cut_off() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'multi', write_quorum = 'one', read_quorum = 'one'").await;
+        let (env, [first, away]) = (&scenario.env, [0, 2].map(|number| &scenario.machines.all[number]));
+        cut_off(&scenario.machines, away);
+        env.sleep(Duration::from_secs(10)).await;
+        start_blocked(first, "replication = 'raft'").await;
+        await_text(env, first, STATE, "n3 cannot be reached").await;
+        for other in ["rf = 2", "replication = 'multi'"] {
+            let refused = ask(&mut session(first), &format!("ALTER TABLE t SET ({other})")).await.unwrap_err();
+            assert_eq!(refused.state(), SqlState::OBJECT_IN_USE, "{refused:?}");
+        }
+        text(away, "INSERT INTO t VALUES (2, 'away'); DELETE FROM t WHERE k = 1").await;
+        scenario.machines.simulation.mend_all();
+        await_text(env, first, MODE, "raft").await;
+        assert_eq!([text(first, ROWS).await, text(first, LISTED).await], ["2=away", ""]);
+    });
+}
+
+/// The only copy of a row is a hint, which its paused node does not deliver.
+fn change_with_hint(adjust: Adjust, expected: [&'static str; 2]) {
+    with_table_of(Plan { adjust, ..small(1) }, move |scenario| async move {
+        create(&scenario, "replication = 'multi', partitions = 1, rf = 1, sloppy = true").await;
+        let (Scenario { env, machines, .. }, [away, other]) = (&scenario, owner_and_other(&scenario.machines));
+        cut_off(machines, away);
+        env.sleep(Duration::from_secs(10)).await;
+        text(other, "INSERT INTO t VALUES (2, 'hinted') ON CONFLICT (k) DO UPDATE SET v = excluded.v").await;
+        let name = text(other, "SELECT node FROM system.hints").await;
+        let keeper = shard(machines.all.iter().find(|machine| machine.name() == name).unwrap());
+        keeper.tablets().multi().set_paused(true).await;
+        machines.simulation.mend_all();
+        env.sleep(Duration::from_secs(15)).await;
+        text(other, "ALTER TABLE t SET (sloppy = false)").await;
+        let resuming = async {
+            env.sleep(Duration::from_secs(10)).await;
+            keeper.tablets().multi().set_paused(false).await;
+            env.sleep(Duration::from_secs(5)).await;
+        };
+        zip(text(away, "ALTER TABLE t SET (replication = 'raft', rf = 3)"), resuming).await;
+        assert_eq!([text(other, ROWS).await, text(other, LISTED).await], expected);
+    });
+}
+
+#[test]
+fn hints_from_before_sloppy_was_turned_off_are_awaited() {
+    change_with_hint(|_| {}, ["1=old 2=hinted", ""]);
+}
+
+#[test]
+fn a_hint_that_arrives_after_the_switch_is_listed() {
+    change_with_hint(|options| options.transactions.broken = Some(Broken::SwitchesBeforeHints), ["1=old", "2=hinted"]);
+}
+
+#[test]
+fn the_write_of_a_deposed_leader_after_the_switch_is_listed() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'leader'").await;
+        let [away, other] = owner_and_other(&scenario.machines);
+        cut_off(&scenario.machines, away);
+        scenario.env.sleep(Duration::from_secs(10)).await;
+        text(other, "ALTER TABLE t SET (replication = 'raft')").await;
+        text(away, "INSERT INTO t VALUES (2, 'late')").await;
+        scenario.machines.simulation.mend_all();
+        await_text(&scenario.env, other, LISTED, "2=late").await;
+        assert_eq!(text(other, ROWS).await, "1=old");
+    });
+}
+
+#[test]
+fn a_commit_that_the_switch_overtakes_is_not_acknowledged() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'multi'").await;
+        let first = &scenario.machines.all[0];
+        let [mut overtaken, mut open] = [session(first), session(first)];
+        for (session, key) in [(&mut overtaken, 2), (&mut open, 3)] {
+            ask(session, "SET distdb.mixed_transactions = on").await.unwrap();
+            let writes = format!("BEGIN; INSERT INTO late VALUES ({key}); INSERT INTO t VALUES ({key}, 'buffered')");
+            ask(session, &writes).await.unwrap();
+        }
+        // The commit passes its check, and is not polled again until the table has switched.
+        let mut commit = Box::pin(ask(&mut overtaken, "COMMIT"));
+        assert!(futures_lite::future::poll_once(&mut commit).await.is_none());
+        text(first, "ALTER TABLE t SET (replication = 'raft')").await;
+        let error = commit.await.unwrap_err();
+        assert_eq!(error.state(), SqlState::STATEMENT_COMPLETION_UNKNOWN, "{error:?}");
+        assert_eq!(ask(&mut open, "COMMIT").await.unwrap_err().state(), SqlState::SERIALIZATION_FAILURE);
+        assert_eq!([text(first, ROWS).await, text(first, LISTED).await], ["1=old", "2=buffered"]);
+        assert_eq!(text(first, "SELECT string_agg(k::text, ' ') FROM late").await, "2");
+    });
+}
+
+#[test]
+fn writers_go_on_while_the_switch_waits_for_other_transactions() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'raft'").await;
+        let (env, first) = (&scenario.env, &scenario.machines.all[0]);
+        let [mut writer, mut unrelated, mut reader] = [(); 3].map(|()| session(first));
+        ask(&mut writer, "BEGIN; INSERT INTO t VALUES (2, 'open')").await.unwrap();
+        start_blocked(first, "replication = 'leader'").await;
+        ask(&mut unrelated, "BEGIN; CREATE TABLE unrelated (k INT)").await.unwrap();
+        ask(&mut writer, "COMMIT").await.unwrap();
+        ask(&mut reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM late").await.unwrap();
+        let mut waited = Duration::ZERO;
+        for round in 0..60 {
+            let began = env.now();
+            text(first, &format!("UPDATE t SET v = '{round}' WHERE k = 1")).await;
+            waited += env.now() - began;
+            env.sleep(Duration::from_millis(250)).await;
+        }
+        assert!(waited < Duration::from_secs(3), "{waited:?}");
+        assert_eq!(text(first, MODE).await, "raft");
+        ask(&mut unrelated, "INSERT INTO late VALUES (1); COMMIT").await.unwrap();
+        await_text(env, first, MODE, "leader").await;
+        assert_eq!(text(first, ROWS).await, "1=59 2=open");
+        // At its snapshot the new storage lacked row 2.
+        assert_eq!(ask(&mut reader, ROWS).await.unwrap_err().state(), SqlState::SERIALIZATION_FAILURE);
+    });
+}
+
+#[test]
+fn another_node_takes_the_job_over_and_follows_schema_changes() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'raft'").await;
+        let (env, [first, runner]) = (&scenario.env, [0, 2].map(|number| &scenario.machines.all[number]));
+        let mut holder = session(first);
+        ask(&mut holder, "BEGIN; LOCK t IN ACCESS SHARE MODE").await.unwrap();
+        start_blocked(runner, "rf = 3").await;
+        text(first, "CREATE UNIQUE INDEX ON t (v)").await;
+        scenario.machines.stop(runner, true);
+        ask(&mut holder, "ROLLBACK").await.unwrap();
+        env.sleep(Duration::from_secs(30)).await;
+        assert_eq!(replacement::pending(&shard(first).catalog()).count(), 0, "{}", text(first, STATE).await);
+        assert!(text(first, "SHOW CREATE TABLE t").await.contains("replication_factor = 3"));
+        let duplicate = ask(&mut session(first), "INSERT INTO t VALUES (2, 'old')").await.unwrap_err();
+        assert_eq!(duplicate.state(), SqlState::UNIQUE_VIOLATION);
+    });
+}
+
+#[test]
+fn a_constraint_that_is_added_during_the_job_ends_it() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'raft'").await;
+        let first = &scenario.machines.all[0];
+        let [mut holder, mut altering] = [session(first), session(first)];
+        ask(&mut holder, "BEGIN; LOCK t IN ACCESS SHARE MODE").await.unwrap();
+        let adding = async {
+            await_text(&scenario.env, first, STATE, "an open transaction").await;
+            text(first, "CREATE UNIQUE INDEX ON t (v)").await;
+        };
+        let (refused, ()) = zip(ask(&mut altering, "ALTER TABLE t SET (replication = 'multi')"), adding).await;
+        assert_eq!(refused.unwrap_err().state(), SqlState::FEATURE_NOT_SUPPORTED);
+        assert_eq!([text(first, MODE).await, text(first, ROWS).await, text(first, STATE).await], ["raft", "1=old", ""]);
+    });
+}
