@@ -119,8 +119,9 @@ pub(super) struct State {
 }
 
 impl State {
+    /// Removed files do not count, although their contents are kept for a crash that undoes the removal.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.inodes.values().map(|inode| inode.live.len() as u64).sum()
+        self.names.values().filter_map(|inode| self.inodes.get(inode)).map(|inode| inode.live.len() as u64).sum()
     }
 }
 

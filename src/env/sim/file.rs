@@ -250,8 +250,11 @@ impl File {
 
     fn grows_too_far(&self, end: u64) -> bool {
         let state = self.handle.disk().0.state.borrow();
-        let Some(capacity) = self.handle.faults().capacity_bytes.or(state.size_bytes) else { return false };
-        let used = state.used_bytes();
+        let (capacity, used) = match (self.handle.faults().capacity_bytes, state.size_bytes) {
+            (Some(capacity), _) => (capacity, state.inodes.values().map(|inode| inode.live.len() as u64).sum()),
+            (None, Some(size)) => (size, state.used_bytes()),
+            (None, None) => return false,
+        };
         let own = state.inodes.get(&self.inode).map_or(0, |inode| inode.live.len() as u64);
         end > own && used + (end - own) > capacity
     }

@@ -61,7 +61,8 @@ async fn fill_and_free(scenario: &Scenario, mode: &str, freeing: &str) -> Result
         }
         env.sleep(STEP).await;
     }
-    Err(format!("{table} keeps its space: {:?}", machines.all[0].disk().files()))
+    let short = machines.all.iter().filter(|it| !has_room(it)).map(|it| (it.id, it.disk().space(), it.disk().files()));
+    Err(format!("{table} keeps its space: {:?}", short.collect::<Vec<_>>()))
 }
 
 fn plan_with(reserve: u64, faults: u64) -> Plan {
