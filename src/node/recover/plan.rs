@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    catalog::{CLUSTER_SYSTEM_TABLET, Catalog, replacement},
     cluster::{Place, Topology},
     control::{SystemRows, catalog_file},
     env::Env,
@@ -56,7 +56,8 @@ pub(super) async fn make(recovery: &Recovery<'_>, survivors: Vec<Survivor>) -> R
     let stored = system.as_ref().map(SystemRows::topology).transpose()?.flatten();
     let known = survivors.iter().map(|survivor| &survivor.topology).chain(&stored);
     let topology = known.max_by_key(|topology| topology.version).cloned().unwrap_or_default();
-    let catalog = newest_catalog(env, &survivors, system.as_ref(), &topology, &mut notes).await?;
+    let mut catalog = newest_catalog(env, &survivors, system.as_ref(), &topology, &mut notes).await?;
+    cancel_replication_changes(&mut catalog, &mut notes);
     let used = catalog.tablets();
     sources.retain(|source| used.contains(&source.tablet) || !topology.is_removed(source.tablet));
     transactions::describe(&evidence, &sources, &catalog, &mut notes);
@@ -103,6 +104,17 @@ async fn newest_catalog(
             format!("Add the directory of one of {holders}, or restore a backup. `distdb scrub` shows damaged files.");
         refused("no directory has an undamaged copy of the catalog, so the rows cannot be read", hint)
     })
+}
+
+/// A half-filled replacement may be from another moment than its table, which stays complete until the job ends.
+fn cancel_replication_changes(catalog: &mut Catalog, notes: &mut Notes) {
+    let tables: Vec<_> = replacement::pending(catalog).map(|pending| pending.change.table).collect();
+    for id in tables {
+        if let Some(name) = catalog.table(id).and_then(|table| table_name(catalog, table)) {
+            notes.add("cancelled", format!("the change of the replication of table {name}; run its ALTER TABLE again"));
+        }
+        replacement::discard(catalog, id);
+    }
 }
 
 impl Plan {
@@ -187,7 +199,10 @@ impl Plan {
             };
             lines.push(format!("survivor: {} in {} {role}", member.name, folders.data.display()));
         }
-        lines.extend(self.notes.lines());
+        // The many lines of sources must not push the losses off the screen.
+        let mut notes = self.notes.lines();
+        notes.sort_by_key(|line| !line.starts_with("source:"));
+        lines.extend(notes);
         lines.push(format!("counters: sequences skip ahead, and timestamps go on from {}", time(self.clock_floor)));
         let lost = self.topology.live_members().filter(|(node, _)| self.survivors.iter().all(|it| it.node != *node));
         let lost = list(lost.map(|(_, member)| &member.name));

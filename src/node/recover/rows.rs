@@ -13,7 +13,7 @@ use crate::{
     node::{Progress, grow::flush_and_close},
     shard,
     storage::{
-        log::LogPosition,
+        log::{Log, LogPosition},
         lsm::{Cursor, Direction, View},
     },
     txn::{Broken, Follower, Sequencer},
@@ -62,6 +62,8 @@ pub(super) async fn copy(
     let mut trees = Vec::new();
     for shard in shards {
         trees.push((Follower::open(recovery.env, shard.lsm.clone(), shard.sequencer.clone()).await?, 0));
+        // SSTables without a log would pass for a core that has lost it.
+        Log::open(recovery.env, shard.log.clone(), LogPosition::default(), |_, _| Ok(())).await?.close().await?;
     }
     let mut serials: BTreeMap<TableId, Vec<SerialColumn<'_>>> = BTreeMap::new();
     for sequence in catalog.sequences() {
