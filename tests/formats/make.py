@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested] [history] [integrity] [definitions] [locks]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [shrunk] [application] [ingested] [history] [integrity] [definitions] [locks]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -184,13 +184,28 @@ def fill_locks(node: Node) -> list[str]:
             *(f"SELECT has_function_privilege('{role}', 'pg_sleep(float8)', 'EXECUTE')" for role in ["allowed", "denied"])]
 
 
+def shrink(binary: str, folder: str, nodes: list[Node]) -> list[str]:
+    """Takes a core from a cluster of one, until a tablet is surplus. The feature placement_rules stores that."""
+    nodes[0].sql(f"CREATE TABLE loose ({COLUMNS}) WITH (replication = 'multi'); {rows('loose', 1, 100)}")
+    nodes[0].process.kill()
+    nodes[0].process.wait()
+    nodes[0] = Node(binary, folder, 1, 1, nodes[0].description["flags"])
+    nodes[0].wait()
+    for _ in range(6000):
+        with open(os.path.join(folder, "data1", "CLUSTER"), "rb") as file:
+            if b"is_surplus" in file.read():
+                return ["SELECT count(*), sum(id) FROM loose"]
+        time.sleep(0.01)
+    sys.exit("no tablet was retired")
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "ingested", "integrity"):
+    if kind not in ("cluster", "shrunk", "ingested", "integrity"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -203,6 +218,8 @@ def start(binary, folder, kind):
     # The keys of the nodes are in the fixture. They are for this test alone and protect nothing.
     os.remove(os.path.join(folder, "certs", "ca.key"))
     ports = [FIRST_PORT + 10 * number for number in (1, 2, 3)]
+    if kind == "shrunk":
+        return [Node(binary, folder, 1, 2, ["--port", str(ports[0]), "--certs-dir", "certs", "--join", f"127.0.0.1:{ports[0]}"])]
     common = ["--certs-dir", "certs", "--join", ",".join(f"127.0.0.1:{port}" for port in ports)]
     return [Node(binary, folder, number, 1, ["--port", str(port), *common]) for number, port in enumerate(ports, 1)]
 
@@ -218,7 +235,8 @@ def make(binary, kind):
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
-                       "definitions": fill_definitions, "locks": fill_locks}.get(kind)
+                       "definitions": fill_definitions, "locks": fill_locks,
+                       "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
@@ -238,7 +256,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "application", "ingested", "history", "integrity", "definitions", "locks"]
+    kinds = ["single", "cluster", "shrunk", "application", "ingested", "history", "integrity", "definitions", "locks"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

@@ -130,7 +130,9 @@ fn exercise(name: &str) {
         let label = label(&folder.path().join(&member.data));
         assert!(label.contains("format = 2") && !label.contains("is_migrating"), "{name}: {label}");
     }
-    if let [member] = &expected.nodes[..] {
+    if let [member] = &expected.nodes[..]
+        && !member.flags.iter().any(|flag| flag == "--join")
+    {
         compare_records(name, &folder.path().join(&member.data), member, &expected.records);
     }
 }
