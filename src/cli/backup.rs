@@ -56,6 +56,9 @@ pub struct Backup {
     /// Make a logical backup of a single node too, which needs no access to its files
     #[arg(long)]
     logical: bool,
+    /// Leave out the rows of tables that cannot be read, and name these tables; implies --logical
+    #[arg(long)]
+    skip_unavailable: bool,
     #[command(flatten)]
     door: Door,
 }
@@ -68,11 +71,13 @@ impl Backup {
         let keep = self.keep.map(usize::from);
         // Only the members of a cluster list partitions there.
         let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
-        if self.logical || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some()) {
+        let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable };
+        if self.logical || options != logical::ExportOptions::default() || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some()) {
             let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec());
-            let made = with_bar("copying", |watch| logical::make(&place, keep, &post, watch))?;
+            let made = with_bar("copying", |watch| logical::make_with(&place, keep, &options, &post, watch))?;
             warn_of_damage(&made.damage);
             made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
+            made.skipped_tables.iter().for_each(|table| complain(&say("warning", &skipped(table))));
             show(&render_logical(&made));
             return Ok(());
         }
@@ -96,6 +101,12 @@ fn incomplete(table: &str) -> Error {
     Error::new(SqlState::WARNING, message)
         .with_detail("Some replicas of this multi-leader table were down, and its write quorum is small or sloppy.")
         .with_hint("Make another backup when all nodes are up.")
+}
+
+fn skipped(table: &str) -> Error {
+    Error::new(SqlState::WARNING, format!("skipped {}, which is unavailable", table::printable(table)))
+        .with_detail("The backup has its definition, but none of its rows. No older backup was removed.")
+        .with_hint("Make another backup when the table is available again.")
 }
 
 fn render_logical(made: &logical::Made) -> String {

@@ -23,6 +23,7 @@ mod partition;
 mod pg;
 mod progress;
 mod recover;
+mod rebuild;
 mod restore;
 mod router;
 mod scrub;

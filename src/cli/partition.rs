@@ -2,7 +2,7 @@
 
 use super::{
     door::{Door, jobs},
-    show,
+    rebuild, show,
 };
 use crate::Result;
 use clap::{Args, Subcommand};
@@ -13,6 +13,7 @@ Examples:
   distdb partition move 65540 --from node1/0 --to node1/1     to another core of the same node
   distdb partition split 65540                                into two halves, online
   distdb partition merge 65541 --into 65540                   the reverse
+  distdb partition rebuild --dry-run                          after a node was lost: what can be rebuilt
 
 http://127.0.0.1:8000/cluster lists all partitions and replicas. The cluster rebalances automatically and may
 move other replicas in response. It splits partitions until it has about four per core, and merges them when
@@ -54,6 +55,9 @@ enum Command {
         #[command(flatten)]
         door: Door,
     },
+    /// Rebuild partitions that have lost too many replicas
+    #[command(long_about = rebuild::LONG_ABOUT)]
+    Rebuild(rebuild::Rebuild),
     /// Split a partition in two; runs in the background
     Split {
         /// Number of the partition
@@ -72,6 +76,7 @@ impl Partition {
                     .command("/cluster/move", &[("partition", &partition.to_string()), ("from", &from), ("to", &to)])?,
                 Command::Merge { partition, into, door } => door
                     .command("/cluster/merge", &[("partition", &partition.to_string()), ("into", &into.to_string())])?,
+                Command::Rebuild(rebuild) => return rebuild.run(),
                 Command::Split { partition, door } => {
                     door.command("/cluster/split", &[("partition", &partition.to_string())])?
                 }

@@ -42,6 +42,8 @@ pub enum Change {
     Replace { name: String, until: u64 },
     /// These replicas have forgotten what they had acknowledged. Each gives way to an empty one on the same core.
     Renew(Vec<(TabletId, Place)>),
+    /// Lost tablets continue without their lost replicas. Needs the feature `tablet_recovery`.
+    Rebuild(Vec<super::rebuild::Rebuild>),
     /// The system tablet does without its replica on a dead node or in a crowded zone. Only the leader's own node asks for it.
     ShrinkSystem { node: NodeId },
     /// A replica goes to another core, of the same node or of another.
@@ -130,6 +132,7 @@ impl Topology {
             Change::Leave { name } => next.leave(name)?,
             Change::Replace { name, until } => next.replace(name, *until, now)?,
             Change::Renew(replicas) => replicas.iter().for_each(|(tablet, place)| next.renew(*tablet, *place)),
+            Change::Rebuild(all) => all.iter().try_for_each(|one| super::rebuild::apply(&mut next, one))?,
             Change::ShrinkSystem { node } => next.tablet(TabletId::FIRST_REPLICATED)?.give_up_replica_on(*node),
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,
@@ -151,7 +154,7 @@ impl Topology {
                 let is_wanted = |id: &(NodeId, u32)| tablet.wanted.iter().any(|place| place.id() == *id);
                 if voters.len() == tablet.wanted.len() && voters.iter().all(is_wanted) {
                     tablet.going.clear();
-                    (tablet.is_growing, tablet.is_in_first_move) = (false, false);
+                    (tablet.is_growing, tablet.is_in_first_move, tablet.forced_voter) = (false, false, None);
                 }
             }
         }

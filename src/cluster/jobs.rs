@@ -122,6 +122,7 @@ impl Topology {
             Change::Leave { name } => format!("{name} leaves"),
             Change::Replace { name, .. } => format!("{name} is replaced"),
             Change::Renew(replicas) => format!("{} replicas are rebuilt", replicas.len()),
+            Change::Rebuild(tablets) => format!("{} lost partitions are rebuilt", tablets.len()),
             Change::ShrinkSystem { node } => format!("{} leaves the system partition", self.name_of(*node)),
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),

@@ -26,6 +26,7 @@ mod plan;
 mod pool;
 pub mod proto;
 pub(crate) mod recovery;
+pub mod rebuild;
 mod replace;
 mod resize;
 mod settings;
@@ -227,6 +228,12 @@ pub struct Tablet {
     /// It gets one more replica than it had; a move, too.
     #[serde(default)]
     pub is_growing: bool,
+    /// Present from a rebuild until the group consists of the survivors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forced_voter: Option<rebuild::ForcedVoter>,
+    /// It was rebuilt at this time, from a source that may have lacked acknowledged writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete_before: Option<crate::base::time::Timestamp>,
     /// Of the next replica.
     next_incarnation: u32,
     /// Its first move has not ended, so its group may not have started yet.
@@ -265,6 +272,8 @@ impl Tablet {
             wanted,
             going: Vec::new(),
             is_growing: false,
+            forced_voter: None,
+            incomplete_before: None,
             next_incarnation: 1,
             is_in_first_move: false,
             partitions,
@@ -280,7 +289,7 @@ impl Tablet {
 
     /// Whether its replicas are not yet those that it shall have.
     pub fn is_moving(&self) -> bool {
-        self.is_growing || !self.going.is_empty()
+        self.is_growing || !self.going.is_empty() || self.forced_voter.is_some()
     }
 
     /// Whether its replicas are those that it began with.

@@ -76,7 +76,7 @@ impl Topology {
     fn is_open(&self, id: TabletId, tablet: &Tablet) -> bool {
         let is_empty = tablet.mode != Mode::Local && self.founded > 0 && tablet.partitions == 0;
         let is_resizing = tablet.filled_from.or(tablet.emptied_into).is_some();
-        id != TabletId::FIRST_REPLICATED && !is_empty && !is_resizing && !self.is_retiring(tablet)
+        id != TabletId::FIRST_REPLICATED && !is_empty && !is_resizing && !self.is_retiring(tablet) && !self.is_lost(id)
     }
 
     /// Whether a tablet is bound to a node or a core that is going away, or is one too many for the cores.
@@ -99,7 +99,7 @@ impl Topology {
         // Consecutive tablets lie on different nodes, so that a table with few partitions is spread too.
         seats.sort_by_key(|seat| (seat.core, seat.node));
         let members = self.tablets.values().filter(|tablet| tablet.pool == pool && !self.is_retiring(tablet));
-        for tablet in members {
+        for tablet in members.filter(|tablet| !self.is_unrecoverable(tablet)) {
             // Replicas move, so only the count matters; in a ring it matters for each node.
             let fits = |seat: &Seat| tablet.anchor.is_none_or(|node| node == seat.node);
             let own =

@@ -80,10 +80,12 @@ impl Topology {
 
     /// Whether so many of a tablet's replicas were on lost nodes that the others cannot rebuild them.
     pub(super) fn is_unrecoverable(&self, tablet: &Tablet) -> bool {
-        let is_lost = |node: NodeId| self.members.get(&node).is_some_and(|member| member.is_lost);
-        let lost = tablet.places().filter(|place| is_lost(place.seat.node)).count();
-        let needed = if tablet.mode == Mode::Raft { tablet.wanted.len() / 2 + 1 } else { 1 };
-        lost > 0 && tablet.places().count() - lost < needed
+        super::rebuild::lacks_quorum(self, tablet)
+    }
+
+    /// The same by its id. The system tablet is never lost, since it has recorded the loss.
+    pub fn is_lost(&self, id: TabletId) -> bool {
+        id != self.system_tablet() && self.tablets.get(&id).is_some_and(|tablet| self.is_unrecoverable(tablet))
     }
 }
 

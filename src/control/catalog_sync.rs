@@ -165,7 +165,7 @@ impl CatalogSync {
             let topology = self.router.topology();
             let is_needed =
                 |tablet: &TabletId| involved.contains(tablet) || topology.pool_of(*tablet) == Default::default();
-            for tablet in catalog.tablets().into_iter().filter(is_needed) {
+            for tablet in catalog.tablets().into_iter().filter(is_needed).filter(|tablet| !topology.is_lost(*tablet)) {
                 if self.uses_deltas() {
                     self.deliver(catalog, |delta| self.router.call(tablet, calls::InstallLeaderDelta { delta }))
                         .await?;

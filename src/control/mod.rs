@@ -19,6 +19,7 @@
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
 //! | `fences.rs` | table locks on all tablets of a core at once |
+//! | `survivors.rs` | what the surviving replicas of a lost tablet know |
 //! | `takeover.rs` | what an elected replica learns before it serves |
 //! | `catalog_sync.rs` | stores, distributes and refreshes the catalog |
 //! | `catalog_file.rs` | the node's own copy of the catalog, for multi-leader tables |
@@ -45,6 +46,7 @@ mod promotion;
 mod removal;
 mod renewal;
 mod repair;
+pub mod survivors;
 mod takeover;
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use crate::{
     rpc::{Network, Router},
     tablet::{
         leader::Appointee,
-        raft::{Replica, Replicas, placed_incarnation},
+        raft::{Replica, Replicas, placed_incarnation, survivor},
     },
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
@@ -116,6 +116,9 @@ async fn place(router: &Router, replicas: &Replicas, network: &Network, topology
         }
     }
     for (id, tablet, place) in topology.places_at(seat) {
+        if let Some(order) = tablet.forced_voter {
+            survivor::take_over(replicas, id, order);
+        }
         if replicas.replica(id).is_some() || network.has_left() {
             continue;
         }

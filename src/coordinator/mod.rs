@@ -34,7 +34,7 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use access::{Access, Credentials, NamespaceUse};
-pub use backup::{BackupRow, Contents, Export, ExportPage, Part, RestoreStep, backup_rows};
+pub use backup::{BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, backup_rows};
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{

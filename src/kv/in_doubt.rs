@@ -2,12 +2,16 @@
 //!
 //! The coordinator resolves one if a participant did not reply. If the coordinator is gone or too slow, any participant does.
 //! `txn/two_phase.rs` explains why concurrent resolvers do no harm.
+//!
+//! The survivors of a lost tablet answer in its place, so the rows of healthy tablets do not stay locked until it is rebuilt.
 
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
         join::join_all,
     },
+    cluster::Topology,
+    control::survivors,
     env::TaskClass,
     error::Result,
     rpc::{Router, ToTablet, calls},
@@ -17,18 +21,41 @@ use crate::{
 
 /// Makes all participants end a transaction in the same way.
 pub(super) async fn resolve(router: &Router, transaction: TransactionId, participants: &[TabletId]) -> Result<()> {
-    let outcomes = call_all(router, participants, || calls::GetOutcome { transaction }).await?;
+    let topology = router.topology();
+    let asking = participants.iter().map(|tablet| Box::pin(outcome_at(router, &topology, *tablet, transaction)));
+    let replies = join_all(asking.collect()).await.into_iter().collect::<Result<Vec<_>>>()?;
+    let (outcomes, are_certain): (Vec<Outcome>, Vec<bool>) = replies.into_iter().unzip();
     if outcomes.iter().all(|outcome| *outcome == Outcome::Unknown) {
         // No participant waits: none has prepared, or all have forgotten it.
         return Ok(());
     }
     let decision = InDoubt::decision(&outcomes);
     tracing::info!(%transaction, ?decision, "decided a transaction in doubt");
-    call_all(router, participants, || calls::Decide { transaction, decision, flush: true }).await?;
-    if matches!(decision, Decision::Commit(_)) {
+    if decision == Decision::Abort && are_certain.contains(&false) {
+        tracing::warn!(%transaction, ?participants, "rolled back a transaction whose commit may have been lost with a partition");
+    }
+    let serving = Vec::from_iter(participants.iter().copied().filter(|tablet| !topology.is_lost(*tablet)));
+    call_all(router, &serving, || calls::Decide { transaction, decision, flush: true }).await?;
+    // A lost participant asks for the decision after its rebuild.
+    if matches!(decision, Decision::Commit(_)) && serving.len() == participants.len() {
         call_all(router, participants, || calls::Forget { transactions: vec![transaction] }).await?;
     }
     Ok(())
+}
+
+/// A participant's outcome, and whether the participant certainly has all records that it has acknowledged.
+async fn outcome_at(
+    router: &Router,
+    topology: &Topology,
+    tablet: TabletId,
+    transaction: TransactionId,
+) -> Result<(Outcome, bool)> {
+    if topology.is_lost(tablet) {
+        return Box::pin(survivors::outcome(router, topology, tablet, transaction)).await;
+    }
+    let rebuilt = topology.tablets.get(&tablet).and_then(|tablet| tablet.incomplete_before);
+    let outcome = router.call(tablet, calls::GetOutcome { transaction }).await?;
+    Ok((outcome, rebuilt.is_none_or(|at| at.0 < transaction.0)))
 }
 
 /// Decides what the log has left undecided in the core's own tree. Every participant does so for itself.

@@ -188,7 +188,8 @@ impl Kv {
         let pools: BTreeSet<Pool> =
             own.filter(|pool| pool.mode != crate::cluster::Mode::Multi).chain([Pool::default()]).collect();
         let all = topology.local_tablets().into_iter().chain(catalog.tablets());
-        all.filter(|tablet| pools.contains(&topology.pool_of(*tablet))).collect()
+        // A lost tablet has no writers, and its next leader fetches the catalog before it serves.
+        all.filter(|tablet| pools.contains(&topology.pool_of(*tablet)) && !topology.is_lost(*tablet)).collect()
     }
 
     /// Makes new snapshots see everything that was acknowledged before this call, and fetches a catalog that this core has missed.

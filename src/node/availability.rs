@@ -154,7 +154,7 @@ fn tablets_with_tables(catalog: &Catalog) -> BTreeSet<TabletId> {
     keyspaces.flat_map(|keyspace| keyspace.tablets()).map(|(id, _)| id).collect()
 }
 
-fn tables_in(catalog: &Catalog, tablets: &BTreeSet<TabletId>) -> BTreeSet<TableId> {
+pub(super) fn tables_in(catalog: &Catalog, tablets: &BTreeSet<TabletId>) -> BTreeSet<TableId> {
     if tablets.is_empty() {
         return BTreeSet::new();
     }
@@ -164,7 +164,7 @@ fn tables_in(catalog: &Catalog, tablets: &BTreeSet<TabletId>) -> BTreeSet<TableI
 }
 
 /// The names of the tables that the role may read.
-fn table_names(catalog: &Catalog, role: Option<RoleId>, tables: &BTreeSet<TableId>) -> Vec<String> {
+pub(super) fn table_names(catalog: &Catalog, role: Option<RoleId>, tables: &BTreeSet<TableId>) -> Vec<String> {
     let Some(role) = role else { return Vec::new() };
     let mut tables = tables.iter().filter_map(|id| catalog.table(*id)).filter(|table| {
         !table.is_companion()

@@ -68,6 +68,7 @@ pub fn unreachable_nodes(shard: &Shard, availability: &Availability) -> Option<V
     };
     let system = topology.tablets.get(&topology.system_tablet());
     let remedy = match system.is_none_or(|it| it.is_available(|place| !shard.control().misses(place.seat.node))) {
+        true if topology.tablets.keys().any(|tablet| topology.is_lost(*tablet)) => "Run `distdb partition rebuild`, or drop the unavailable tables.",
         true => "Start the node again, or run `distdb node replace` if its data directory is lost.",
         false => "Start the nodes again. If they are lost for good, stop the others and run `distdb recover`.",
     };
@@ -228,6 +229,7 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                 let after = change_visibly(&shard, change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
+            Command::RebuildPartitions(options) => Box::pin(super::rebuild::run(&shard, options)).await,
             Command::Set { name, value } => {
                 let after = change_visibly(&shard, Change::Set { name, value }).await?;
                 Ok(json!({ "settings": after.settings }))
@@ -235,7 +237,7 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
             Command::HoldFiles => holds.begin(&shard).await,
             Command::KeepFiles { hold } => holds.keep(&shard, &hold),
             Command::ReleaseFiles { hold } => holds.release(&hold),
-            Command::BeginBackup => Box::pin(holds.exports().begin(&shard)).await,
+            Command::BeginBackup(options) => Box::pin(holds.exports().begin(&shard, options)).await,
             Command::ReadBackup { backup, page } => Box::pin(holds.exports().read(&shard, &backup, page)).await,
             Command::EndBackup { backup, is_stored } => holds.exports().end(&backup, is_stored),
         }
@@ -243,7 +245,7 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
 }
 
 /// Makes a change, and has all cores of this node adopt it, so that the user's next command sees it.
-async fn change_visibly(shard: &Shard, change: Change) -> Result<Arc<Topology>> {
+pub(super) async fn change_visibly(shard: &Shard, change: Change) -> Result<Arc<Topology>> {
     let after = shard.control().change_topology(change).await?;
     // The change is committed, so a failure here is not the command's: a heartbeat brings the topology again.
     let _ = shard.router().call_core(ShardId(0), calls::InstallTopology { topology: after.clone() }).await;

@@ -79,6 +79,7 @@ pub(crate) mod migrate;
 pub(crate) mod offline;
 mod ports;
 mod progress;
+pub(crate) mod rebuild;
 mod recorder;
 pub(crate) mod recover;
 mod repair;

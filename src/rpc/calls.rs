@@ -32,7 +32,7 @@ use crate::{
             CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint, HintCounts, History,
             HistoryRequest, HotKeys, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LogListing,
             LogReport, LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Proto, RepairStatus, RowCounts,
-            SnapshotReports, SstableListing,
+            SnapshotReports, SstableListing, SurvivorReport, SurvivorRequest,
         },
     },
     env::queue::{Receiver, Sender},
@@ -310,6 +310,8 @@ family! {
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
     /// Fences a replica of a leader-follower tablet for a vacant epoch, and reports its log.
     200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
+    /// The log of a replica whose tablet is lost. Needs the feature `tablet_recovery`.
+    142 InspectSurvivor { request: Proto<SurvivorRequest> } -> Proto<SurvivorReport>, idempotent;
     /// The snapshot at which the core's follower of a tablet may be read, if it may.
     202 PinFollower { tablet: TabletId } -> Option<Timestamp>, idempotent;
     /// Reads keys of tablets that the core leads, with a reply for each of them in the same order.

@@ -17,6 +17,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    cluster::rebuild::lost_error,
     env::Env,
     error::{Effect, Error, Result},
     rpc::{FragmentRequest, Network, Origin, Request, Response, Router, codec},
@@ -75,6 +76,9 @@ async fn search<T, F: Future<Output = Result<T>>>(
                     return outcome;
                 }
             }
+        }
+        if network.topology().is_lost(tablet) {
+            return Err(lost_error(&network.topology(), tablet));
         }
         if origin == Origin::OtherNode || env.now() >= until {
             return Err(no_leader(network, tablet, last));

@@ -310,6 +310,11 @@ impl Shard {
             CoreRequest::ReportLog(call) => {
                 Ok(CoreReply::ReportLog(Proto(self.control().report_log(call.request.0).await?)))
             }
+            CoreRequest::InspectSurvivor(call) => {
+                let (replicas, topology) = (self.require_replicas()?, self.control().topology());
+                let report = crate::tablet::raft::survivor::report(replicas, &topology, call.request.0);
+                Ok(CoreReply::InspectSurvivor(Proto(Box::pin(report).await?)))
+            }
             CoreRequest::FetchLeaderState(call) => {
                 self.control().leader_state(&call.request.0).map(|part| CoreReply::FetchLeaderState(Proto(part)))
             }

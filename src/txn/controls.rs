@@ -23,6 +23,10 @@ pub enum Broken {
     OldSnapshot,
     /// Writes that come with their prepare are accepted although the outcome has been asked for.
     LatePrepare,
+    /// A resolver assumes that a lost tablet has not prepared, whatever its survivors have logged.
+    IgnoresSurvivors,
+    /// A lost tablet is rebuilt from the survivor with the shortest log.
+    RebuildsFromOldestLog,
     /// Such a prepare names no other participants.
     PreparesAlone,
     /// A core decides a transaction that has participants elsewhere too.

@@ -159,6 +159,15 @@ impl Follower {
         !self.prepared.is_empty()
     }
 
+    /// What the applied records say of a transaction.
+    pub fn outcome(&self, transaction: TransactionId) -> super::Outcome {
+        match (self.prepared.get(&transaction), self.decided.get(&transaction)) {
+            (_, Some((Decision::Commit(at), _))) => super::Outcome::Committed(*at),
+            (Some(prepared), _) => super::Outcome::Prepared(prepared.proposed),
+            _ => super::Outcome::Unknown,
+        }
+    }
+
     /// Transactions that read the tree as it is applied, and refuse every write.
     pub fn reader(&self, common: &Common) -> Transactions {
         let inner = self.inner(common, Journal::closed(self.end), Timestamp::default());

@@ -448,6 +448,32 @@ pub struct LogReport {
     #[prost(uint64, tag = "5")]
     pub committed_index: u64,
 }
+/// Asks a surviving replica of a lost tablet for the end of its log, and optionally for the state of a transaction there.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurvivorRequest {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    #[prost(fixed64, optional, tag = "3")]
+    pub transaction: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurvivorReport {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub last_term: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_index: u64,
+    /// A majority of the voters in its log is on nodes that are not lost.
+    #[prost(bool, tag = "4")]
+    pub has_quorum: bool,
+    #[prost(fixed64, optional, tag = "5")]
+    pub prepared_at: ::core::option::Option<u64>,
+    #[prost(fixed64, optional, tag = "6")]
+    pub committed_at: ::core::option::Option<u64>,
+}
 /// A leader's offer to hand a tablet over. The node and the core are the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeadershipOffer {

@@ -15,6 +15,7 @@ pub use generated::{
     OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad, RepairStatus, ReplicaReport, RowCounts,
     Sample, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing,
     StorageRowCounts, TabletRows, TransferReport, WrittenTable,
+ SurvivorReport, SurvivorRequest,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

@@ -8,7 +8,7 @@
 use super::{
     leaders::{Replicated, has_followers},
     merge::{Merge, PageRequest},
-    put_row, snapshot_lost,
+    put_row, snapshot_lost, unavailable,
 };
 use crate::{
     base::{
@@ -48,6 +48,13 @@ pub struct Part {
     pub name: String,
 }
 
+/// What a backup is asked to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExportOptions {
+    /// Leave out the rows of the tables that cannot be read, instead of failing.
+    pub skips_unavailable: bool,
+}
+
 /// What a backup consists of.
 #[derive(Clone, Debug)]
 pub struct Contents {
@@ -55,6 +62,8 @@ pub struct Contents {
     /// The rows of the catalog.
     pub catalog: Vec<u8>,
     pub parts: Vec<Part>,
+    /// The tables of the catalog whose rows are left out.
+    pub skipped: Vec<Part>,
 }
 
 /// The next rows of a part.
@@ -83,6 +92,11 @@ pub struct Export {
 impl Export {
     /// Takes a snapshot that has every transaction which was acknowledged before the call.
     pub async fn begin(shard: &Shard) -> Result<(Export, Contents)> {
+        Export::begin_with(shard, ExportOptions::default()).await
+    }
+
+    /// The same with options.
+    pub async fn begin_with(shard: &Shard, options: ExportOptions) -> Result<(Export, Contents)> {
         let (kv, router) = (shard.kv(), shard.router());
         // A new cluster stores its first catalog when that is first asked for.
         kv.control().refresh_catalog().await?;
@@ -91,17 +105,24 @@ impl Export {
         let timestamp = snapshot.timestamp();
         kv.control().seal_snapshots().await;
         let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
+        let skipped = match options.skips_unavailable {
+            true => unavailable::tables(router, &catalog).await,
+            false => unavailable::check_none_lost(router, &catalog).map(|()| BTreeSet::new())?,
+        };
         if catalog.has_application_sql() {
+            unavailable::invalidate_references(&mut catalog, &skipped);
             catalog_rows = prepare_for_restore(shard, &mut catalog).await?;
         }
         // From here on this core's catalog is not older than the snapshot's.
         kv.control().refresh_catalog().await?;
         let topology = router.topology();
-        let tablets = catalog.tablets().into_iter().filter(|tablet| has_followers(&topology, *tablet));
+        let tablets = unavailable::tablets_to_read(&catalog, &skipped).into_iter();
+        let tablets = tablets.filter(|tablet| has_followers(&topology, *tablet));
         let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
         let leaders = try_join_all(leaders.collect()).await?;
-        let parts = parts_of(&catalog);
-        let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone() };
+        let (mut skipped, parts): (Vec<Part>, Vec<Part>) = parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
+        skipped.retain(|part| part.index == IndexId::PRIMARY);
+        let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
         let (part, merge, rows, incomplete) = Default::default();
         Ok((Export { kv: kv.clone(), snapshot, catalog, parts, leaders, part, merge, rows, incomplete }, contents))
     }

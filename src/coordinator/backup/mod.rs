@@ -5,6 +5,7 @@
 //! | `export.rs` | reads the catalog and all stored rows at one snapshot, page by page |
 //! | `merge.rs` | puts the rows of all tablets in key order, so that a backup does not depend on where they lie |
 //! | `restore.rs` | stages a backup's tables, fills them, and publishes them |
+//! | `unavailable.rs` | finds the tables that a backup has to skip |
 //! | `leaders.rs` | what leader-follower tablets need, since a failover may lose acknowledged writes |
 //!
 //! Rows travel as a sequence of keys and values, each behind its length. The keys of tables and indexes lack their prefix, which
@@ -14,8 +15,9 @@ mod export;
 mod leaders;
 mod merge;
 mod restore;
+mod unavailable;
 
-pub use export::{Contents, Export, ExportPage, Part};
+pub use export::{Contents, Export, ExportOptions, ExportPage, Part};
 pub use restore::RestoreStep;
 pub(super) use restore::run as restore;
 

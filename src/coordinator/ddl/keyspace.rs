@@ -9,7 +9,7 @@ use crate::{
     cluster::Topology,
     coordinator::{
         execution::Execution,
-        jobs::{
+        jobs::{lost_tablets::has_lost_partitions,
             placement::{claim_pool, pool_for},
             spread,
         },
@@ -46,7 +46,7 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     if is_namespace {
         // No other table asks for a keyspace of this name.
         keyspace.name = "namespace".into();
-    } else if let Some(shared) = equal_to(catalog, &keyspace) {
+    } else if let Some(shared) = equal_to(catalog, &topology, &keyspace) {
         return Ok(shared);
     }
     let id = keyspace.id;
@@ -90,7 +90,7 @@ fn create(id: KeyspaceId, placement: &Placement, topology: &Topology) -> Keyspac
 }
 
 /// A keyspace of other tables that still has exactly the bounds and options of a new one.
-fn equal_to(catalog: &Catalog, new: &Keyspace) -> Option<KeyspaceId> {
+fn equal_to(catalog: &Catalog, topology: &Topology, new: &Keyspace) -> Option<KeyspaceId> {
     if new.partitioner().is_ordered() || (new.replication.mode == ReplicationMode::Leader && spread::is_narrow(new)) {
         return None;
     }
@@ -98,6 +98,7 @@ fn equal_to(catalog: &Catalog, new: &Keyspace) -> Option<KeyspaceId> {
         (&old.name, old.replication, old.partitioner()) == (&new.name, new.replication, new.partitioner())
             && old.partitions().iter().map(|it| &it.start).eq(new.partitions().iter().map(|it| &it.start))
             && !old.is_changing()
+            && !has_lost_partitions(topology, old)
     };
     catalog.keyspaces().find(|old| is_equal(old)).map(|old| old.id)
 }

@@ -3,6 +3,7 @@
 //! The rows are read before the catalog is fenced, so that a large table does not keep others from changing the catalog.
 //! What was found is part of the transaction, as in PostgreSQL, and every core plans with it once that has committed.
 
+use super::lost_tablets::has_lost_rows;
 use crate::{
     base::{ids::ColumnId, sqlstate::SqlState},
     catalog::{Catalog, Table},
@@ -31,6 +32,13 @@ pub async fn analyze(execution: &mut Execution<'_>, asked: &[AnalyzeTable], verb
     let mut found = Vec::with_capacity(tables.len());
     for AnalyzeTable { table, columns } in &tables {
         let Some(table) = catalog.table(*table) else { continue };
+        // One lost table must not keep the others from being analyzed.
+        if asked.len() != 1 && has_lost_rows(&execution.connection.core.shard.control().topology(), &catalog, table) {
+            let message = format!("skipping \"{}\": a partition of it has lost too many replicas", table.name);
+            let hint = "Rebuild it with `distdb partition rebuild`, or drop the table.";
+            execution.connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
+            continue;
+        }
         let of_table = sample_with_retries(execution, table, columns, may_retry).await?;
         if verbose {
             let message =

@@ -13,6 +13,7 @@ pub mod hot_spots;
 pub mod load;
 mod load_splits;
 mod meters;
+pub mod lost_tablets;
 mod migration;
 mod multi_migration;
 mod outcomes;

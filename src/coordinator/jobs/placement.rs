@@ -166,6 +166,10 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
         };
         return change_catalog(core, correct).await.map(|()| false);
     }
+    if Box::pin(super::lost_tablets::rebuild_unused(&core.shard)).await? {
+        *unused_since = None;
+        return Ok(false);
+    }
     if topology.spread.is_due() {
         spread::follow_cores(core, &topology).await?;
     }

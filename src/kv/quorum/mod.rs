@@ -120,6 +120,10 @@ impl<'a> Quorums<'a> {
 
     /// The error for a quorum that is known to be out of reach. `kind` is `read` or `write`.
     fn too_few(self, kind: &str, tablet: TabletId, needed: usize, live: usize) -> Error {
+        let topology = self.router().topology();
+        if topology.is_lost(tablet) {
+            return crate::cluster::rebuild::lost_error(&topology, tablet);
+        }
         let message = format!("too few replicas of table \"{}\" are available for a {kind}", self.table.name);
         let letter = &kind[..1];
         Error::new(SqlState::CANNOT_CONNECT_NOW, message)

@@ -1,6 +1,6 @@
 //! What whoever changes the members needs to know of a group.
 
-use super::entry::ReplicaId;
+use super::entry::{Payload, ReplicaId, Term};
 use super::group::{Group, Role};
 use super::membership::Membership;
 use super::progress::Progress;
@@ -17,8 +17,20 @@ impl Group {
         (members.current_index() <= commit && !membership.is_joint()).then_some(membership)
     }
 
+    /// Appends a membership with this replica as the only voter, without a quorum. It then wins the next election and commits its
+    /// whole log. The caller guarantees that the old voters can never form a quorum again. False if the log has reached `term`.
+    pub fn force_sole_voter(&mut self, term: Term) -> bool {
+        if self.core.log.last().term >= term {
+            return false;
+        }
+        self.become_follower(term.max(Term(self.core.term.0 + 1)), None);
+        let alone = Membership::new(&[self.core.id], &[]);
+        self.core.append_own(Payload::Membership(Arc::new(alone)));
+        true
+    }
+
     /// The term of an entry that is in memory, or was the last to leave it.
-    pub fn term_at(&self, index: super::Index) -> Option<super::Term> {
+    pub fn term_at(&self, index: super::Index) -> Option<Term> {
         self.core.log.term_at(index)
     }
 

@@ -1,5 +1,16 @@
 //! The commands that `distdb token`, `node`, `partition`, `setting` and `backup` send to a node.
 
+use crate::coordinator::ExportOptions;
+
+/// What `distdb partition rebuild` asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RebuildOptions {
+    /// `None`: all that are lost.
+    pub partition: Option<u32>,
+    pub is_dry_run: bool,
+    pub accepts_data_loss: bool,
+}
+
 /// A command. The listener parses it and the node carries it out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
@@ -15,6 +26,8 @@ pub enum Command {
     SplitPartition { partition: u32 },
     /// `POST /cluster/merge?partition=NUMBER&into=NUMBER`
     MergePartition { partition: u32, into: u32 },
+    /// `POST /cluster/rebuild[?partition=NUMBER&dry_run=BOOLEAN&accept_data_loss=BOOLEAN]`
+    RebuildPartitions(RebuildOptions),
     /// `POST /cluster/set?name=NAME&value=NUMBER`, `POST /cluster/reset?name=NAME`
     Set { name: String, value: Option<u64> },
     /// `POST /files/hold`
@@ -23,8 +36,8 @@ pub enum Command {
     KeepFiles { hold: String },
     /// `POST /files/release?hold=NAME`
     ReleaseFiles { hold: String },
-    /// `POST /backup/begin`
-    BeginBackup,
+    /// `POST /backup/begin[?skip_unavailable=BOOLEAN]`
+    BeginBackup(ExportOptions),
     /// `POST /backup/read?backup=NAME&page=NUMBER`
     ReadBackup { backup: String, page: u64 },
     /// `POST /backup/end?backup=NAME&stored=BOOLEAN`
@@ -38,12 +51,13 @@ impl Command {
             let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
             pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string())
         };
+        let flag = |name: &str| value(name).map_or(Some(false), |value| value.parse().ok());
         match path {
             "/cluster/token" => Some(Command::CreateToken),
             "/files/hold" => Some(Command::HoldFiles),
             "/files/keep" => Some(Command::KeepFiles { hold: value("hold")? }),
             "/files/release" => Some(Command::ReleaseFiles { hold: value("hold")? }),
-            "/backup/begin" => Some(Command::BeginBackup),
+            "/backup/begin" => Some(Command::BeginBackup(ExportOptions { skips_unavailable: flag("skip_unavailable")? })),
             "/backup/read" => {
                 Some(Command::ReadBackup { backup: value("backup")?, page: value("page")?.parse().ok()? })
             }
@@ -62,6 +76,11 @@ impl Command {
                 into: value("into")?.parse().ok()?,
             }),
             "/cluster/split" => Some(Command::SplitPartition { partition: value("partition")?.parse().ok()? }),
+            "/cluster/rebuild" => Some(Command::RebuildPartitions(RebuildOptions {
+                partition: value("partition").map(|number| number.parse()).transpose().ok()?,
+                is_dry_run: flag("dry_run")?,
+                accepts_data_loss: flag("accept_data_loss")?,
+            })),
             "/cluster/set" => Some(Command::Set { name: value("name")?, value: Some(value("value")?.parse().ok()?) }),
             "/cluster/reset" => Some(Command::Set { name: value("name")?, value: None }),
             _ => None,

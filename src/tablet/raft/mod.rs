@@ -40,6 +40,7 @@ mod send;
 #[cfg(test)]
 mod snapshot_tests;
 mod space;
+pub mod survivor;
 #[cfg(test)]
 mod tests;
 mod watch;

@@ -204,6 +204,11 @@ impl Replica {
         matches!(&*self.role.borrow(), Role::Following(follower) if !follower.has_prepared())
     }
 
+    /// What the applied entries say of a transaction, while it follows.
+    pub(super) fn applied_outcome(&self, transaction: crate::base::ids::TransactionId) -> Option<crate::txn::Outcome> {
+        if let Role::Following(follower) = &*self.role.borrow() { Some(follower.outcome(transaction)) } else { None }
+    }
+
     /// Its tree for reading, while it follows.
     pub fn reader(&self, common: &Common) -> Option<Transactions> {
         let Role::Following(follower) = &*self.role.borrow() else { return None };

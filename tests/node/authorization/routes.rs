@@ -54,6 +54,7 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "POST /cluster/actions/transfer_partition",
     "POST /cluster/merge",
     "POST /cluster/move",
+    "POST /cluster/rebuild",
     "POST /cluster/remove",
     "POST /cluster/replace",
     "POST /cluster/reset",

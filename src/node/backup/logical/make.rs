@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::backup_rows,
+    coordinator::{ExportOptions, backup_rows},
     env::private,
     error::{Error, Result},
     node::{
@@ -45,28 +45,45 @@ pub struct Made {
     pub damage: Vec<Error>,
     /// Multi-leader tables that may lack acknowledged writes, because replicas were down.
     pub incomplete_tables: Vec<String>,
+    /// Tables that were unavailable. The backup has only their definitions.
+    pub skipped_tables: Vec<String>,
 }
 
 /// Makes a backup in `place`, next to those that are there. With `keep`, only so many of them stay.
-pub fn make(place: &Path, keep: Option<usize>, post: Post<'_>, mut watch: Watch) -> Result<Made> {
+pub fn make(place: &Path, keep: Option<usize>, post: Post<'_>, watch: Watch) -> Result<Made> {
+    make_with(place, keep, &ExportOptions::default(), post, watch)
+}
+
+/// The same with options. A backup that has skipped tables removes no older one, which may have the last copy of their rows.
+pub fn make_with(place: &Path, keep: Option<usize>, options: &ExportOptions, post: Post<'_>, mut watch: Watch) -> Result<Made> {
+    let begin = format!("/backup/begin?skip_unavailable={}", options.skips_unavailable);
     check_place(place)?;
     let (mut lock, mut attempts) = (None, 0);
     let mut made = loop {
         // Before anything is created: the node may refuse.
-        let begun: Begun = ask(post, "/backup/begin").map_err(explain_old_node)?;
+        let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
         let end = format!("/backup/end?backup={}", begun.backup);
         let locked = if lock.is_some() { Ok(()) } else { create_place(place).map(|held| lock = Some(held)) };
-        let copied = locked.and_then(|()| copy(place, begun, post, &mut watch));
+        let copied = locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(place, begun, post, &mut watch));
         // If this is lost, the node releases the snapshot by itself.
-        let _ = post(&format!("{end}&stored={}", copied.is_ok()), &[]);
+        let _ = post(&format!("{end}&stored={}", copied.as_ref().is_ok_and(|made| made.skipped_tables.is_empty())), &[]);
         attempts += 1;
         match copied {
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD && attempts < ATTEMPTS_MAX => {}
             copied => break copied?,
         }
     };
-    made.removed = remove_old(place, keep)?;
+    made.removed = remove_old(place, keep.filter(|_| made.skipped_tables.is_empty()))?;
     Ok(made)
+}
+
+/// An older node ignores the options that it does not know.
+fn check_honoured(options: &ExportOptions, begun: &Begun) -> Result<()> {
+    if options.skips_unavailable && begun.skipped.is_none() {
+        let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "this node cannot skip unavailable tables");
+        return Err(error.with_hint("Upgrade it, or ask a node of the cluster that is upgraded."));
+    }
+    Ok(())
 }
 
 fn create_place(place: &Path) -> Result<crate::env::lock::FolderLock> {
@@ -90,7 +107,7 @@ fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {
 }
 
 fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result<Made> {
-    let Begun { backup, format, timestamp, taken_at, catalog, parts } = begun;
+    let Begun { backup, format, timestamp, taken_at, catalog, parts, skipped } = begun;
     let (complete, all) = (backups(place, true)?, backups(place, false)?);
     let interrupted = all.iter().filter(|folder| !complete.contains(folder) && is_logical(folder)).take(EARLIER_MAX);
     let earlier = complete.iter().filter(|folder| is_logical(folder)).take(EARLIER_MAX).chain(interrupted);
@@ -104,7 +121,7 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
     let mut store = Store::create(&folder, earlier)?;
     let catalog = store.put(&catalog, backup_rows(&catalog).count() as u32)?;
     let parts = parts.into_iter().map(|part| StoredPart { part, chunks: Vec::new() }).collect();
-    let mut manifest = Manifest { format, timestamp, taken_at, catalog, parts };
+    let mut manifest = Manifest { format, timestamp, taken_at, catalog, parts, skipped: skipped.unwrap_or_default() };
     manifest.check_format(&folder)?;
 
     let mut progress = Progress { done_bytes: 0, all_bytes: expected_bytes };
@@ -139,6 +156,7 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
         removed: Vec::new(),
         damage: store.damage,
         incomplete_tables,
+        skipped_tables: manifest.skipped.into_iter().map(|part| part.name).collect(),
     })
 }
 

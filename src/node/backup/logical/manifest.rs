@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 const MAGIC: &str = "distdb-logical-backup";
-const VERSION: u32 = 1;
+/// Version 2 is written only with skipped tables, which a reader of version 1 would restore as empty without a warning.
+const VERSION: u32 = 2;
 /// Enough for ten terabytes of rows.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -29,6 +30,9 @@ pub(super) struct Manifest {
     pub taken_at: u64,
     pub catalog: Chunk,
     pub parts: Vec<StoredPart>,
+    /// The tables of the catalog that were unavailable, and have no parts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Part>,
 }
 
 /// A table or index, and its chunks in key order.
@@ -65,7 +69,8 @@ impl Manifest {
         let path = folder.join(MANIFEST);
         let doing = |error: std::io::Error| Error::io(format!("cannot write {}", path.display()), error);
         let body = serde_json::to_string(self).map_err(|error| doing(error.into()))? + "\n";
-        let text = format!("{MAGIC} {VERSION} {}\n{body}", sha256(body.as_bytes()));
+        let version = if self.skipped.is_empty() { 1 } else { VERSION };
+        let text = format!("{MAGIC} {version} {}\n{body}", sha256(body.as_bytes()));
         private::create(&path, text.as_bytes()).and_then(|()| private::sync_dir(folder)).map_err(doing)
     }
 
@@ -85,7 +90,7 @@ impl Manifest {
         if checksum != sha256(body.as_bytes()) {
             return Err(damaged(&path, "its checksum does not match"));
         }
-        if version != VERSION.to_string() {
+        if (1..=VERSION).all(|known| version != known.to_string()) {
             return Err(too_new(&path, &format!("version {}", version.escape_default()), VERSION));
         }
         let manifest: Manifest = serde_json::from_str(body).map_err(|cause| damaged(&path, &cause.to_string()))?;

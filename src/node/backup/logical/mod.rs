@@ -17,7 +17,8 @@ mod manifest;
 mod restore;
 mod serve;
 
-pub use make::{Made, make};
+pub use crate::coordinator::ExportOptions;
+pub use make::{Made, make, make_with};
 pub(super) use restore::restore_to_folder;
 pub use restore::{Loaded, discard, restore};
 pub use serve::Exports;
@@ -46,6 +47,11 @@ pub type Post<'a> = &'a dyn Fn(&str, &[u8]) -> Result<Value>;
 /// Whether a folder is a logical backup, complete or not.
 pub fn is_logical(folder: &Path) -> bool {
     [MANIFEST, CHUNKS].iter().any(|name| private::exists(&folder.join(name)))
+}
+
+/// The names of the tables that were unavailable when a backup was made. It has only their definitions.
+pub fn skipped_tables(folder: &Path) -> Result<Vec<String>> {
+    Ok(Manifest::read(folder)?.skipped.into_iter().map(|part| part.name).collect())
 }
 
 /// What [`verify`] has found.

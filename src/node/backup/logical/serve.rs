@@ -3,7 +3,7 @@
 use super::invalid_response;
 use crate::{
     base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState, time::Timestamp},
-    coordinator::{Export, Part},
+    coordinator::{Export, ExportOptions, Part},
     env::TaskClass,
     error::{Error, Result},
     node::folder::FORMAT,
@@ -47,6 +47,9 @@ pub(super) struct Begun {
     pub taken_at: u64,
     pub catalog: PackedRows,
     pub parts: Vec<Part>,
+    /// Present if the request allowed skipping. An older node ignores that parameter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Vec<Part>>,
 }
 
 /// The answer to `/backup/read`.
@@ -78,8 +81,9 @@ pub struct Exports {
 
 impl Exports {
     /// Takes a snapshot, and says what it has.
-    pub async fn begin(&self, shard: &Shard) -> Result<Value> {
-        let (env, (export, contents)) = (shard.env().clone(), Export::begin(shard).await?);
+    pub async fn begin(&self, shard: &Shard, options: ExportOptions) -> Result<Value> {
+        let may_skip = options.skips_unavailable;
+        let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
         if self.sessions.borrow().len() >= BACKUPS_MAX {
             let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups are running on this node");
             return Err(error.with_hint("Wait for one to end. An interrupted backup counts for 90 seconds."));
@@ -100,7 +104,8 @@ impl Exports {
         };
         shard.tasks().spawn(TaskClass::Background, expire);
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
-        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, catalog, parts: contents.parts })
+        let skipped = may_skip.then_some(contents.skipped);
+        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, catalog, parts: contents.parts, skipped })
     }
 
     /// The next page, or the last one again.

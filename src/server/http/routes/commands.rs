@@ -20,6 +20,7 @@ const PATHS: &[&str] = &[
     "/cluster/move",
     "/cluster/split",
     "/cluster/merge",
+    "/cluster/rebuild",
     "/cluster/set",
     "/cluster/reset",
     "/files/hold",

@@ -1,0 +1,101 @@
+//! The node's side of `distdb partition rebuild`.
+
+use super::availability::{table_names, tables_in};
+use crate::{
+    base::{
+        features::Feature,
+        ids::{RoleId, TabletId},
+        join::join_all,
+        sqlstate::SqlState,
+    },
+    catalog::Catalog,
+    cluster::{
+        Change, Topology,
+        rebuild::{Rebuild, Source},
+    },
+    control::survivors::plan_rebuild,
+    error::{Error, Result},
+    rpc::calls,
+    server::http::RebuildOptions,
+    shard::Shard,
+};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How long the reply waits for the rebuilt tablets to serve.
+const SERVING_MAX: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Rebuilds one lost tablet or all, in one change of the topology, and describes each.
+pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value> {
+    shard.router().require_feature(Feature::TabletRecovery)?;
+    let topology = match shard.control().topology() {
+        // An empty change returns the current topology. This node may not have heard of a replacement yet.
+        known if known.is_replicated() => shard.control().change_topology(Change::Rebuild(Vec::new())).await?,
+        single => single,
+    };
+    shard.kv().catch_up().await?;
+    shard.control().refresh_catalog().await?;
+    let (catalog, rebuilds) = (shard.catalog(), plan(shard, &topology, options.partition.map(TabletId)).await?);
+    let mut described = Vec::from_iter(rebuilds.iter().map(|rebuild| describe(&topology, &catalog, rebuild)));
+    if !options.is_dry_run && !rebuilds.is_empty() {
+        if !options.accepts_data_loss {
+            check_lossless(&catalog, &rebuilds)?;
+        }
+        super::manage::change_visibly(shard, Change::Rebuild(rebuilds.clone())).await?;
+        described.iter().for_each(|rebuild| tracing::warn!(%rebuild, "a lost tablet is rebuilt"));
+        let serving = join_all(rebuilds.iter().map(|it| Box::pin(await_leader(shard, it.tablet))).collect()).await;
+        described.iter_mut().zip(serving).for_each(|(entry, is_serving)| entry["serving"] = is_serving.into());
+    }
+    Ok(json!({ "partitions": described }))
+}
+
+async fn plan(shard: &Shard, topology: &Topology, only: Option<TabletId>) -> Result<Vec<Rebuild>> {
+    let chosen = topology.tablets.keys().filter(|id| only.is_none_or(|only| only == **id));
+    let plans = join_all(chosen.map(|id| Box::pin(plan_rebuild(shard.router(), topology, *id))).collect()).await;
+    let rebuilds = plans.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>>>()?;
+    let Some(id) = only.filter(|_| rebuilds.is_empty()) else { return Ok(rebuilds) };
+    let (message, hint) = match topology.tablets.contains_key(&id) {
+        true => (
+            format!("partition {id} is not lost"),
+            "Start the nodes that are down. If the data of one is lost, run `distdb node replace` first.",
+        ),
+        false => (format!("there is no partition {id}"), "Leave out the number to rebuild all lost partitions."),
+    };
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
+}
+
+fn check_lossless(catalog: &Catalog, rebuilds: &[Rebuild]) -> Result<()> {
+    let incomplete = rebuilds.iter().filter(|it| it.incomplete_before.is_some()).map(|it| it.tablet);
+    let tables = tables_in(catalog, &incomplete.collect());
+    if tables.is_empty() {
+        return Ok(());
+    }
+    let names = table_names(catalog, Some(RoleId::ADMINISTRATOR), &tables).join(", ");
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the rebuild may lose acknowledged writes")
+        .with_detail(format!("Nothing was changed. The tables are: {names}."))
+        .with_hint("--dry-run shows each partition. Add --accept-data-loss, or drop the tables and restore them."))
+}
+
+fn describe(topology: &Topology, catalog: &Catalog, rebuild: &Rebuild) -> Value {
+    let source = match &rebuild.source {
+        Source::Survivor { first, .. } => Some(format!("{}/{}", topology.name_of(first.seat.node), first.seat.core)),
+        Source::Empty(_) => None,
+    };
+    json!({
+        "partition": rebuild.tablet,
+        "source": source,
+        "complete": rebuild.incomplete_before.is_none(),
+        "tables": table_names(catalog, Some(RoleId::ADMINISTRATOR), &tables_in(catalog, &[rebuild.tablet].into())),
+        "serving": false,
+    })
+}
+
+async fn await_leader(shard: &Shard, tablet: TabletId) -> bool {
+    let waiting = async {
+        while shard.router().call(tablet, calls::ReadBarrier).await.is_err() {
+            shard.env().sleep(POLL).await;
+        }
+    };
+    shard.env().timeout(SERVING_MAX, waiting).await.is_some()
+}
