@@ -6,7 +6,7 @@
 //!
 //! A restore is named by its first storage, a number that is never used twice.
 
-use super::{Catalog, FIRST_USER_OID, Keyspace, Relation, SYSTEM_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
+use super::{Catalog, FIRST_USER_OID, KEY_VALUE_KEYSPACE, Keyspace, Relation, SQL_KEYSPACE, SYSTEM_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
 use crate::{
     base::{
         ids::{KeyspaceId, RoleId, StorageId, TableId},
@@ -26,6 +26,10 @@ const BEGAN_PARAMETER: &str = "restore_began=";
 
 fn staged_name(restore: StorageId, table: TableId) -> String {
     format!("{STAGED_PREFIX}{restore}_{table}")
+}
+
+fn no_keyspace(table: &Table) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("table \"{}\" has no keyspace", table.name))
 }
 
 impl Table {
@@ -113,15 +117,39 @@ impl Catalog {
         for table in backup.tables_to_back_up() {
             let is_built_in = |id: &KeyspaceId| id.0 < FIRST_USER_OID && *id != SYSTEM_KEYSPACE;
             let keyspace = new_ids.get(&table.keyspace).copied().or(Some(table.keyspace).filter(is_built_in));
-            let keyspace = keyspace.filter(|id| self.keyspace(*id).is_some()).ok_or_else(|| {
-                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("table \"{}\" has no keyspace", table.name))
-            })?;
+            let keyspace = keyspace.filter(|id| self.keyspace(*id).is_some()).ok_or_else(|| no_keyspace(table))?;
             let (id, storage) = (TableId(self.next_oid()), self.next_storage());
             let mut staged = Table { id, schema: NO_SCHEMA, keyspace, storage, ..Table::clone(table) };
             staged.name = staged_name(restore, table.id);
             staged.multi.iter_mut().for_each(|options| options.salting = None);
             self.put_table(staged);
         }
+        Ok(restore)
+    }
+
+    /// Stages one table of a backup beside the cluster's own, in place of an earlier attempt at it, and returns the restore's name.
+    /// `placed` is its keyspace with this cluster's tablets, unless that is built in.
+    pub fn stage_table(&mut self, table: &Table, placed: Option<Keyspace>) -> Result<StorageId> {
+        let is_earlier = |id: &TableId| self.table(*id).is_some_and(|it| it.name == staged_name(it.storage, table.id));
+        for earlier in Vec::from_iter(self.staged_tables(None).filter(is_earlier)) {
+            self.remove_table(earlier);
+        }
+        let mut staged = Table { id: TableId(self.next_oid()), schema: NO_SCHEMA, ..table.clone() };
+        if let Some(mut keyspace) = placed {
+            keyspace.id = KeyspaceId(self.next_oid());
+            staged.keyspace = keyspace.id;
+            self.put_keyspace(keyspace);
+        } else if ![SQL_KEYSPACE, KEY_VALUE_KEYSPACE].contains(&table.keyspace) {
+            return Err(no_keyspace(table));
+        }
+        let restore = self.next_storage();
+        (staged.storage, staged.name) = (restore, staged_name(restore, table.id));
+        // Their oids are the backup's, and may be those of other objects here.
+        (staged.checks, staged.foreign_keys, staged.referenced_by, staged.triggers) = Default::default();
+        staged.columns.iter_mut().for_each(|it| (it.default, it.identity, it.generated, it.domain) = Default::default());
+        staged.indexes.iter_mut().for_each(|index| index.zone_rules = None);
+        staged.multi.iter_mut().for_each(|options| options.salting = None);
+        self.put_table(staged);
         Ok(restore)
     }
 

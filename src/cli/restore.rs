@@ -1,11 +1,11 @@
-//! `distdb restore`: a backup becomes a node that can be started, or fills an empty cluster.
+//! `distdb restore`: a backup becomes a node that can be started, fills an empty cluster, or gives one table back.
 
 use super::{
     door::Door,
     http,
     inspect::damaged,
     progress::{bytes, with_bar},
-    show,
+    complain, say, show, table::printable,
 };
 use crate::{
     Error, Result,
@@ -26,13 +26,18 @@ it and leaves nothing behind.
 Without it, a logical backup, which is what a cluster's backup is, goes into a running cluster or node of any size. All files are \
 verified first. The tables and roles appear together at the end; an interrupted restore shows none, and can be run again.
 
-The target must be empty, so a restore never overwrites data.";
+With --table, one table of a logical backup goes into a cluster or node that is in use, with its indexes, constraints, triggers, \
+sequences, owner and grants. Types and functions that it needs are created if they are missing. Foreign keys to other tables come \
+back as NOT VALID. The command lists everything that differs from the backup.
+
+A restore never overwrites data: the target must be empty, or the table's name free.";
 
 const EXAMPLES: &str = "\
 Examples:
   distdb restore /mnt/backups --data-dir /srv/new                            the newest backup there
   distdb restore /mnt/backups/backup-20261218-045012 --data-dir /srv/new     a specific one
   distdb restore /mnt/backups --http-port 18000                              into the cluster of that node
+  distdb restore /mnt/backups --table orders --as orders_old                 one table, beside the current one
 
 With --data-dir, the last line of the output is the command that starts the node.";
 
@@ -53,6 +58,12 @@ pub struct Restore {
     /// New directory for the write-ahead logs, to put them on another device [default: DATA_DIR/wal]
     #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = CONNECTION_FLAGS)]
     wal_dir: Option<String>,
+    /// Restore only this table, into a cluster or node in use: TABLE, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE
+    #[arg(long, value_name = "TABLE", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
+    table: Option<String>,
+    /// New name of that table, also in another schema or database [default: its name in the backup]
+    #[arg(long = "as", value_name = "NAME", requires = "table", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
+    new_name: Option<String>,
     /// Restore nothing, but drop the hidden rows that an interrupted restore has left in a running cluster
     #[arg(long, conflicts_with_all = ["from", "data_dir", "wal_dir"])]
     discard: bool,
@@ -65,24 +76,29 @@ impl Restore {
     pub fn run(self) -> Result<()> {
         let from = self.from.map(config::expand_home).transpose()?;
         let (Some(from), Some(data_dir)) = (&from, self.data_dir) else {
-            return into_cluster(from.as_deref(), self.door);
+            let choice = self.table.map(|name| logical::TableChoice { name, new_name: self.new_name });
+            return into_cluster(from.as_deref(), choice, self.door);
         };
         let own_logs = self.wal_dir.is_some();
         let config = config::load_some([("data_dir", Some(data_dir)), ("wal_dir", self.wal_dir)])?;
         let (logs, data) = (config.wal_dir(), config.data_dir);
         let restored = with_bar("restoring", |watch| backup::restore(from, &data, &logs, watch))?;
+        warn_of_skipped(&restored.from)?;
         show(&render(&restored, &data, own_logs.then_some(&logs)));
         Ok(())
     }
 }
 
 /// Without a backup, it discards an interrupted restore.
-fn into_cluster(from: Option<&Path>, door: Door) -> Result<()> {
+fn into_cluster(from: Option<&Path>, choice: Option<logical::TableChoice>, door: Door) -> Result<()> {
     let from = from.map(backup::choose).transpose()?;
     if let Some(from) = from.as_ref().filter(|from| !logical::is_logical(from)) {
         let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-            .with_hint("Restore it into a new data directory. That node can then grow into a cluster."));
+        let hint = match choice {
+            Some(_) => "For one table, restore it into a new data directory, start that node, and run `distdb backup --logical`.",
+            None => "Restore it into a new data directory. That node can then grow into a cluster.",
+        };
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint));
     }
     let address = door.address()?;
     // Later requests wait for a node that does not answer.
@@ -91,6 +107,12 @@ fn into_cluster(from: Option<&Path>, door: Door) -> Result<()> {
     let Some(from) = from else {
         return logical::discard(&post).map(|()| show("the cluster has no unfinished restore now\n"));
     };
+    if let Some(choice) = choice {
+        let (done, loaded) = with_bar("restoring", |watch| logical::restore_table(&from, &choice, &post, watch))?;
+        show(&format!("restored {} from {}: {} rows\n", printable(&done.name), from.display(), loaded.rows));
+        done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
+        return Ok(());
+    }
     damaged(&with_bar("verifying", |watch| logical::verify(&from, None, watch))?.damage)?;
     let logical::Loaded { tables, rows, bytes: size } =
         with_bar("restoring", |watch| logical::restore(&from, &post, watch))?;
@@ -99,6 +121,16 @@ fn into_cluster(from: Option<&Path>, door: Door) -> Result<()> {
         from.display(),
         bytes(size)
     ));
+    warn_of_skipped(&from)
+}
+
+fn warn_of_skipped(from: &Path) -> Result<()> {
+    let skipped = if logical::is_logical(from) { logical::skipped_tables(from)? } else { Vec::new() };
+    for table in skipped {
+        let message = format!("{} is empty: it was unavailable when the backup was made", printable(&table));
+        let hint = "Foreign keys to it are NOT VALID. `distdb restore --table` gets its rows from an earlier backup.";
+        complain(&say("warning", &Error::new(SqlState::WARNING, message).with_hint(hint)));
+    }
     Ok(())
 }
 

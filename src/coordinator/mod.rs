@@ -34,7 +34,7 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use access::{Access, Credentials, NamespaceUse};
-pub use backup::{BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, backup_rows};
+pub use backup::{BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, TableChoice, TableRestore, TableStep, backup_rows};
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
@@ -126,6 +126,11 @@ impl Coordinator {
     /// Takes a step of restoring a logical backup, with its rows. Returns the name of a restore that has begun.
     pub async fn restore(&self, step: RestoreStep, rows: &[u8]) -> Result<Option<crate::base::ids::StorageId>> {
         Box::pin(backup::restore(&self.0, step, rows)).await
+    }
+
+    /// Takes the first or the last step of restoring one table, with the rows of the backup's catalog.
+    pub async fn restore_table(&self, step: TableStep, choice: &TableChoice, rows: &[u8]) -> Result<TableRestore> {
+        Box::pin(backup::restore_table(&self.0, step, choice, rows)).await
     }
 
     /// Takes the next step in checking indexes, constraints and replicas. The first step has no cursor.

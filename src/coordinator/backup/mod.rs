@@ -5,6 +5,7 @@
 //! | `export.rs` | reads the catalog and all stored rows at one snapshot, page by page |
 //! | `merge.rs` | puts the rows of all tablets in key order, so that a backup does not depend on where they lie |
 //! | `restore.rs` | stages a backup's tables, fills them, and publishes them |
+//! | `table/` | restores one table beside those of a cluster in use |
 //! | `unavailable.rs` | finds the tables that a backup has to skip |
 //! | `leaders.rs` | what leader-follower tablets need, since a failover may lose acknowledged writes |
 //!
@@ -15,11 +16,14 @@ mod export;
 mod leaders;
 mod merge;
 mod restore;
+mod table;
 mod unavailable;
 
 pub use export::{Contents, Export, ExportOptions, ExportPage, Part};
 pub use restore::RestoreStep;
 pub(super) use restore::run as restore;
+pub(super) use table::run as restore_table;
+pub use table::{TableChoice, TableRestore, TableStep};
 
 use crate::{
     base::{

@@ -34,7 +34,7 @@ use crate::{
 };
 use std::{cell::RefCell, collections::BTreeMap, future::pending, rc::Rc, time::Duration};
 
-const LOCK_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
+pub(super) const LOCK_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 /// How far a node's own timestamps may have been ahead of a snapshot that sees its rows.
 const ROW_ID_MARGIN_MILLIS: u64 = 1000;
 /// The beginning of the year 2108. Timestamps end in 2109, and the cluster's must be able to go on from the backup's.
@@ -72,7 +72,7 @@ pub async fn run(core: &Rc<Core>, step: RestoreStep, rows: &[u8]) -> Result<Opti
     Ok(None)
 }
 
-fn decode_catalog(rows: &[u8]) -> Result<Catalog> {
+pub(super) fn decode_catalog(rows: &[u8]) -> Result<Catalog> {
     let rows = backup_rows(rows).map(|row| row.map(|row| (row.key.to_vec(), row.value.to_vec())));
     let catalog = catalog::from_rows(rows.collect::<Result<Vec<_>>>()?).map_err(|error| malformed(error.message()))?;
     if catalog.databases().next().is_none() || catalog.records_entry().is_none() || catalog.oids_end() > i32::MAX as u32
@@ -108,8 +108,8 @@ async fn check_empty(transaction: &mut Transaction) -> Result<()> {
         .with_hint("Restore into a new cluster, or into a new data directory with --data-dir."))
 }
 
-async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Result<StorageId> {
-    let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
+/// Fails unless all nodes can handle what the backup has.
+pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     // An older node would ignore the clock floor.
     kv.router().require_feature(Feature::ClusterBackup)?;
     if backup.has_application_sql() {
@@ -121,19 +121,34 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     if backup.has_secured_functions() || backup.header().has_several_slots() {
         kv.router().require_feature(Feature::ObjectLocks)?;
     }
+    Ok(())
+}
+
+async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Result<StorageId> {
+    let kv = core.shard.kv();
+    require_features(kv, backup)?;
     let mut transaction = lock(kv).await?;
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
-    let floor_millis = if has_row_ids { timestamp.millis() + ROW_ID_MARGIN_MILLIS } else { 0 };
-    if floor_millis > BACKUP_MILLIS_MAX {
-        return Err(malformed("its timestamp is out of range"));
-    }
     let mut placed = Vec::new();
     for keyspace in backup.keyspaces_to_restore() {
         placed.push(place(core, keyspace).await?);
     }
     let catalog = transaction.catalog_mut()?;
     let restore = catalog.stage_restore(backup, placed)?;
+    prepare_target(core, catalog, backup, restore, has_row_ids.then_some(timestamp))?;
+    transaction.commit().await?;
+    tracing::info!(%restore, "a restore has begun");
+    Ok(restore)
+}
+
+/// Records what staged tables need of the target. `row_ids` is the backup's timestamp if they have hidden row ids.
+pub(super) fn prepare_target(core: &Core, catalog: &mut Catalog, backup: &Catalog, restore: StorageId, row_ids: Option<Timestamp>) -> Result<()> {
+    let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
+    let floor_millis = row_ids.map_or(0, |timestamp| timestamp.millis() + ROW_ID_MARGIN_MILLIS);
+    if floor_millis > BACKUP_MILLIS_MAX {
+        return Err(malformed("its timestamp is out of range"));
+    }
     // An older node would leave the time in the table's parameters.
     if kv.router().is_enabled(Feature::IntegrityChecks) {
         catalog.note_restore_time(restore, kv.router().tablets().multi().now());
@@ -146,9 +161,7 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     } else {
         clock.shared().observe(Timestamp::from_millis(floor_millis));
     }
-    transaction.commit().await?;
-    tracing::info!(%restore, "a restore has begun");
-    Ok(restore)
+    Ok(())
 }
 
 fn from_the_future() -> Error {

@@ -17,10 +17,10 @@ mod manifest;
 mod restore;
 mod serve;
 
-pub use crate::coordinator::ExportOptions;
+pub use crate::coordinator::{ExportOptions, TableChoice};
 pub use make::{Made, make, make_with};
 pub(super) use restore::restore_to_folder;
-pub use restore::{Loaded, discard, restore};
+pub use restore::{Loaded, discard, restore, restore_table};
 pub use serve::Exports;
 
 use self::manifest::Manifest;

@@ -1,13 +1,14 @@
-//! `distdb restore` of a logical backup: sends its chunks to an empty cluster, or to a node that runs inside the command.
+//! `distdb restore` of a logical backup: sends its chunks to a running cluster, or to a node that runs inside the command.
 
 use super::{Post, invalid_response, manifest::Manifest, retry};
 use crate::{
-    base::ids::{ShardId, StorageId},
+    base::{ids::{ShardId, StorageId}, sqlstate::SqlState},
     config::NodeConfig,
-    coordinator::{RestoreStep, backup_rows},
+    coordinator::{RestoreStep, TableChoice, TableRestore, backup_rows},
     error::{Error, Result},
     node::{Node, Progress, Watch, backup::Restored},
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::Path;
 
 /// About the bytes of rows in one request.
@@ -31,6 +32,36 @@ pub fn restore(folder: &Path, post: Post<'_>, watch: Watch) -> Result<Loaded> {
         serde_json::from_value(post(&path_of(step), rows)?["restore"].take()).map_err(invalid_response)
     };
     load(folder, &Manifest::read(folder)?, &target, watch)
+}
+
+/// Restores one table of a backup beside those of a running cluster or node. It appears whole or not at all.
+pub fn restore_table(folder: &Path, choice: &TableChoice, post: Post<'_>, watch: Watch) -> Result<(TableRestore, Loaded)> {
+    let mut manifest = Manifest::read(folder)?;
+    let catalog = manifest.catalog.read(folder)?;
+    let parameter = |name: &str, value: &str| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
+    let mut names = parameter("only", &choice.name);
+    names.extend(choice.new_name.as_deref().map(|name| parameter("as", name)));
+    let take = |step: RestoreStep| -> Result<TableRestore> {
+        let path = format!("{}{names}", path_of(step));
+        serde_json::from_value(retry(|| post(&path, &catalog))?).map_err(invalid_response)
+    };
+    let target = |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> { post(&path_of(step), rows).map(|_| None) };
+    let TableRestore { restore, table, notes, .. } = take(RestoreStep::Begin { timestamp: manifest.timestamp })?;
+    manifest.parts.retain(|stored| stored.part.table == table);
+    let sent = match manifest.parts.is_empty() {
+        true => Err(not_saved(&choice.name)),
+        false => send_rows(folder, &manifest, restore, &target, watch),
+    };
+    let done = sent.and_then(|()| take(RestoreStep::Finish { restore }));
+    let mut done = done.map_err(|error| discard_after(error, restore, &target))?;
+    done.notes = done.notes.or(notes);
+    Ok((done, Loaded { tables: 1, rows: manifest.rows(), bytes: manifest.bytes() }))
+}
+
+fn not_saved(table: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("the backup has skipped the rows of \"{table}\""))
+        .with_detail("The table was unavailable when the backup was made.")
+        .with_hint("Name the directory of an earlier backup.")
 }
 
 /// Drops what an interrupted restore has left in a cluster.
@@ -70,14 +101,15 @@ fn load(folder: &Path, manifest: &Manifest, target: Target<'_>, watch: Watch) ->
     let restore = restore.ok_or_else(|| invalid_response("the restore has no name"))?;
     let finished = send_rows(folder, manifest, restore, target, watch)
         .and_then(|()| retry(|| target(RestoreStep::Finish { restore }, &catalog)));
-    match finished {
-        Ok(_) => Ok(Loaded { tables: manifest.tables(), rows: manifest.rows(), bytes: manifest.bytes() }),
-        Err(error) if target(RestoreStep::Discard { restore: Some(restore) }, &[]).is_ok() => Err(error),
-        Err(error) => Err(left_behind(error)),
-    }
+    finished.map_err(|error| discard_after(error, restore, target))?;
+    Ok(Loaded { tables: manifest.tables(), rows: manifest.rows(), bytes: manifest.bytes() })
 }
 
-fn left_behind(error: Error) -> Error {
+/// Drops the staged tables of a restore that has failed, or adds to its error that they are left.
+fn discard_after(error: Error, restore: StorageId, target: Target<'_>) -> Error {
+    if target(RestoreStep::Discard { restore: Some(restore) }, &[]).is_ok() {
+        return error;
+    }
     let hint =
         "The target shows all of the backup or none of it. Run the restore again, or `distdb restore --discard`.";
     let hint = error.hint().map_or(hint.to_owned(), |own| format!("{own} {hint}"));

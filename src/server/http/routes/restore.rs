@@ -7,7 +7,7 @@ use crate::{
         ids::{IndexId, StorageId, TableId},
         time::Timestamp,
     },
-    coordinator::RestoreStep,
+    coordinator::{RestoreStep, TableChoice, TableStep},
     error::Result,
     server::http::{
         access::Access,
@@ -42,6 +42,18 @@ async fn run(request: Request) -> Result<Response> {
         "/restore/finish" => RestoreStep::Finish { restore: StorageId(number(&mut query, "restore")?) },
         _ => RestoreStep::Discard { restore: query.parsed("restore", "a whole number")?.map(StorageId) },
     };
+    let table_step = match step {
+        RestoreStep::Begin { timestamp } => Some(TableStep::Begin(timestamp)),
+        RestoreStep::Finish { restore } => Some(TableStep::Finish(restore)),
+        _ => None,
+    };
+    if let Some(step) = table_step
+        && let Some(name) = query.text("only")?
+    {
+        let choice = TableChoice { name, new_name: query.text("as")? };
+        query.finish()?;
+        return Response::json(&json!(request.coordinator()?.restore_table(step, &choice, request.body()).await?));
+    }
     query.finish()?;
     let restore = request.coordinator()?.restore(step, request.body()).await?;
     Response::json(&json!({ "restore": restore }))
