@@ -81,7 +81,10 @@ fn list(door: Door) -> Result<Vec<Value>> {
     match (health["nodes"].as_array(), health["node_id"].as_str()) {
         (Some(nodes), _) if !nodes.is_empty() => Ok(nodes.clone()),
         (_, Some(name)) if is_ready => {
-            Ok(vec![json!({"node": name, "state": "up", "cores": health["shards"], "version": health["version"]})])
+            let zone = &health["zones"][0]["name"];
+            Ok(vec![json!({
+                "node": name, "state": "up", "cores": health["shards"], "version": health["version"], "zone": zone,
+            })])
         }
         _ => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the node at {address} has no list of nodes yet"))
             .with_hint("`distdb status` shows what it waits for.")),
@@ -89,9 +92,10 @@ fn list(door: Door) -> Result<Vec<Value>> {
 }
 
 fn render(nodes: &[Value]) -> String {
-    let keys = ["node", "state", "address", "cores", "replicas", "ping_ms", "version", "features"];
-    let mut rows = vec![keys.map(|key| key.replace('_', " ")).to_vec()];
+    let mut keys = vec!["node", "state", "address", "cores", "replicas", "ping_ms", "version", "features"];
+    keys.extend(nodes.iter().any(|node| node["zone"].is_string()).then_some("zone"));
+    let mut rows: Vec<Vec<String>> = vec![keys.iter().map(|key| key.replace('_', " ")).collect()];
     let cell = |value: &Value| if value.is_null() { String::new() } else { plain(value) };
-    rows.extend(nodes.iter().map(|node| keys.map(|key| cell(&node[key])).to_vec()));
+    rows.extend(nodes.iter().map(|node| keys.iter().map(|key| cell(&node[*key])).collect::<Vec<_>>()));
     table::render(&rows, true)
 }

@@ -65,6 +65,7 @@ pub use state::{
     report::PartitionInfo,
     shared::Metrics,
 };
+pub(crate) use state::zone_survival::ZoneLoss;
 pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.

@@ -35,6 +35,8 @@ pub struct Availability {
     /// How many more nodes may fail, whichever they are, before a partition loses its majority. `None` if one has lost it.
     pub tolerated_failures: Option<usize>,
     is_catalog_down: bool,
+    /// The replicas that are unreachable, paused, damaged or out of disk space.
+    pub unfit_replicas: BTreeSet<(NodeId, TabletId)>,
 }
 
 impl Availability {
@@ -73,6 +75,7 @@ impl Availability {
             // A paused replica still takes the writes that need no other.
             let serves = |place: &Place| if tablet.sync_followers() > 0 { replicates(place) } else { works(place) };
             let is_fit = |place: &&Place| replicates(place) && !unfit.contains(&(place.seat.node, id));
+            found.unfit_replicas.extend(tablet.places().filter(|it| !is_fit(it)).map(|it| (it.seat.node, id)));
             let spare_of = |places: &[Place]| places.iter().filter(is_fit).count().checked_sub(places.len() / 2 + 1);
             let established = tablet.established();
             // Until a move has ended, either set may be the voters.

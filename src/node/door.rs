@@ -143,6 +143,9 @@ async fn add_health(facts: &mut Value, stage: &Stage, shard: &Shard, role: Optio
         all.extend(outage.map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })));
         facts["availability"] = availability.to_json(&shard.catalog(), role);
     }
+    if !stage.is_connecting() {
+        super::zone_health::add_health(facts, shard, &availability, role);
+    }
     all.extend(manage::unreachable_nodes(shard, &availability));
     all.extend(troubles(shard, statuses));
     all.extend(replication.troubles(&shard.control().topology()));

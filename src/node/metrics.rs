@@ -167,6 +167,7 @@ pub async fn show_usage(registry: &Registry, shard: &Shard, statuses: &[Status])
     first.gauge("distdb_partitions_unavailable", help, &[]).set(availability.unavailable.len() as i64);
     let help = "Available partitions with a replica that is unreachable or unfit";
     first.gauge("distdb_partitions_under_replicated", help, &[]).set(availability.under_replicated.len() as i64);
+    super::zone_health::show(&first, shard, &availability);
 }
 
 fn show_node(first: &ShardRegistry, node: &NodeMetrics) {

@@ -91,6 +91,7 @@ pub(crate) mod serve;
 mod table_rows;
 mod tables;
 mod transaction;
+mod zone_health;
 
 pub use crate::{
     base::modes::{Conflict, CrdtKind},

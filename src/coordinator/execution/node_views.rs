@@ -1,17 +1,18 @@
-//! The rows of `system.nodes` and `system.cores`. A figure that a node does not report is NULL.
+//! The rows of `system.nodes`, `system.zones` and `system.cores`. A figure that a node does not report is NULL.
 
 use super::views::{Row, int4, int8};
 use crate::{
-    base::value::Value,
-    cluster::proto::CoreMetrics,
+    base::{ids::NodeId, value::Value},
+    cluster::{Mode, proto::CoreMetrics, zones},
     coordinator::state::{
-        report::{ANSWER_MAX, ClusterReport, ask_all_cores},
-        shared::Core,
+        report::{ANSWER_MAX, ClusterReport, ask_all_cores, ask_nodes},
+        shared::Core, zone_survival::ZoneLoss,
     },
     env::TaskClass,
     rpc::calls,
 };
 use futures_lite::future::zip;
+use std::collections::BTreeMap;
 
 pub async fn node_rows(core: &Core) -> Vec<Row> {
     let topology = core.shard.control().topology();
@@ -49,9 +50,42 @@ pub async fn node_rows(core: &Core) -> Vec<Row> {
             seconds(node.and_then(|node| node.cpu_us)),
             node.and_then(|node| node.clock_offset_us).map_or(Value::Null, |micros| Value::Float8(micros as f64 / 1e6)),
             node.map_or(Value::Null, |node| Value::Bool(node.is_paused)),
+            member.zone.map_or(Value::Null, |zone| Value::text(zone.as_str())),
         ]);
     }
     rows
+}
+
+pub async fn zone_rows(core: &Core) -> Vec<Row> {
+    let topology = core.shard.control().topology();
+    let asking = zip(
+        ask_nodes(core, topology.members.keys().copied(), ANSWER_MAX, |_| calls::GetMultiStatus),
+        ask_all_cores(core, &topology, ANSWER_MAX, || calls::GetRepairStatus),
+    );
+    let ((nodes, cores), report) = zip(asking, ClusterReport::collect(core)).await;
+    let paused = BTreeMap::from_iter(nodes.into_iter().filter_map(|(node, it)| Some((node, it?.0.is_paused))));
+    let full = BTreeMap::from_iter(cores.into_iter().filter_map(|(seat, it)| Some((seat, it?.0.is_disk_full))));
+    let replicates = |node: NodeId| paused.get(&node) == Some(&false);
+    let losses = ZoneLoss::of_each(&topology, &core.shard.catalog(), &replicates, &|tablet, place| {
+        full.get(&place.seat) == Some(&false)
+            && (topology.pool_of(tablet).mode == Mode::Raft || replicates(place.seat.node))
+            && report.replicas.get(&(tablet, place.seat)).is_none_or(|replica| !replica.is_out_of_service)
+    });
+    let rows = losses.into_iter().map(|(zone, loss)| {
+        let is_here = |node: &NodeId| zones::zone_of(&topology, *node) == Some(zone);
+        let replicas = topology.tablets.values().flat_map(|tablet| tablet.places()).map(|place| place.seat.node);
+        let served = topology.tablets.keys().filter(|tablet| report.is_available(**tablet));
+        vec![
+            Value::text(zone.as_str()),
+            int4(topology.live_members().map(|(node, _)| node).filter(is_here).count()),
+            int4(paused.keys().copied().filter(is_here).count()),
+            int4(replicas.filter(is_here).count()),
+            int4(served.filter_map(|tablet| Some(report.leader(*tablet)?.0.node)).filter(is_here).count()),
+            Value::Bool(loss.is_survived()),
+            int4(loss.unavailable.len()),
+        ]
+    });
+    rows.collect()
 }
 
 pub async fn core_rows(core: &Core) -> Vec<Row> {

@@ -113,6 +113,7 @@ async fn rows(
             Ok([replica_rows(&report), of_multi].concat())
         }
         "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
+        "zones" => Ok(Box::pin(node_views::zone_rows(core)).await),
         "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
         // Jobs name the tables of all databases.
         "jobs" if !catalog.roles().is_superuser(role) => Ok(Vec::new()),
@@ -146,6 +147,7 @@ fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies
         if is_leader { Value::Int4(keyspace.replication.sync_followers.into()) } else { Value::Null },
         text("failover"),
         Value::text(if table.engine == Engine::Memory { "memory" } else { "lsm" }),
+        keyspace.replication.leader_zone.map_or(Value::Null, |zone| Value::text(zone.as_str())),
     ]
 }
 

@@ -63,6 +63,7 @@ pub struct NamespaceInfo {
     topology: Option<serde_json::Value>,
     sync_followers: Option<u8>,
     failover: Option<&'static str>,
+    leader_zone: Option<String>,
     index_fields: Vec<String>,
     global_index_fields: Vec<String>,
 }
@@ -229,6 +230,7 @@ impl<'a> Namespaces<'a> {
             topology: multi.map(|options| topology(replication.links, options)),
             sync_followers: is_leader.then_some(replication.sync_followers),
             failover: is_leader.then(|| replication.failover.name()),
+            leader_zone: replication.leader_zone.map(String::from),
         })
     }
 }

@@ -38,6 +38,7 @@ pub struct NodeInfo {
     pub state: &'static str,
     /// Where other nodes reach it; `None` for a single node.
     pub address: Option<String>,
+    pub zone: Option<String>,
     pub cores: u16,
     pub replicas: usize,
     pub ping_ms: Option<f64>,
@@ -71,6 +72,7 @@ impl NodeInfo {
                     (false, false) => "not reached",
                 },
                 address: topology.is_replicated().then(|| member.address().to_string()),
+                zone: member.zone.map(String::from),
                 cores: member.cores,
                 replicas: places.filter(|place| place.seat.node == NodeId(link.node)).count(),
                 ping_ms: link.ping_ms.map(rounded),

@@ -9,7 +9,7 @@ use crate::{
     catalog::ReplicationMode,
     cluster::{
         Change, Topology,
-        failover::{Action, Leadership, Vacancy},
+        failover::{Action, Leadership, Vacancy}, zones,
     },
     error::{Effect, Error, Result},
     rpc::calls,
@@ -112,6 +112,7 @@ fn leadership(topology: &Topology, tablet: TabletId) -> Result<&Leadership> {
 /// The action that ends the current epoch; `None` if `node` leads already.
 fn vacate(topology: &Topology, tablet: TabletId, node: Option<NodeId>) -> Result<Option<(u64, Action)>> {
     let state = leadership(topology, tablet)?;
+    check_leader_zone(topology, tablet, state, node)?;
     let Some(node) = node else { return Ok(Some((state.epoch, Action::Vacate(Vacancy::Requested(None))))) };
     if state.current_leader().is_some_and(|(leader, _)| leader == node) {
         return Ok(None);
@@ -123,6 +124,18 @@ fn vacate(topology: &Topology, tablet: TabletId, node: Option<NodeId>) -> Result
             .with_hint("The column replicas of system.partitions shows the nodes that have one.")
     })?;
     Ok(Some((state.epoch, Action::Vacate(Vacancy::Requested(Some(place.id()))))))
+}
+
+/// Fails with 55000 for a failover that may take a working leader out of its table's zone: the planner would undo it at once.
+fn check_leader_zone(topology: &Topology, tablet: TabletId, state: &Leadership, to: Option<NodeId>) -> Result<()> {
+    let Some(zone) = topology.pool_of(tablet).leader_zone else { return Ok(()) };
+    let is_in_zone = |node: NodeId| zones::zone_of(topology, node) == Some(zone);
+    if to.is_some_and(is_in_zone) || !state.current_leader().is_some_and(|(leader, _)| is_in_zone(leader)) {
+        return Ok(());
+    }
+    let message = format!("partition {tablet} keeps its leader in zone \"{zone}\"");
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("Name a node of that zone, or change the table: ALTER TABLE … SET or RESET (leader_zone)."))
 }
 
 fn not_taken_over(tablet: TabletId) -> Error {

@@ -38,3 +38,4 @@ pub(crate) mod subtransaction;
 pub(crate) mod temporary;
 pub mod transaction;
 pub mod visibility;
+pub mod zone_survival;
