@@ -6,7 +6,10 @@
 //!
 //! A restore is named by its first storage, a number that is never used twice.
 
-use super::{Catalog, FIRST_USER_OID, KEY_VALUE_KEYSPACE, Keyspace, Relation, SQL_KEYSPACE, SYSTEM_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
+use super::{
+    Catalog, FIRST_USER_OID, KEY_VALUE_KEYSPACE, Keyspace, Relation, SQL_KEYSPACE, SYSTEM_KEYSPACE, Table,
+    TableStatistics, salting::NO_SCHEMA,
+};
 use crate::{
     base::{
         ids::{KeyspaceId, RoleId, StorageId, TableId},
@@ -146,7 +149,10 @@ impl Catalog {
         (staged.storage, staged.name) = (restore, staged_name(restore, table.id));
         // Their oids are the backup's, and may be those of other objects here.
         (staged.checks, staged.foreign_keys, staged.referenced_by, staged.triggers) = Default::default();
-        staged.columns.iter_mut().for_each(|it| (it.default, it.identity, it.generated, it.domain) = Default::default());
+        staged
+            .columns
+            .iter_mut()
+            .for_each(|it| (it.default, it.identity, it.generated, it.domain) = Default::default());
         staged.indexes.iter_mut().for_each(|index| index.zone_rules = None);
         staged.multi.iter_mut().for_each(|options| options.salting = None);
         self.put_table(staged);

@@ -72,7 +72,10 @@ impl Backup {
         // Only the members of a cluster list partitions there.
         let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
         let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable };
-        if self.logical || options != logical::ExportOptions::default() || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some()) {
+        if self.logical
+            || options != logical::ExportOptions::default()
+            || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some())
+        {
             let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec());
             let made = with_bar("copying", |watch| logical::make_with(&place, keep, &options, &post, watch))?;
             warn_of_damage(&made.damage);

@@ -69,7 +69,9 @@ fn render(partitions: &[Value], is_dry_run: bool) -> String {
     let next = match partitions.iter().all(|partition| partition["complete"] == true) {
         _ if is_dry_run => "nothing was changed\n",
         true => "`distdb status` shows the replicas that are being added\n",
-        false => "indexes and foreign keys may not match the rows that are left: REINDEX the tables, and run `distdb verify`\n",
+        false => {
+            "indexes and foreign keys may not match the rows that are left: REINDEX the tables, and run `distdb verify`\n"
+        }
     };
     table::render(&rows, true) + next
 }

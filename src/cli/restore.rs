@@ -1,11 +1,13 @@
 //! `distdb restore`: a backup becomes a node that can be started, fills an empty cluster, or gives one table back.
 
 use super::{
+    complain,
     door::Door,
     http,
     inspect::damaged,
     progress::{bytes, with_bar},
-    complain, say, show, table::printable,
+    say, show,
+    table::printable,
 };
 use crate::{
     Error, Result,
@@ -95,7 +97,9 @@ fn into_cluster(from: Option<&Path>, choice: Option<logical::TableChoice>, door:
     if let Some(from) = from.as_ref().filter(|from| !logical::is_logical(from)) {
         let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
         let hint = match choice {
-            Some(_) => "For one table, restore it into a new data directory, start that node, and run `distdb backup --logical`.",
+            Some(_) => {
+                "For one table, restore it into a new data directory, start that node, and run `distdb backup --logical`."
+            }
             None => "Restore it into a new data directory. That node can then grow into a cluster.",
         };
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint));

@@ -199,6 +199,15 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_have_seen_different_zones_begin_different_clusters() {
+        let with_zone = |name: &str| {
+            let others = met([(2, Met { zone: Zone::parse(name), ..waiting(200) }), (3, waiting(300))]);
+            alone(0, FOLDERS[0]).begin(&others).unwrap().unwrap()
+        };
+        assert_ne!(with_zone("a").id, with_zone("b").id);
+    }
+
+    #[test]
     fn who_lost_its_folder_is_told_so() {
         let begun = begun();
         let others = met([(1, member_of(begun.id, 100)), (2, member_of(begun.id, 200))]);

@@ -25,8 +25,8 @@ pub(crate) mod mesh;
 mod plan;
 mod pool;
 pub mod proto;
-pub(crate) mod recovery;
 pub mod rebuild;
+pub(crate) mod recovery;
 mod replace;
 mod resize;
 mod settings;
@@ -40,6 +40,8 @@ pub mod tablet_count;
 mod tests;
 mod upgrade;
 mod weigh;
+#[cfg(test)]
+mod zone_tests;
 pub mod zones;
 
 pub use crate::base::{features::Feature, ids::Seat};

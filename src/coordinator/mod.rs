@@ -34,7 +34,10 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use access::{Access, Credentials, NamespaceUse};
-pub use backup::{BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, TableChoice, TableRestore, TableStep, backup_rows};
+pub use backup::{
+    BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, TableChoice, TableRestore, TableStep,
+    backup_rows,
+};
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
@@ -56,6 +59,7 @@ pub use session::{
     tag::Tag,
 };
 pub(crate) use state::connection::UNIX_TO_2000_MICROS;
+pub(crate) use state::zone_survival::ZoneLoss;
 pub use state::{
     activity::TlsInfo,
     audit::AuditKind,
@@ -65,7 +69,6 @@ pub use state::{
     report::PartitionInfo,
     shared::Metrics,
 };
-pub(crate) use state::zone_survival::ZoneLoss;
 pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.

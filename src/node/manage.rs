@@ -68,7 +68,9 @@ pub fn unreachable_nodes(shard: &Shard, availability: &Availability) -> Option<V
     };
     let system = topology.tablets.get(&topology.system_tablet());
     let remedy = match system.is_none_or(|it| it.is_available(|place| !shard.control().misses(place.seat.node))) {
-        true if topology.tablets.keys().any(|tablet| topology.is_lost(*tablet)) => "Run `distdb partition rebuild`, or drop the unavailable tables.",
+        true if topology.tablets.keys().any(|tablet| topology.is_lost(*tablet)) => {
+            "Run `distdb partition rebuild`, or drop the unavailable tables."
+        }
         true => "Start the node again, or run `distdb node replace` if its data directory is lost.",
         false => "Start the nodes again. If they are lost for good, stop the others and run `distdb recover`.",
     };

@@ -108,3 +108,4 @@ mod user_types;
 mod verify;
 mod waiting;
 mod write_programs;
+mod zones;

@@ -145,6 +145,15 @@ groups:
           summary: "{{ $value }} partitions lack a replica"
           runbook: docs/runbook.md#distdbpartitionsunderreplicated
 
+      - alert: DistdbZoneCritical
+        expr: max by (job, cluster) (distdb_zones_critical) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster would not survive the loss of one of {{ $value }} zones"
+          runbook: docs/runbook.md#distdbzonecritical
+
       - alert: DistdbDivergentRows
         expr: max by (job, cluster) (distdb_divergent_rows) > 0
         labels:

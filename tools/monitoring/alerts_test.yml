@@ -20,6 +20,7 @@ tests:
       - { series: 'distdb_statement_errors_total{instance="a"}', values: 0+600x20 20000+6000x99 }
       - { series: 'distdb_partitions_unavailable{instance="a"}', values: 0x20 1x99 }
       - { series: 'distdb_partitions_under_replicated{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_zones_critical{instance="a"}', values: 0x20 1x99 }
       - { series: 'distdb_divergent_rows{instance="a"}', values: 0x20 1x99 }
       - { series: 'distdb_replication_paused{instance="a"}', values: 0x20 1x99 }
       - { series: 'distdb_hints{instance="a"}', values: 0x20 1x99 }
@@ -40,7 +41,7 @@ tests:
       - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 100m
-        exp_samples: [{ labels: "{}", value: 28 }]
+        exp_samples: [{ labels: "{}", value: 29 }]
   # On a small disk, the reserve is reached before 90 % are used.
   - interval: 1m
     input_series:

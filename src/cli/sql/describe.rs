@@ -124,7 +124,8 @@ fn describe(shell: &mut Shell, relation: &Relation, is_verbose: bool) -> Outcome
     });
     lines.push(vec![clause]);
     // From the definition, because `system.tables` of an older server has no such column.
-    let zone = definition.lines().find_map(|line| line.strip_prefix(')')?.rsplit_once("leader_zone = '")?.1.split_once('\''));
+    let zone =
+        definition.lines().find_map(|line| line.strip_prefix(')')?.rsplit_once("leader_zone = '")?.1.split_once('\''));
     lines.extend(zone.map(|(zone, _)| vec![Some(format!("leader_zone {zone}"))]));
     section(shell, "Placement", &lines)?;
     if is_verbose && !definition.is_empty() {

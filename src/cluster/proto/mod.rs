@@ -14,8 +14,7 @@ pub use generated::{
     LogReportRequest, Median, MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, NodeMetrics,
     OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad, RepairStatus, ReplicaReport, RowCounts,
     Sample, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing,
-    StorageRowCounts, TabletRows, TransferReport, WrittenTable,
- SurvivorReport, SurvivorRequest,
+    StorageRowCounts, SurvivorReport, SurvivorRequest, TabletRows, TransferReport, WrittenTable,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

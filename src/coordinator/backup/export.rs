@@ -120,7 +120,8 @@ impl Export {
         let tablets = tablets.filter(|tablet| has_followers(&topology, *tablet));
         let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
         let leaders = try_join_all(leaders.collect()).await?;
-        let (mut skipped, parts): (Vec<Part>, Vec<Part>) = parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
+        let (mut skipped, parts): (Vec<Part>, Vec<Part>) =
+            parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
         skipped.retain(|part| part.index == IndexId::PRIMARY);
         let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
         let (part, merge, rows, incomplete) = Default::default();

@@ -143,7 +143,13 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
 }
 
 /// Records what staged tables need of the target. `row_ids` is the backup's timestamp if they have hidden row ids.
-pub(super) fn prepare_target(core: &Core, catalog: &mut Catalog, backup: &Catalog, restore: StorageId, row_ids: Option<Timestamp>) -> Result<()> {
+pub(super) fn prepare_target(
+    core: &Core,
+    catalog: &mut Catalog,
+    backup: &Catalog,
+    restore: StorageId,
+    row_ids: Option<Timestamp>,
+) -> Result<()> {
     let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
     let floor_millis = row_ids.map_or(0, |timestamp| timestamp.millis() + ROW_ID_MARGIN_MILLIS);
     if floor_millis > BACKUP_MILLIS_MAX {

@@ -9,7 +9,8 @@ use crate::{
     cluster::Topology,
     coordinator::{
         execution::Execution,
-        jobs::{lost_tablets::has_lost_partitions,
+        jobs::{
+            lost_tablets::has_lost_partitions,
             placement::{claim_pool, pool_for},
             spread,
         },

@@ -6,7 +6,8 @@ use crate::{
     cluster::{Mode, proto::CoreMetrics, zones},
     coordinator::state::{
         report::{ANSWER_MAX, ClusterReport, ask_all_cores, ask_nodes},
-        shared::Core, zone_survival::ZoneLoss,
+        shared::Core,
+        zone_survival::ZoneLoss,
     },
     env::TaskClass,
     rpc::calls,

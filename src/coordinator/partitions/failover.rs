@@ -9,7 +9,8 @@ use crate::{
     catalog::ReplicationMode,
     cluster::{
         Change, Topology,
-        failover::{Action, Leadership, Vacancy}, zones,
+        failover::{Action, Leadership, Vacancy},
+        zones,
     },
     error::{Effect, Error, Result},
     rpc::calls,

@@ -112,7 +112,8 @@ impl Outage<'_> {
         let (all, lost, left) = (replicas.len(), replicas.iter().filter(is_lost).count(), survivors().count());
         match (&tablet.leadership, multi.filter(|_| tablet.mode == Mode::Multi)) {
             (Some(state), _) => {
-                let (followers, is_sequential) = (tablet.sync_followers(), tablet.pool.failover == Failover::Sequential);
+                let (followers, is_sequential) =
+                    (tablet.sync_followers(), tablet.pool.failover == Failover::Sequential);
                 let keeps_leader = tablet.places().filter(survives).any(|place| place.id() == state.leader);
                 // The conditions of `cluster::failover::choose`.
                 let has_successor = survivors().any(|place| state.in_sync.contains(&place.id()))
@@ -176,7 +177,8 @@ mod tests {
 
     #[test]
     fn the_other_modes_are_judged_by_their_options() {
-        let leader = |sync_followers, failover| Pool { mode: Mode::Leader, sync_followers, failover, ..Pool::default() };
+        let leader =
+            |sync_followers, failover| Pool { mode: Mode::Leader, sync_followers, failover, ..Pool::default() };
         assert_eq!(verdict("abc", leader(0, Failover::Freshest), 1, None), (false, true));
         assert_eq!(verdict("abc", leader(1, Failover::Freshest), 1, None), (false, false));
         assert_eq!(verdict("abc", leader(1, Failover::Sequential), 1, None), (false, true));

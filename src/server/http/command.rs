@@ -57,7 +57,9 @@ impl Command {
             "/files/hold" => Some(Command::HoldFiles),
             "/files/keep" => Some(Command::KeepFiles { hold: value("hold")? }),
             "/files/release" => Some(Command::ReleaseFiles { hold: value("hold")? }),
-            "/backup/begin" => Some(Command::BeginBackup(ExportOptions { skips_unavailable: flag("skip_unavailable")? })),
+            "/backup/begin" => {
+                Some(Command::BeginBackup(ExportOptions { skips_unavailable: flag("skip_unavailable")? }))
+            }
             "/backup/read" => {
                 Some(Command::ReadBackup { backup: value("backup")?, page: value("page")?.parse().ok()? })
             }

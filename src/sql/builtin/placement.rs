@@ -32,7 +32,8 @@ pub const ALL: &[Relation] = &[
             ("topology", TEXT),
             ("sync_followers", INT4),
             ("failover", TEXT),
-            ("engine", TEXT), ("leader_zone", TEXT),
+            ("engine", TEXT),
+            ("leader_zone", TEXT),
         ],
     ),
     view(
@@ -87,7 +88,8 @@ pub const ALL: &[Relation] = &[
             ("uptime_seconds", FLOAT8),
             ("cpu_seconds", FLOAT8),
             ("clock_offset_seconds", FLOAT8),
-            ("replication_paused", BOOL), ("zone", TEXT),
+            ("replication_paused", BOOL),
+            ("zone", TEXT),
         ],
     ),
     view(
@@ -122,7 +124,19 @@ pub const ALL: &[Relation] = &[
             ("cancellable", BOOL),
         ],
     ),
-    view(13_948, "zones", &[("zone", TEXT), ("nodes", INT4), ("nodes_up", INT4), ("replicas", INT4), ("leaders", INT4), ("survives_loss", BOOL), ("tablets_stopped_by_loss", INT4)]),
+    view(
+        13_948,
+        "zones",
+        &[
+            ("zone", TEXT),
+            ("nodes", INT4),
+            ("nodes_up", INT4),
+            ("replicas", INT4),
+            ("leaders", INT4),
+            ("survives_loss", BOOL),
+            ("tablets_stopped_by_loss", INT4),
+        ],
+    ),
     view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),
     view(13_912, "hints", &[("node", TEXT), ("hinted_for", TEXT), ("tablet", INT8), ("ops", INT8)]),
     view(

@@ -130,6 +130,8 @@ mod workload;
 mod write_batch_tests;
 #[cfg(test)]
 mod write_program_tests;
+#[cfg(test)]
+mod zone_tests;
 
 pub use faults::Fault;
 pub use limits::Limits;

@@ -28,7 +28,8 @@ pub(super) fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
     if let Some(saved) = backup.changed_acl(from) {
         let mut acl = Acl::default();
         for grant in saved.grants() {
-            match [grant.grantee, grant.grantor].map(|id| if id == old_owner { Some(owner) } else { role(import, id) }) {
+            match [grant.grantee, grant.grantor].map(|id| if id == old_owner { Some(owner) } else { role(import, id) })
+            {
                 [Some(grantee), Some(grantor)] => acl.grant(Grant { grantee, grantor, ..*grant }),
                 [grantee, _] => {
                     let missing = name_of(if grantee.is_none() { grant.grantee } else { grant.grantor });

@@ -156,7 +156,9 @@ fn add_foreign_key(import: &mut Importer<'_>, saved: &Table, id: TableId, old: &
     };
     let Some(key) = resolved else {
         let (name, parent) = (quote(&old.name), in_sql(import.backup, old.parent.0));
-        return import.notes.push(format!("left out foreign key {name}: the target has no table {parent} with that key"));
+        return import
+            .notes
+            .push(format!("left out foreign key {name}: the target has no table {parent} with that key"));
     };
     if !key.validated {
         note_not_valid(import, id, "foreign key", &key.name);
@@ -177,7 +179,8 @@ fn add_foreign_key(import: &mut Importer<'_>, saved: &Table, id: TableId, old: &
 fn with_present_parent(import: &Importer<'_>, child: TableId, old: &ForeignKey) -> Option<ForeignKey> {
     let (saved, target) = (import.backup.table(old.parent)?, &*import.target);
     let Relation::Table(id) = target.relation(import.schema(saved.schema)?, &saved.name)? else { return None };
-    let parent = target.table(id).filter(|it| id != child && it.kind == TableKind::Ordinary && !target.is_namespace(it))?;
+    let parent =
+        target.table(id).filter(|it| id != child && it.kind == TableKind::Ordinary && !target.is_namespace(it))?;
     let column = |id: &ColumnId| Some(parent.column_by_name(&saved.columns.get(usize::from(id.0))?.name)?.1.id);
     let parent_columns = old.parent_columns.iter().map(column).collect::<Option<_>>()?;
     let mut key = ForeignKey { parent: id, parent_columns, validated: false, ..old.clone() };
@@ -188,7 +191,9 @@ fn with_present_parent(import: &Importer<'_>, child: TableId, old: &ForeignKey) 
 /// Reports the views, foreign keys and functions of the backup that belong to other objects.
 fn note_dependents(import: &mut Importer<'_>, saved: &Table) {
     let backup = import.backup;
-    for object in backup.users_of(saved.id.0).filter(|oid| !import.oids.contains_key(oid)).flat_map(|oid| backup.object(oid)) {
+    for object in
+        backup.users_of(saved.id.0).filter(|oid| !import.oids.contains_key(oid)).flat_map(|oid| backup.object(oid))
+    {
         let user = format!("{} {}", backup.kind_name(object), in_sql(backup, object.oid()));
         import.notes.push(format!("{user} depended on the table in the backup; that reference is not restored"));
     }

@@ -62,7 +62,8 @@ pub(super) fn destination(
     let given: Vec<&str> = new_name.into_iter().flat_map(|name| name.split('.')).collect();
     let is_valid = |part: &&str| (1..=IDENTIFIER_BYTES_MAX).contains(&part.len()) && !part.contains(['\0', '"']);
     let Some(kept) = path.len().checked_sub(given.len()).filter(|_| given.iter().all(is_valid)) else {
-        let hint = format!("Write [[database.]schema.]table without quotes, each of 1 to {IDENTIFIER_BYTES_MAX} bytes.");
+        let hint =
+            format!("Write [[database.]schema.]table without quotes, each of 1 to {IDENTIFIER_BYTES_MAX} bytes.");
         return Err(Error::new(SqlState::INVALID_NAME, "the new name of the table is not valid").with_hint(hint));
     };
     path[kept..].copy_from_slice(&given);

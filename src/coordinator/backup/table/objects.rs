@@ -204,7 +204,9 @@ impl<'c> Importer<'c> {
                 self.oids.extend(same.map(|same| (label.oid, same.oid)));
                 same.is_some()
             }),
-            (TypeDefinition::Composite(_), TypeDefinition::Composite(_)) => self.has_same_fields(saved.oid, present.oid)?,
+            (TypeDefinition::Composite(_), TypeDefinition::Composite(_)) => {
+                self.has_same_fields(saved.oid, present.oid)?
+            }
             (TypeDefinition::Domain(old), TypeDefinition::Domain(new)) => {
                 let mut base = old.base;
                 self.data_type(&mut base.data_type, &mut base.domain)?;
@@ -243,7 +245,8 @@ impl<'c> Importer<'c> {
             if kind(&present) != kind(&routine) {
                 return Err(self.differs(saved.oid, "It returns another type there."));
             }
-            if (&present.body, present.is_strict, &present.settings) != (&saved.body, saved.is_strict, &saved.settings) {
+            if (&present.body, present.is_strict, &present.settings) != (&saved.body, saved.is_strict, &saved.settings)
+            {
                 let name = in_sql(self.target, present.oid);
                 self.notes.push(format!("function {name} differs from the backup's; the table uses it as it is now"));
                 self.changed_routines.insert(present.oid);

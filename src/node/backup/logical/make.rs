@@ -55,7 +55,13 @@ pub fn make(place: &Path, keep: Option<usize>, post: Post<'_>, watch: Watch) -> 
 }
 
 /// The same with options. A backup that has skipped tables removes no older one, which may have the last copy of their rows.
-pub fn make_with(place: &Path, keep: Option<usize>, options: &ExportOptions, post: Post<'_>, mut watch: Watch) -> Result<Made> {
+pub fn make_with(
+    place: &Path,
+    keep: Option<usize>,
+    options: &ExportOptions,
+    post: Post<'_>,
+    mut watch: Watch,
+) -> Result<Made> {
     let begin = format!("/backup/begin?skip_unavailable={}", options.skips_unavailable);
     check_place(place)?;
     let (mut lock, mut attempts) = (None, 0);
@@ -64,9 +70,11 @@ pub fn make_with(place: &Path, keep: Option<usize>, options: &ExportOptions, pos
         let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
         let end = format!("/backup/end?backup={}", begun.backup);
         let locked = if lock.is_some() { Ok(()) } else { create_place(place).map(|held| lock = Some(held)) };
-        let copied = locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(place, begun, post, &mut watch));
+        let copied =
+            locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(place, begun, post, &mut watch));
         // If this is lost, the node releases the snapshot by itself.
-        let _ = post(&format!("{end}&stored={}", copied.as_ref().is_ok_and(|made| made.skipped_tables.is_empty())), &[]);
+        let _ =
+            post(&format!("{end}&stored={}", copied.as_ref().is_ok_and(|made| made.skipped_tables.is_empty())), &[]);
         attempts += 1;
         match copied {
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD && attempts < ATTEMPTS_MAX => {}

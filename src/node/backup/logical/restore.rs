@@ -2,7 +2,10 @@
 
 use super::{Post, invalid_response, manifest::Manifest, retry};
 use crate::{
-    base::{ids::{ShardId, StorageId}, sqlstate::SqlState},
+    base::{
+        ids::{ShardId, StorageId},
+        sqlstate::SqlState,
+    },
     config::NodeConfig,
     coordinator::{RestoreStep, TableChoice, TableRestore, backup_rows},
     error::{Error, Result},
@@ -35,7 +38,12 @@ pub fn restore(folder: &Path, post: Post<'_>, watch: Watch) -> Result<Loaded> {
 }
 
 /// Restores one table of a backup beside those of a running cluster or node. It appears whole or not at all.
-pub fn restore_table(folder: &Path, choice: &TableChoice, post: Post<'_>, watch: Watch) -> Result<(TableRestore, Loaded)> {
+pub fn restore_table(
+    folder: &Path,
+    choice: &TableChoice,
+    post: Post<'_>,
+    watch: Watch,
+) -> Result<(TableRestore, Loaded)> {
     let mut manifest = Manifest::read(folder)?;
     let catalog = manifest.catalog.read(folder)?;
     let parameter = |name: &str, value: &str| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
@@ -45,7 +53,8 @@ pub fn restore_table(folder: &Path, choice: &TableChoice, post: Post<'_>, watch:
         let path = format!("{}{names}", path_of(step));
         serde_json::from_value(retry(|| post(&path, &catalog))?).map_err(invalid_response)
     };
-    let target = |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> { post(&path_of(step), rows).map(|_| None) };
+    let target =
+        |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> { post(&path_of(step), rows).map(|_| None) };
     let TableRestore { restore, table, notes, .. } = take(RestoreStep::Begin { timestamp: manifest.timestamp })?;
     manifest.parts.retain(|stored| stored.part.table == table);
     let sent = match manifest.parts.is_empty() {

@@ -36,6 +36,7 @@ class Config:
     cluster_nodes: list[str] = field(default_factory=list)
     join: list[str] = field(default_factory=list)
     log_file: str | Path | None = None
+    zone: str | None = None
 
 
 class Node:
