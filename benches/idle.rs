@@ -81,6 +81,7 @@ fn options(folder: &Path, tablets: u32, sequencer: Arc<Sequencer>) -> shard::Opt
     shard::Options {
         id: ShardId(0),
         node_name: "test".into(),
+        zone: None,
         mailbox: mailbox.remove(0),
         sequencer,
         log: log::Options::new(folder.join("log")),
