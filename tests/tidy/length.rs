@@ -24,11 +24,16 @@ pub fn measure(source: &Source) -> Vec<Measure> {
         })
         .collect();
     let lines = file_lines(source);
-    if lines > FILE_LINES_MAX {
+    if lines > FILE_LINES_MAX && !is_generated(source) {
         let (name, path) = (source.path.clone(), source.path.clone());
         long.push(Measure { kind: "file", name, path, line: 1, value: lines, limit: FILE_LINES_MAX });
     }
     long
+}
+
+/// Such a file is read as its `.proto` source, and a test compares the two.
+fn is_generated(source: &Source) -> bool {
+    source.path.ends_with("/generated.rs") && source.text.lines().take(3).any(|line| line.contains("@generated"))
 }
 
 /// Lines up to the last live one, less the lines of test code among them.
@@ -81,6 +86,8 @@ fn canaries() {
     assert_eq!((found.len(), found[0].name.as_str(), found[0].value), (1, "src/base/a.rs::a", 72));
     let file = "const A: u8 = 1;\n".repeat(FILE_LINES_MAX + 1);
     assert_eq!(measure(&Source::new("src/base/a.rs", &file))[0].value, FILE_LINES_MAX + 1);
+    assert_eq!(measure(&Source::new("src/base/generated.rs", &file)).len(), 1, "the name alone is not enough");
+    assert!(measure(&Source::new("src/base/generated.rs", &format!("// @generated\n{file}"))).is_empty());
     let tests = format!("fn a() {{}}\n#[cfg(test)]\nmod tests {{\n{}}}\n", "const A: u8 = 1;\n".repeat(FILE_LINES_MAX));
     assert!(measure(&Source::new("src/base/a.rs", &tests)).is_empty());
 }
