@@ -32,6 +32,12 @@ pub struct PastTable {
 }
 
 impl PastCatalog {
+    /// Whether its ids surely mean the same objects in a later catalog. A restore of a whole backup brings the backup's ids, which
+    /// may be those of dropped objects. It also replaces every storage, so one that has stayed rules it out.
+    pub fn shares_ids_with(&self, later: &Catalog) -> bool {
+        self.catalog.tables_to_back_up().any(|table| later.table_of_storage(table.storage).is_some())
+    }
+
     /// The keyspace of a table, if the snapshot shows its rows as they were.
     pub fn keyspace_of(&self, table: &Table) -> Result<&Arc<Keyspace>> {
         let keyspace = self.catalog.keyspace(table.keyspace);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     Error, Result,
-    base::sqlstate::SqlState,
+    base::{sqlstate::SqlState, system_time, text::Style},
     config,
     node::backup::{self, Made, logical},
 };
@@ -37,6 +37,7 @@ Examples:
   distdb backup /mnt/backups
   distdb backup /mnt/backups --keep 7          keep only the newest 7 backups
   distdb backup /mnt/backups --http-port 18000
+  distdb backup /mnt/undo --as-of '2026-03-01 14:30:00+00'
 
 Then:
   distdb scrub --data-dir /mnt/backups                verify all backups
@@ -59,6 +60,9 @@ pub struct Backup {
     /// Leave out the rows of tables that cannot be read, and name these tables; implies --logical
     #[arg(long)]
     skip_unavailable: bool,
+    /// Save the data of a past time within `history-retention`, in UTC unless it has a zone; implies --logical
+    #[arg(long, value_name = "TIME", conflicts_with = "keep")]
+    as_of: Option<String>,
     #[command(flatten)]
     door: Door,
 }
@@ -66,12 +70,13 @@ pub struct Backup {
 impl Backup {
     /// Copies, and says what came of it.
     pub fn run(self) -> Result<()> {
+        let as_of_micros = self.as_of.map(|time| system_time::parse(&time, &Style::default())).transpose()?;
         let address = self.door.address()?;
         let place = config::expand_home(self.place)?;
         let keep = self.keep.map(usize::from);
         // Only the members of a cluster list partitions there.
         let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
-        let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable };
+        let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable, as_of_micros };
         if self.logical
             || options != logical::ExportOptions::default()
             || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some())
@@ -80,8 +85,9 @@ impl Backup {
             let made = with_bar("copying", |watch| logical::make_with(&place, keep, &options, &post, watch))?;
             warn_of_damage(&made.damage);
             made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
+            let skipped = if as_of_micros.is_some() { skipped_in_past } else { skipped };
             made.skipped_tables.iter().for_each(|table| complain(&say("warning", &skipped(table))));
-            show(&render_logical(&made));
+            show(&render_logical(&made, as_of_micros));
             return Ok(());
         }
         let ask = Box::new(move |path: &str| http::post(address, path));
@@ -112,9 +118,16 @@ fn skipped(table: &str) -> Error {
         .with_hint("Make another backup when the table is available again.")
 }
 
-fn render_logical(made: &logical::Made) -> String {
+fn skipped_in_past(table: &str) -> Error {
+    Error::new(SqlState::WARNING, format!("skipped {}, whose rows of that time cannot be read", table::printable(table)))
+        .with_detail("The backup has its definition, but none of its rows.")
+        .with_hint("Only Raft tables have history. `distdb restore --table` gets the others from an ordinary backup.")
+}
+
+fn render_logical(made: &logical::Made, as_of_micros: Option<i64>) -> String {
     let logical::Made { folder, tables, rows, chunks_written, written_bytes, chunks_linked, removed, .. } = made;
-    let mut text = format!("{tables} tables with {rows} rows are saved in {}\n", folder.display());
+    let time = as_of_micros.map_or(String::new(), |micros| format!(" as of {}", system_time::show(micros)));
+    let mut text = format!("{tables} tables with {rows} rows{time} are saved in {}\n", folder.display());
     text.push_str(&format!(
         "{} written: {chunks_written} chunks; {chunks_linked} chunks linked from earlier backups\n",
         bytes(*written_bytes)

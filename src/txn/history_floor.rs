@@ -17,12 +17,19 @@ const UNKNOWN: u64 = 1;
 pub struct HistoryFloor {
     floor: AtomicU64,
     /// The generation of history that the floor belongs to. Its lock orders all changes of the floor.
-    generation: Mutex<Option<u64>>,
+    generation: Mutex<Generation>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Generation {
+    NotConfigured,
+    Off,
+    On(u64),
 }
 
 impl Default for HistoryFloor {
     fn default() -> HistoryFloor {
-        HistoryFloor { floor: AtomicU64::new(OFF), generation: Mutex::new(None) }
+        HistoryFloor { floor: AtomicU64::new(OFF), generation: Mutex::new(Generation::NotConfigured) }
     }
 }
 
@@ -32,24 +39,29 @@ impl HistoryFloor {
         Timestamp(self.floor.load(Ordering::SeqCst))
     }
 
-    /// Keeps all versions until [`HistoryFloor::configure`] is called: a starting node does not know its settings yet.
+    /// Keeps all versions until [`HistoryFloor::configure`] is called: a starting node does not know its settings yet. Each core
+    /// calls it, and a slow one may do so after the first core has configured the floor.
     pub fn hold(&self) {
-        self.floor.store(UNKNOWN, Ordering::SeqCst);
+        let current = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current == Generation::NotConfigured {
+            self.floor.store(UNKNOWN, Ordering::SeqCst);
+        }
     }
 
     /// Follows the cluster's settings. `None` turns history off.
     pub fn configure(&self, generation: Option<u64>) {
         let mut current = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
-        if generation.is_none() || *current != generation {
+        let next = generation.map_or(Generation::Off, Generation::On);
+        if *current != next {
             self.floor.store(generation.map_or(OFF, |_| UNKNOWN), Ordering::SeqCst);
         }
-        *current = generation;
+        *current = next;
     }
 
     /// Releases the versions that were replaced before the oldest sample of a generation.
     pub fn raise(&self, generation: u64, oldest: Timestamp) {
         let current = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
-        if *current == Some(generation) {
+        if *current == Generation::On(generation) {
             self.floor.fetch_max(oldest.0, Ordering::SeqCst);
         }
     }
@@ -69,6 +81,16 @@ mod tests {
         txn::{Sequencer, Snapshots},
     };
     use std::sync::Arc;
+
+    #[test]
+    fn a_core_that_starts_late_does_not_hold_all_versions() {
+        let floor = HistoryFloor::default();
+        floor.hold();
+        assert_eq!(floor.get(), Timestamp(UNKNOWN));
+        floor.configure(None);
+        floor.hold();
+        assert_eq!(floor.get(), Timestamp::MAX);
+    }
 
     #[test]
     fn a_reader_outlasts_the_floor_and_released_history_never_returns() {

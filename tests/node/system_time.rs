@@ -21,6 +21,8 @@ CREATE TYPE shade AS ENUM ('dark')
 CREATE TABLE typed (id int PRIMARY KEY, s shade)
 CREATE TABLE loose (id int PRIMARY KEY) WITH (replication = 'multi')
 CREATE TABLE led (id int PRIMARY KEY) WITH (replication = 'leader')
+CREATE SEQUENCE s START 1000
+SELECT nextval('s')
 CREATE VIEW v AS SELECT id FROM t
 CREATE ROLE ann
 GRANT SELECT ON t, gone, emptied TO ann
@@ -36,6 +38,7 @@ DROP TYPE shade CASCADE
 TRUNCATE emptied
 ALTER TABLE emptied RENAME TO renamed
 REVOKE SELECT ON t FROM ann
+SELECT setval('s', 1)
 CREATE TABLE later (id int)
 VACUUM FULL";
 
@@ -114,8 +117,17 @@ fn run_on(node: &Node, sql: &str) -> Result<String, (String, String)> {
     }
 }
 
-fn set_retention(node: &Node, seconds: &str) {
+pub fn set_retention(node: &Node, seconds: &str) {
     done(&["setting", "set", "history-retention", seconds, "--http-port", &node.http_port.to_string()]);
+}
+
+/// Waits until the present can be read from these tables as a past time, and returns it.
+pub fn readable_time(client: &mut Client, tables: &[&str]) -> String {
+    ask(client, |client| {
+        let time: String = client.query_one("SELECT now()::text", &[])?.get(0);
+        let tables = Vec::from_iter(tables.iter().map(|table| format!("{table} AS OF SYSTEM TIME '{time}'")));
+        client.batch_execute(&format!("SELECT FROM {}", tables.join(", "))).map(|()| time)
+    })
 }
 
 /// Returns a time between the setup and the mistakes.
@@ -124,11 +136,7 @@ fn make_mistakes(node: &Node) -> String {
     run_all(SETUP);
     assert_eq!(run_on(node, "SELECT * FROM t AS OF SYSTEM TIME '2020-01-01'").unwrap_err().0, "72000");
     set_retention(node, "3600");
-    let time = ask(&mut node.connect(), |client| {
-        let time: String = client.query_one("SELECT now()::text", &[])?.get(0);
-        let tables = ["ready", "t", "gone", "emptied"].map(|table| format!("{table} AS OF SYSTEM TIME '{time}'"));
-        client.batch_execute(&format!("SELECT FROM {}", tables.join(", "))).map(|()| time)
-    });
+    let time = readable_time(&mut node.connect(), &["ready", "t", "gone", "emptied"]);
     run_all(MISTAKES);
     time
 }
@@ -159,14 +167,56 @@ fn undo_mistakes(node: &Node, time: &str) {
 fn restore_backup(node: &Node, time: &str) {
     let (folder, port) = (Folder::new(), node.http_port.to_string());
     let place = folder.path().join("backups");
-    let backup = |time| ["backup", text(&place), "--http-port", &port, "--as-of", time];
-    assert!(refused(&backup("2020-01-01")).contains("the oldest time available"));
-    assert!(refused(&backup(time)).contains("--skip-unavailable"));
-    done(&[&backup(time)[..], &["--skip-unavailable"]].concat());
+    let backup = |time| vec!["backup", text(&place), "--http-port", &port, "--as-of", time];
+    let skipping = [backup(time), vec!["--skip-unavailable"]].concat();
+    let refuses = |words: &[&str], why: &str| {
+        let said = refused(words);
+        assert!(said.contains(why), "{words:?}: {said}");
+    };
+    refuses(&backup("2020-01-01"), "the oldest time available");
+    refuses(&backup("2999-01-01"), "in the future");
+    refuses(&backup("yesterday"), "not a fixed point");
+    refuses(&backup(time), "--skip-unavailable");
+    refuses(&[backup(time), vec!["--keep", "1"]].concat(), "--keep");
+    assert!(!place.exists());
+    let said = done(&skipping);
+    assert!(said.contains(&format!("as of {time}")), "{said}");
     done(&["restore", text(&place), "--data-dir", text(&folder.path().join("data"))]);
     let checks = "SELECT count(note) FROM t; SELECT id FROM t WHERE n = 140; SELECT count(*) FROM emptied; \
-                  INSERT INTO gone (v) VALUES ('c'); SELECT count(DISTINCT id) FROM gone";
-    assert_eq!(run_on(&folder.start(), checks).unwrap(), "100,70,2,3");
+                  INSERT INTO gone (v) VALUES ('c'); SELECT count(DISTINCT id) FROM gone; SELECT nextval('s') > 1000; \
+                  SELECT 'dark'::shade, has_table_privilege('ann', 't', 'SELECT'), to_regclass('later') IS NULL";
+    assert_eq!(run_on(&folder.start(), checks).unwrap(), "100,70,2,3,t,dark|t|t");
+
+    std::fs::create_dir(place.join("backup-29990101-000000")).unwrap();
+    refuses(&skipping, "a backup of a later time");
+}
+
+/// The restored tables have the ids of the dropped ones, since both nodes have numbered them in the same way.
+#[test]
+fn a_restore_gives_no_access_to_the_past_of_dropped_tables() {
+    let (source, target) = (Folder::new(), Folder::new());
+    let (place, nodes) = (source.path().join("backups"), [source.start(), target.start()]);
+    let create = |node, label| {
+        let sql = format!(
+            "CREATE TYPE e AS ENUM ('{label}'); CREATE TABLE t (n int); CREATE TABLE typed (e e); \
+             INSERT INTO t VALUES (1); SELECT 't'::regclass::oid, 'e'::regtype::oid"
+        );
+        run_on(node, &sql).unwrap()
+    };
+    assert_eq!(create(&nodes[0], "open"), create(&nodes[1], "secret"));
+    run_on(&nodes[0], "CREATE ROLE ann; GRANT SELECT ON t TO ann").unwrap();
+    done(&["backup", text(&place), "--logical", "--http-port", &nodes[0].http_port.to_string()]);
+    let node = &nodes[1];
+    set_retention(node, "3600");
+    let clause = format!("AS OF SYSTEM TIME '{}'", readable_time(&mut node.connect(), &["t", "typed"]));
+    run_on(node, "DROP TABLE t, typed; DROP TYPE e").unwrap();
+    done(&["restore", text(&place), "--http-port", &node.http_port.to_string()]);
+
+    let outcome = |sql: &str| run_on(node, &sql.replace('@', &clause)).unwrap_or_else(|(state, _)| state);
+    assert_eq!(outcome("SELECT * FROM t @"), "1");
+    assert_eq!(outcome("SET ROLE ann; SELECT * FROM t"), "1");
+    assert_eq!(outcome("SET ROLE ann; SELECT * FROM t @"), "42501");
+    assert_eq!(outcome("SELECT * FROM typed @"), "0A000");
 }
 
 #[test]

@@ -14,19 +14,20 @@ use crate::{
     base::{
         ids::{IndexId, TableId},
         join::try_join_all,
-        key::{self, PREFIX_BYTES},
+        key::PREFIX_BYTES,
         modes::Quorum,
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{self, Catalog, Keyspace, SYSTEM_PREFIX, Sequence, Table},
-    coordinator::execution::sequences::value_for_backup,
+    catalog::{self, Catalog, Keyspace, Sequence, Table, past::PastCatalog},
+    cluster::Topology,
+    coordinator::execution::sequences::{value_at, value_for_backup},
     error::{Error, Result},
     kv::{
-        Kv,
+        Kv, history,
         quorum::{Consistency, Quorums},
     },
-    rpc::calls::{self, ScanVersions, Version},
+    rpc::calls::{ScanVersions, Version},
     shard::Shard,
     txn::{ReadView, Snapshot, Span},
 };
@@ -53,6 +54,8 @@ pub struct Part {
 pub struct ExportOptions {
     /// Leave out the rows of the tables that cannot be read, instead of failing.
     pub skips_unavailable: bool,
+    /// Read this time of the retained history, in microseconds since the Unix epoch, instead of the present.
+    pub as_of_micros: Option<i64>,
 }
 
 /// What a backup consists of.
@@ -77,7 +80,9 @@ pub struct ExportPage {
 /// A backup that is being read.
 pub struct Export {
     kv: Kv,
-    snapshot: Snapshot,
+    /// The snapshot stays open for as long as its view is read.
+    _snapshot: Snapshot,
+    view: ReadView,
     catalog: Catalog,
     parts: Vec<Part>,
     leaders: Vec<Replicated>,
@@ -101,18 +106,31 @@ impl Export {
         // A new cluster stores its first catalog when that is first asked for.
         kv.control().refresh_catalog().await?;
         kv.catch_up().await?;
-        let snapshot = shard.begin_snapshot();
-        let timestamp = snapshot.timestamp();
-        kv.control().seal_snapshots().await;
-        let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
-        let skipped = match options.skips_unavailable {
-            true => unavailable::tables(router, &catalog).await,
-            false => unavailable::check_none_lost(router, &catalog).map(|()| BTreeSet::new())?,
+        let (snapshot, past) = match options.as_of_micros {
+            Some(micros) => Box::pin(history::open(kv, micros)).await.map(|(past, snapshot)| (snapshot, Some(past)))?,
+            None => {
+                let snapshot = shard.begin_snapshot();
+                kv.control().seal_snapshots().await;
+                (snapshot, None)
+            }
         };
+        let timestamp = snapshot.timestamp();
+        let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
+        let mut skipped = match &past {
+            Some(past) => tables_without_history(past, &router.topology(), &options)?,
+            None => BTreeSet::new(),
+        };
+        if options.skips_unavailable {
+            let down = unavailable::tables(router, &catalog, &skipped).await;
+            skipped.extend(down);
+        } else {
+            unavailable::check_none_lost(router, &catalog)?;
+        }
         if catalog.has_application_sql() {
             unavailable::invalidate_references(&mut catalog, &skipped);
-            catalog_rows = prepare_for_restore(shard, &mut catalog).await?;
+            catalog_rows = prepare_for_restore(shard, &mut catalog, past.is_some().then_some(timestamp)).await?;
         }
+        let view = if past.is_some() { ReadView::of_past(timestamp) } else { ReadView::at(timestamp) };
         // From here on this core's catalog is not older than the snapshot's.
         kv.control().refresh_catalog().await?;
         let topology = router.topology();
@@ -125,7 +143,8 @@ impl Export {
         skipped.retain(|part| part.index == IndexId::PRIMARY);
         let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
         let (part, merge, rows, incomplete) = Default::default();
-        Ok((Export { kv: kv.clone(), snapshot, catalog, parts, leaders, part, merge, rows, incomplete }, contents))
+        let kv = kv.clone();
+        Ok((Export { kv, _snapshot: snapshot, view, catalog, parts, leaders, part, merge, rows, incomplete }, contents))
     }
 
     /// The next page, which may be empty. `None` after the last, once the backup is known to be whole.
@@ -188,8 +207,7 @@ impl Export {
             false => Ok(()),
         };
         check_exists()?;
-        let view = ReadView::at(self.snapshot.timestamp());
-        match router.call(tablet, ScanVersions { view, start, end, limit, owned }).await {
+        match router.call(tablet, ScanVersions { view: self.view, start, end, limit, owned }).await {
             Ok(page) => {
                 let has_more = ScanVersions::may_have_more(&page, limit);
                 Ok((page, has_more))
@@ -238,26 +256,33 @@ impl Export {
 
 /// The catalog at a snapshot, and its rows.
 async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)> {
-    let (system, view) = (catalog::system_tablet(&kv.router().catalog()), ReadView::at(snapshot));
-    let (mut rows, mut encoded, mut start) = (Vec::new(), Vec::new(), SYSTEM_PREFIX.to_vec());
-    loop {
-        let scan = calls::ScanRange { view, start, end: key::prefix_end(&SYSTEM_PREFIX), limit: u32::MAX, owned: None };
-        let page = kv.router().call(system, scan).await?;
-        let Some((last, _)) = page.last() else { break };
-        start = key::successor(last);
-        page.iter().for_each(|(key, value)| put_row(key, value, &mut encoded));
-        rows.extend(page);
-    }
-    if rows.is_empty() {
-        return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the cluster has not stored its catalog yet"));
-    }
+    let (rows, mut encoded) = (history::catalog_rows(kv, snapshot).await?, Vec::new());
+    rows.iter().for_each(|(key, value)| put_row(key, value, &mut encoded));
     Ok((catalog::from_rows(rows)?, encoded))
 }
 
-/// Lets each sequence begin where it stands now, which is past all of its values in the snapshot. Gives the rows of that catalog.
-async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog) -> Result<Vec<u8>> {
+/// The tables whose rows of a past time are unknown. Fails for the first of them, unless they may be skipped.
+fn tables_without_history(past: &PastCatalog, topology: &Topology, options: &ExportOptions) -> Result<BTreeSet<TableId>> {
+    let mut found = BTreeSet::new();
+    for table in past.catalog.tables_to_back_up() {
+        match past.keyspace_of(table).and_then(|keyspace| history::check_kept(topology, table, keyspace)) {
+            Ok(()) => {}
+            Err(_) if options.skips_unavailable => found.extend([table.id]),
+            Err(error) => return Err(error.with_hint("--skip-unavailable saves such tables without their rows.")),
+        }
+    }
+    Ok(found)
+}
+
+/// Lets each sequence begin where it stands now, or stood at a `past` snapshot, which is beyond all of its values in the backup.
+/// Gives the rows of that catalog.
+async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog, past: Option<Timestamp>) -> Result<Vec<u8>> {
     for sequence in Vec::from_iter(catalog.sequences().cloned()) {
-        let initial = value_for_backup(shard, &sequence).await?;
+        let initial = match past {
+            // Since then it may have been dropped or set back.
+            Some(snapshot) => value_at(shard, &sequence, snapshot).await?,
+            None => value_for_backup(shard, &sequence).await?,
+        };
         // No counter has the new generation, wherever the backup is restored.
         let generation = sequence.generation.wrapping_add(1);
         catalog.put_sequence(Sequence { initial, generation, ..Sequence::clone(&sequence) });

@@ -32,9 +32,9 @@ pub(super) fn check_none_lost(router: &Router, catalog: &Catalog) -> Result<()> 
     lost.map_or(Ok(()), |tablet| Err(lost_error(&topology, tablet).with_hint(hint)))
 }
 
-/// The tables of which some rows cannot be read now.
-pub(super) async fn tables(router: &Router, catalog: &Catalog) -> BTreeSet<TableId> {
-    let (topology, tablets) = (router.topology(), tablets_to_read(catalog, &BTreeSet::new()));
+/// The tables of which some rows cannot be read now. It does not wait for tablets that only the tables in `skipped` use.
+pub(super) async fn tables(router: &Router, catalog: &Catalog, skipped: &BTreeSet<TableId>) -> BTreeSet<TableId> {
+    let (topology, tablets) = (router.topology(), tablets_to_read(catalog, skipped));
     let probes = tablets.iter().map(|tablet| Box::pin(router.env().timeout(PROBE_MAX, probe(router, *tablet))));
     let replies = tablets.iter().zip(join_all(probes.collect()).await);
     let down = BTreeSet::from_iter(replies.filter(|(_, reply)| !matches!(reply, Some(Ok(())))).map(|(id, _)| *id));

@@ -82,10 +82,7 @@ impl PastFeed {
 async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     let (past, topology) = (&scan.past, core.shard.router().topology());
     let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
-    if let Some((tablet, _)) = past.keyspace.tablets().find(|(tablet, _)| topology.is_removed(*tablet)) {
-        let message = format!("the history of table \"{}\" was removed with tablet {tablet}", past.table.name);
-        return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint("Restore the table from a backup."));
-    }
+    history::check_kept(&topology, &past.table, &past.keyspace)?;
     // Both the coordinator and the fragments route by the old partition map.
     let (mut catalog, mut context) = (Catalog::default(), Context::clone(&parent.fragment_context));
     catalog.put_keyspace((*past.keyspace).clone());

@@ -10,6 +10,7 @@ use crate::{
         key,
         lock_mode::LockMode,
         sqlstate::SqlState,
+        time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{
@@ -23,7 +24,7 @@ use crate::{
     kv::{LockTarget, Transaction, WriteBatch},
     rpc::calls,
     shard::Shard,
-    txn::stale_snapshot,
+    txn::{ReadView, stale_snapshot},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -203,12 +204,22 @@ pub async fn current_state(shard: &Shard, catalog: &Catalog, sequence: &Sequence
 /// The counter, and a transaction that fails if another has changed it since.
 pub(super) async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counter)> {
     let mut transaction = Transaction::begin_current(shard.kv()).await?;
-    let counter = match transaction.get(Counter::key(sequence.counter())).await? {
-        Some(bytes) => rmp_serde::from_slice(&bytes)
-            .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))?,
-        None => Counter::initial(sequence),
-    };
+    let counter = decode(sequence, transaction.get(Counter::key(sequence.counter())).await?)?;
     Ok((transaction, counter))
+}
+
+/// Where a sequence stood at a snapshot, which the caller keeps open: at the end of the newest block of that time.
+pub async fn value_at(shard: &Shard, sequence: &Sequence, snapshot: Timestamp) -> Result<SequenceValue> {
+    let keys = [(system_tablet(&shard.catalog()), Counter::key(sequence.counter()))];
+    let row = shard.kv().get_many(ReadView::at(snapshot), &keys, |_| Ok(())).await?.pop().flatten();
+    let counter = decode(sequence, row)?;
+    Ok(counter.furthest(&sequence.options, counter.value))
+}
+
+fn decode(sequence: &Sequence, row: Option<Vec<u8>>) -> Result<Counter> {
+    let Some(bytes) = row else { return Ok(Counter::initial(sequence)) };
+    rmp_serde::from_slice(&bytes)
+        .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))
 }
 
 pub(super) async fn write(

@@ -13,9 +13,10 @@ use super::{Kv, Transaction, outcomes::with_retries};
 use crate::{
     base::{ids::TabletId, key, sqlstate::SqlState, system_time::show, time::Timestamp},
     catalog::{
-        self, SYSTEM_PREFIX,
+        self, Keyspace, SYSTEM_PREFIX, Table,
         past::{PastCatalog, PastTime},
     },
+    cluster::{Mode, Topology},
     error::{Error, Result},
     rpc::calls,
     txn::{Broken, ReadView, Snapshot},
@@ -42,6 +43,13 @@ pub async fn pin(kv: &Kv, time: PastTime) -> Result<Snapshot> {
         Some(snapshot) => Ok(snapshot),
         None => Err(too_old(kv, time.micros, current_window(kv).await?.1.as_ref())),
     }
+}
+
+/// Fails with 72000 if a tablet that had rows of a past table no longer exists.
+pub fn check_kept(topology: &Topology, table: &Table, keyspace: &Keyspace) -> Result<()> {
+    let Some((tablet, _)) = keyspace.tablets().find(|(tablet, _)| topology.is_removed(*tablet)) else { return Ok(()) };
+    let message = format!("the history of table \"{}\" was removed with tablet {tablet}", table.name);
+    Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint("Restore the table from a backup."))
 }
 
 /// The rows of the catalog at a snapshot, which the caller keeps open.
@@ -126,7 +134,7 @@ impl UnusedTablets {
         self.0.retain(|tablet, _| unused.contains(tablet));
         unused.retain(|tablet| {
             let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
-            since < clock.shared().history().get() || topology.pool_of(*tablet).mode != crate::cluster::Mode::Raft
+            since < clock.shared().history().get() || topology.pool_of(*tablet).mode != Mode::Raft
         });
         unused
     }

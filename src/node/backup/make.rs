@@ -195,6 +195,18 @@ pub(super) fn name_of(taken_at: u64, place: &Path) -> Result<String> {
     free.ok_or_else(|| Error::internal("too many backups within a second"))
 }
 
+/// Fails if a backup of a past time would become the last one in place of a backup with later data.
+pub(super) fn check_none_later(place: &Path, taken_at: u64) -> Result<()> {
+    let seconds = |folder: &Path| u64::try_from(time_in(folder.file_name()?.to_str()?)?.and_utc().timestamp()).ok();
+    let Some(later) = backups(place, true)?.into_iter().find(|folder| seconds(folder) > Some(taken_at)) else {
+        return Ok(());
+    };
+    let message = format!("{} is a backup of a later time", later.display());
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("A restore takes the backup that was made last, and would miss the later data.")
+        .with_hint("Give the backup of a past time a directory of its own."))
+}
+
 /// The time in a backup's name.
 fn time_in(name: &str) -> Option<NaiveDateTime> {
     let time = name.strip_prefix(PREFIX)?.get(..TIME_BYTES)?;

@@ -1,6 +1,10 @@
 //! The commands that `distdb token`, `node`, `partition`, `setting` and `backup` send to a node.
 
-use crate::coordinator::ExportOptions;
+use super::parameters::percent_decode;
+use crate::{
+    base::{system_time, text::Style},
+    coordinator::ExportOptions,
+};
 
 /// What `distdb partition rebuild` asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +40,7 @@ pub enum Command {
     KeepFiles { hold: String },
     /// `POST /files/release?hold=NAME`
     ReleaseFiles { hold: String },
-    /// `POST /backup/begin[?skip_unavailable=BOOLEAN]`
+    /// `POST /backup/begin[?skip_unavailable=BOOLEAN&as_of=TIME]`
     BeginBackup(ExportOptions),
     /// `POST /backup/read?backup=NAME&page=NUMBER`
     ReadBackup { backup: String, page: u64 },
@@ -58,7 +62,8 @@ impl Command {
             "/files/keep" => Some(Command::KeepFiles { hold: value("hold")? }),
             "/files/release" => Some(Command::ReleaseFiles { hold: value("hold")? }),
             "/backup/begin" => {
-                Some(Command::BeginBackup(ExportOptions { skips_unavailable: flag("skip_unavailable")? }))
+                let as_of_micros = value("as_of").map_or(Some(None), |text| time(&text).map(Some))?;
+                Some(Command::BeginBackup(ExportOptions { skips_unavailable: flag("skip_unavailable")?, as_of_micros }))
             }
             "/backup/read" => {
                 Some(Command::ReadBackup { backup: value("backup")?, page: value("page")?.parse().ok()? })
@@ -90,6 +95,12 @@ impl Command {
     }
 }
 
+/// A URL-encoded time, in microseconds since the Unix epoch. Without a zone it is in UTC.
+fn time(encoded: &str) -> Option<i64> {
+    let text = String::from_utf8(percent_decode(&encoded.replace('+', " ")).ok()?).ok()?;
+    system_time::parse(&text, &Style::default()).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -107,7 +118,12 @@ mod tests {
         assert_eq!(merging, Some(Command::MergePartition { partition: 7, into: 8 }));
         let hold = "12ab".to_string();
         assert_eq!(Command::parse("/files/release", "hold=12ab"), Some(Command::ReleaseFiles { hold }));
+        let past = ExportOptions { as_of_micros: Some(86_400_000_001), ..ExportOptions::default() };
+        let begun = Command::parse("/backup/begin", "as_of=1970-01-02+02:00:00.000001%2B02");
+        assert_eq!(begun, Some(Command::BeginBackup(past)));
         for (path, query) in [
+            ("/backup/begin", "as_of="),
+            ("/backup/begin", "as_of=now"),
             ("/files/keep", ""),
             ("/cluster/remove", ""),
             ("/cluster/move", "partition=x&from=a/0&to=b/1"),

@@ -61,7 +61,8 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
         let message = format!("relation \"{}\" did not exist at {}", name.shown(), system_time::show(past.time.micros));
         return Err(Error::new(SqlState::UNDEFINED_TABLE, message).with_hint("Use the name that the table had then."));
     };
-    if context.catalog.table(table.id).is_some() {
+    let shares_ids = past.shares_ids_with(context.catalog);
+    if shares_ids && context.catalog.table(table.id).is_some() {
         binder.need(table, Privileges::SELECT);
     } else if !context.catalog.roles().is_superuser(context.actor.role) {
         // Its grants of that time may have been revoked before it was dropped.
@@ -69,13 +70,13 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
             SqlState::INSUFFICIENT_PRIVILEGE,
             format!("permission denied for table {}", table.name),
         )
-        .with_hint("Only a superuser can read a table that has been dropped."));
+        .with_hint("Only a superuser can read a table that has been dropped, or replaced by a restore."));
     }
     if past.catalog.materialized_view(table.id).is_some_and(|view| !view.is_populated) {
         let message = format!("materialized view \"{}\" had not been populated", table.name);
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("Choose a later time."));
     }
-    check_types(table, &past.catalog, context.catalog)?;
+    check_types(table, &past.catalog, context.catalog, shares_ids)?;
     let keyspace = past.keyspace_of(table)?.clone();
     let mut table = Table::clone(table);
     // The expressions of other indexes would be bound with the present functions.
@@ -84,9 +85,10 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
 }
 
 /// The statement compares and prints the old values by the present definitions of their types.
-fn check_types(table: &Table, then: &Catalog, now: &Catalog) -> Result<()> {
+fn check_types(table: &Table, then: &Catalog, now: &Catalog, shares_ids: bool) -> Result<()> {
     let has_changed = |oid: u32| {
         then.labels(oid).is_some() && now.labels(oid).is_none()
+            || !shares_ids && then.labels(oid) != now.labels(oid)
             || then.composite_fields(oid) != now.composite_fields(oid)
     };
     for (_, column) in table.live_columns() {

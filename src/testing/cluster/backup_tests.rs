@@ -9,7 +9,7 @@ use super::{
 use crate::{
     base::{ids::StorageId, time::Timestamp},
     cluster::Settings,
-    coordinator::{Contents, Export, RestoreStep},
+    coordinator::{Contents, Export, ExportOptions, RestoreStep},
     error::Result,
 };
 use std::cell::RefCell;
@@ -19,7 +19,7 @@ const LEDGER_ROWS: u64 = 6;
 const PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Clone)]
-struct Backup {
+pub(super) struct Backup {
     contents: Contents,
     /// By part.
     rows: Vec<Vec<u8>>,
@@ -29,13 +29,17 @@ struct Backup {
     faults: [u64; 2],
 }
 
-async fn export(Door { env, coordinator }: Door, receipts_before: i64) -> Result<Backup> {
-    let (mut export, contents) = Export::begin(coordinator.shard()).await?;
+async fn export(door: Door, receipts_before: i64) -> Result<Backup> {
+    Ok(Backup { receipts_before, ..export_with(door, ExportOptions::default()).await? })
+}
+
+pub(super) async fn export_with(Door { env, coordinator }: Door, options: ExportOptions) -> Result<Backup> {
+    let (mut export, contents) = Export::begin_with(coordinator.shard(), options).await?;
     let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0_u32);
     loop {
         match export.next_page().await {
             Ok(Some(page)) => rows[page.part].extend(page.rows),
-            Ok(None) => return Ok(Backup { contents, rows, receipts_before, faults: [0; 2] }),
+            Ok(None) => return Ok(Backup { contents, rows, receipts_before: 0, faults: [0; 2] }),
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD || failures == 50 => return Err(error),
             Err(error) if error.state().as_str().starts_with("XX") => return Err(error),
             Err(_) => failures += 1,
@@ -125,7 +129,7 @@ async fn step(client: &mut Client, step: RestoreStep, rows: &[u8]) -> Option<Sto
     }
 }
 
-async fn restore(mut client: Client, Backup { contents, rows, .. }: Backup) {
+pub(super) async fn restore(mut client: Client, Backup { contents, rows, .. }: Backup) {
     let begin = RestoreStep::Begin { timestamp: contents.timestamp };
     let restore = step(&mut client, begin, &contents.catalog).await.expect("its name");
     for (part, rows) in contents.parts.iter().zip(&rows) {

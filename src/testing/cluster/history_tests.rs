@@ -1,6 +1,7 @@
-//! AS OF SYSTEM TIME under faults, schema changes, partition moves, compactions and wrong clocks.
+//! AS OF SYSTEM TIME and backups of a past time under faults, schema changes, partition moves, compactions and wrong clocks.
 
 use super::{
+    backup_tests::{Backup, export_with, restore},
     clock_tests::pass,
     statement_tests::shard,
     tests::{plan, with_machines_of, with_table_of},
@@ -10,6 +11,7 @@ use super::{
 use crate::{
     base::{system_time::show, time::Timestamp},
     cluster::{Change, Settings},
+    coordinator::ExportOptions,
     txn::Broken,
 };
 use std::{cell::RefCell, collections::BTreeSet};
@@ -110,11 +112,43 @@ async fn check_during_faults(mut client: Client, marks: Rc<RefCell<Vec<Mark>>>, 
     }
 }
 
+/// Numbers that each step and each transfer changes. `then` is the clause of a past time, or empty.
+async fn digest(client: &mut Client, then: &str) -> Result<Vec<i64>, String> {
+    let query = format!(
+        "SELECT count(*), coalesce(min(n), -1), (SELECT count(*) FROM receipts {then}), \
+         (SELECT sum(balance * balance)::BIGINT FROM accounts {then}) FROM steps {then}"
+    );
+    answer(client, &query).await
+}
+
+/// A backup of a past time, with the digest that a query of that time gives.
+async fn back_up(scenario: &Scenario, micros: i64) -> Result<(Backup, Vec<i64>), String> {
+    let mut client = scenario.client(193);
+    let expected = digest(&mut client, &as_of(micros)).await?;
+    if digest(&mut client, "").await.as_ref() == Ok(&expected) {
+        return Err(format!("a backup of the present would pass too: {expected:?}"));
+    }
+    let door = scenario.machines.all[0].door(0).expect("it serves");
+    let options = ExportOptions { skips_unavailable: true, as_of_micros: Some(micros) };
+    let backup = door.env.clone().spawn(TaskClass::Query, export_with(door, options)).await.expect("it runs");
+    Ok((backup.map_err(|error| format!("a backup {}: {error:?}", as_of(micros)))?, expected))
+}
+
+fn check_restore(seed: u64, backup: Backup, expected: Vec<i64>) {
+    with_machines_of(small_plan(seed, 1), move |scenario| async move {
+        let Scenario { env, machines, .. } = &scenario;
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        env.spawn(TaskClass::Query, restore(scenario.client(100), backup)).await.expect("the restore ends");
+        assert_eq!(digest(&mut scenario.client(101), "").await, Ok(expected), "seed {seed}");
+    });
+}
+
 fn violations_under_faults(seed: u64, faults: u64, adjust: Adjust) -> Vec<String> {
     let tables = [Tables::Range, Tables::Ring, Tables::Default][seed as usize % 3];
     let plan = Plan { tables, faults, adjust, clients: 2, haste: 2, ..small_plan(seed, 3 + seed as u32 % 2) };
     let violations = Rc::<RefCell<Vec<String>>>::default();
-    let found = violations.clone();
+    let made = Rc::<RefCell<Option<(Backup, Vec<i64>)>>>::default();
+    let (found, backup) = (violations.clone(), made.clone());
     with_machines_of(plan, move |scenario| async move {
         let Scenario { env, machines, trace, .. } = &scenario;
         machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
@@ -153,8 +187,15 @@ fn violations_under_faults(seed: u64, faults: u64, adjust: Adjust) -> Vec<String
         if BTreeSet::from_iter(before.iter().flatten().flatten()).len() < 2 {
             trace.violation(format!("too few steps can be read: {before:?}"));
         }
+        let readable = Vec::from_iter(marks.iter().zip(&before).filter(|(_, step)| matches!(step, Ok(Some(_)))));
+        if let Some(((micros, _), _)) = readable.get(readable.len() / 2) {
+            made.replace(back_up(&scenario, *micros).await.map_err(|why| trace.violation(why)).ok());
+        }
         violations.replace(trace.take().1);
     });
+    if let Some((backup, expected)) = backup.take() {
+        check_restore(seed, backup, expected);
+    }
     found.take()
 }
 

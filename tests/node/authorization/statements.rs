@@ -4,7 +4,7 @@
 //! is listed, and then fails the test until it has a case.
 
 use super::roles::{log_in, require_passwords, state_of};
-use crate::harness::Folder;
+use crate::{harness::Folder, system_time::{readable_time, set_retention}};
 use distdb::{
     catalog::Catalog,
     sql::{
@@ -222,6 +222,36 @@ const OTHER_OBJECTS: &str = "
 ---d DROP TRIGGER fires ON hidden
 ";
 
+/// Reads of a time `@`, which is between [`PAST_OBJECTS`] and [`PAST_CHANGES`]. The privileges of now count.
+const PAST_READS: &str = "
+-r-d SELECT * FROM raft @
+-r-d SELECT 1 WHERE false AND EXISTS (SELECT FROM raft @)
+-r-d EXPLAIN SELECT * FROM raft @
+-r-d COPY (SELECT * FROM raft @) TO STDOUT
+-r-d DECLARE c CURSOR FOR SELECT * FROM raft @
+-r-d PREPARE p AS SELECT * FROM raft @; EXECUTE p
+-r-d CREATE TEMP TABLE made AS SELECT * FROM raft @
+---d INSERT INTO raft SELECT * FROM raft @ ON CONFLICT DO NOTHING
+---d UPDATE raft SET value = old.value FROM raft old @
+---d DELETE FROM raft USING raft old @
+-r-d SELECT * FROM stored @
+---d SELECT * FROM closed.inside @
+-r-d SELECT * FROM granted @
+-r-d SELECT * FROM renamed @
+---d SELECT * FROM revoked @
+---d SELECT * FROM moved @
+---d SELECT * FROM dropped @
+---d SELECT * FROM replaced @
+";
+
+const PAST_OBJECTS: &str = "CREATE TABLE granted (); CREATE TABLE renamed (); CREATE TABLE revoked ();
+    CREATE TABLE moved (); CREATE TABLE dropped (); CREATE TABLE replaced ();
+    GRANT SELECT ON renamed, revoked, moved, dropped TO reader";
+
+const PAST_CHANGES: &str = "ALTER TABLE renamed RENAME TO other; REVOKE SELECT ON revoked FROM reader;
+    ALTER TABLE moved SET SCHEMA closed; DROP TABLE dropped, replaced; CREATE TABLE replaced ();
+    GRANT SELECT ON granted, replaced TO reader";
+
 const OBJECTS: &str = "CREATE TABLE hidden (a int); CREATE VIEW shown AS SELECT a FROM hidden;
     CREATE VIEW as_user WITH (security_invoker) AS SELECT a FROM hidden; CREATE MATERIALIZED VIEW stored AS SELECT 1 AS a;
     CREATE SCHEMA closed; CREATE TABLE closed.inside (a int); GRANT SELECT ON closed.inside TO reader;
@@ -299,6 +329,7 @@ fn every_kind_of_statement_has_a_case() {
 fn each_user_runs_only_what_is_granted() {
     let folder = Folder::new();
     let node = folder.start();
+    set_retention(&node, "3600");
     let mut administrator = require_passwords(&node, &USERS[..3]);
     administrator.batch_execute("CREATE DATABASE spare").unwrap();
     administrator.batch_execute("CREATE SCHEMA spare; CREATE ROLE spare").unwrap();
@@ -313,9 +344,13 @@ fn each_user_runs_only_what_is_granted() {
         GRANT INSERT, UPDATE, DELETE ON raft, leader, multi TO writer; CREATE INDEX by_value ON raft (value)";
     administrator.batch_execute(grants).unwrap();
     administrator.batch_execute(OBJECTS).unwrap();
+    administrator.batch_execute(PAST_OBJECTS).unwrap();
+    let time = readable_time(&mut administrator, &["replaced"]);
+    administrator.batch_execute(PAST_CHANGES).unwrap();
+    let past_reads = PAST_READS.replace('@', &format!("AS OF SYSTEM TIME '{time}'"));
 
     let (mut clients, mut wrong) = (USERS.map(|user| log_in(&node, user).unwrap()), Vec::new());
-    for (table, lines) in tables.into_iter().chain([("", OTHER_OBJECTS)]) {
+    for (table, lines) in tables.into_iter().chain([("", OTHER_OBJECTS), ("", past_reads.as_str())]) {
         for case in cases(&lines.replace("{t}", table)) {
             for ((user, client), mark) in USERS.iter().zip(&mut clients).zip(case.allowed.chars()) {
                 let begin = case.undo.is_none().then_some("BEGIN");

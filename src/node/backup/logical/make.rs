@@ -9,7 +9,7 @@ use super::{
     serve::{Begun, Page},
 };
 use crate::{
-    base::sqlstate::SqlState,
+    base::{sqlstate::SqlState, system_time},
     coordinator::{ExportOptions, backup_rows},
     env::private,
     error::{Error, Result},
@@ -17,10 +17,11 @@ use crate::{
         Progress, Watch,
         backup::{
             PARTIAL, backups,
-            make::{check_place, lock_place, name_of, remove_old},
+            make::{check_none_later, check_place, lock_place, name_of, remove_old},
         },
     },
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 
@@ -62,7 +63,10 @@ pub fn make_with(
     post: Post<'_>,
     mut watch: Watch,
 ) -> Result<Made> {
-    let begin = format!("/backup/begin?skip_unavailable={}", options.skips_unavailable);
+    let mut begin = format!("/backup/begin?skip_unavailable={}", options.skips_unavailable);
+    if let Some(time) = options.as_of_micros.map(system_time::show) {
+        begin.push_str(&format!("&as_of={}", utf8_percent_encode(&time, NON_ALPHANUMERIC)));
+    }
     check_place(place)?;
     let (mut lock, mut attempts) = (None, 0);
     let mut made = loop {
@@ -87,11 +91,15 @@ pub fn make_with(
 
 /// An older node ignores the options that it does not know.
 fn check_honoured(options: &ExportOptions, begun: &Begun) -> Result<()> {
-    if options.skips_unavailable && begun.skipped.is_none() {
-        let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "this node cannot skip unavailable tables");
-        return Err(error.with_hint("Upgrade it, or ask a node of the cluster that is upgraded."));
-    }
-    Ok(())
+    let message = if options.as_of_micros.is_some() && begun.as_of.is_none() {
+        "this node cannot back up a past time"
+    } else if options.skips_unavailable && begun.skipped.is_none() {
+        "this node cannot skip unavailable tables"
+    } else {
+        return Ok(());
+    };
+    let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    Err(error.with_hint("Upgrade it, or ask a node of the cluster that is upgraded."))
 }
 
 fn create_place(place: &Path) -> Result<crate::env::lock::FolderLock> {
@@ -115,7 +123,10 @@ fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {
 }
 
 fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result<Made> {
-    let Begun { backup, format, timestamp, taken_at, catalog, parts, skipped } = begun;
+    let Begun { backup, format, timestamp, taken_at, as_of, catalog, parts, skipped } = begun;
+    if as_of.is_some() {
+        check_none_later(place, taken_at)?;
+    }
     let (complete, all) = (backups(place, true)?, backups(place, false)?);
     let interrupted = all.iter().filter(|folder| !complete.contains(folder) && is_logical(folder)).take(EARLIER_MAX);
     let earlier = complete.iter().filter(|folder| is_logical(folder)).take(EARLIER_MAX).chain(interrupted);

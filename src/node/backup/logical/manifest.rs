@@ -26,7 +26,7 @@ pub(super) struct Manifest {
     /// The data format of the rows and of the catalog.
     pub format: u32,
     pub timestamp: Timestamp,
-    /// The node's wall clock then, in seconds since 1970.
+    /// The wall-clock time of the data, in seconds since 1970.
     pub taken_at: u64,
     pub catalog: Chunk,
     pub parts: Vec<StoredPart>,

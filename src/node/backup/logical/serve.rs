@@ -2,7 +2,7 @@
 
 use super::invalid_response;
 use crate::{
-    base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState, time::Timestamp},
+    base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState, system_time, time::Timestamp},
     coordinator::{Export, ExportOptions, Part},
     env::TaskClass,
     error::{Error, Result},
@@ -44,7 +44,11 @@ pub(super) struct Begun {
     pub backup: String,
     pub format: u32,
     pub timestamp: Timestamp,
+    /// The time of the data, in seconds since 1970.
     pub taken_at: u64,
+    /// The past time that was asked for. An older node ignores that parameter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
     pub catalog: PackedRows,
     pub parts: Vec<Part>,
     /// Present if the request allowed skipping. An older node ignores that parameter.
@@ -65,7 +69,8 @@ pub(super) struct Page {
 struct Session {
     /// Away while a page is read.
     export: Option<Export>,
-    taken_at: u64,
+    /// `None` for a past time: that backup lacks the latest writes, so it must not silence the alert.
+    taken_at: Option<u64>,
     next_page: u64,
     /// Its answer may have been lost.
     last_page: Page,
@@ -82,15 +87,16 @@ pub struct Exports {
 impl Exports {
     /// Takes a snapshot, and says what it has.
     pub async fn begin(&self, shard: &Shard, options: ExportOptions) -> Result<Value> {
-        let may_skip = options.skips_unavailable;
+        let (may_skip, past) = (options.skips_unavailable, options.as_of_micros);
         let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
         if self.sessions.borrow().len() >= BACKUPS_MAX {
             let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups are running on this node");
             return Err(error.with_hint("Wait for one to end. An interrupted backup counts for 90 seconds."));
         }
         let backup = format!("{:016x}", env.random_u64());
-        let (taken_at, until) = (u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0), env.now() + IDLE_MAX);
-        let session = Session { export: Some(export), taken_at, next_page: 0, last_page: Page::default(), until };
+        let taken_at = u64::try_from(past.unwrap_or_else(|| env.wall_micros()) / 1_000_000).unwrap_or(0);
+        let (present, until) = (past.is_none().then_some(taken_at), env.now() + IDLE_MAX);
+        let session = Session { export: Some(export), taken_at: present, next_page: 0, last_page: Page::default(), until };
         self.sessions.borrow_mut().insert(backup.clone(), session);
         let (sessions, name) = (self.sessions.clone(), backup.clone());
         let expire = async move {
@@ -104,8 +110,8 @@ impl Exports {
         };
         shard.tasks().spawn(TaskClass::Background, expire);
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
-        let skipped = may_skip.then_some(contents.skipped);
-        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, catalog, parts: contents.parts, skipped })
+        let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
+        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, catalog, parts: contents.parts, skipped })
     }
 
     /// The next page, or the last one again.
@@ -144,10 +150,10 @@ impl Exports {
     /// Releases the snapshot. `is_stored` says that the command has made a complete backup of it.
     pub fn end(&self, backup: &str, is_stored: bool) -> Result<Value> {
         let session = self.sessions.borrow_mut().remove(backup).ok_or_else(released)?;
-        if let Some(registry) = self.registry.as_ref().filter(|_| is_stored) {
+        if let Some((registry, taken_at)) = self.registry.as_ref().zip(session.taken_at).filter(|_| is_stored) {
             let name = "distdb_backup_last_success_timestamp_seconds";
             let help = "When the last complete logical backup from this node was taken";
-            registry.shard(0).gauge(name, help, &[]).set(session.taken_at as i64);
+            registry.shard(0).gauge(name, help, &[]).set(taken_at as i64);
         }
         Ok(json!({}))
     }
