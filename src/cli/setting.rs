@@ -61,7 +61,7 @@ enum Name {
     ReplaceAfter,
     /// Size above which a partition is split in two [default: 1GiB]
     SplitBytes,
-    /// Seconds between checks that split hot partitions and merge cold ones; `reset` turns them off [new clusters: 10]
+    /// Seconds between checks that split hot partitions and merge cold ones; `reset` turns them off [new nodes and clusters: 10]
     HotSpotInterval,
     /// Operations that a core keeps for multi-leader replicas that are behind [default: 1GiB]
     OpLogBytes,

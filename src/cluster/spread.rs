@@ -44,8 +44,9 @@ pub enum SpreadChange {
     Repeat,
     /// Exactly these members are short of disk space.
     ShortOfSpace(BTreeSet<NodeId>),
-    /// Two cores exchange their replicas of two tablets, or the leadership if both have both.
-    Swap { tablets: [TabletId; 2], seats: [Seat; 2] },
+    /// Two cores exchange their parts in two tablets: the replica, or only the leadership if both have one. If that moves just one
+    /// replica, a replica of `follower` moves the other way.
+    Swap { tablets: [TabletId; 2], follower: Option<TabletId>, seats: [Seat; 2] },
 }
 
 impl SpreadChange {
@@ -77,9 +78,9 @@ impl SpreadChange {
             SpreadChange::Finish { .. } => {}
             SpreadChange::Repeat => make_due(topology),
             SpreadChange::ShortOfSpace(nodes) => topology.spread.short_of_space = nodes.clone(),
-            SpreadChange::Swap { tablets, seats } => {
-                for step in weigh::swap_steps(topology, *tablets, *seats).ok_or_else(outdated)? {
-                    let next = topology.changed(&step, 0)?.ok_or_else(outdated)?;
+            SpreadChange::Swap { tablets, follower, seats } => {
+                for step in weigh::swap_steps(topology, *tablets, *follower, *seats).ok_or_else(outdated)? {
+                    let next = topology.changed(&step.change(), 0)?.ok_or_else(outdated)?;
                     topology.tablets = next.tablets;
                 }
             }
@@ -98,7 +99,7 @@ impl SpreadChange {
                 let names = Vec::from_iter(nodes.iter().map(|node| topology.name_of(*node)));
                 format!("short of disk space: {}", names.join(", "))
             }
-            SpreadChange::Swap { tablets: [heavy, light], seats } => {
+            SpreadChange::Swap { tablets: [heavy, light], seats, .. } => {
                 let [from, to] = seats.map(|seat| topology.describe(seat));
                 format!("{from} gives partition {heavy} to {to} in exchange for partition {light}")
             }

@@ -1,16 +1,16 @@
 //! Balancing by measurements: free disk space, and the bytes and operations of each core.
 //!
 //! It cannot fight the planner, which counts replicas and leaders: a swap leaves all counts as they are, and a node that sheds
-//! replicas is first marked in the topology. It cannot fight itself either. A swap must leave both cores clearly below the pressure
-//! of the busier one, and a node loses its mark only with far more space than shedding frees.
+//! replicas is first marked in the topology. It cannot fight itself either. A swap must clearly lower one pressure and raise no
+//! other near it, and a node loses its mark only with far more space than shedding frees.
 
-use super::{Change, Mode, Seat, SpreadChange, Tablet, Topology, plan::is_in_flight, zones};
+use super::{Change, Mode, Pool, Seat, SpreadChange, Tablet, Topology, plan::is_in_flight, zones};
 use crate::base::ids::{NodeId, TabletId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A core is relieved above so many times the mean.
 const TOLERANCE: f64 = 1.25;
-/// What a swap may leave of the busier core's pressure. The margin absorbs noise in the measurements.
+/// What a swap may leave of the pressure that it relieves. The margin absorbs noise in the measurements.
 const PRESSURE_LEFT_MAX: f64 = 0.94;
 /// Operations a second by which a core may always exceed the mean.
 const OPS_SLACK: f64 = 50.0;
@@ -47,26 +47,70 @@ pub fn weigh(topology: &Topology, usage: &Usage, may_swap: bool) -> Option<Chang
     short.iter().find_map(|node| scale.shed(*node)).or_else(|| may_swap.then(|| scale.swap())?)
 }
 
-/// The changes by which the first core gives its part in the first tablet to the second core, and takes that one's part in the
-/// second tablet. `None` if that would change a count of replicas or leaders, or break a rule of placement.
-pub(super) fn swap_steps(topology: &Topology, ids: [TabletId; 2], [from, to]: [Seat; 2]) -> Option<[Change; 2]> {
-    let step = |id: TabletId, from: Seat, to: Seat| {
+/// One core's part in a tablet goes to another core.
+#[derive(Clone, Copy)]
+pub(super) struct Handover {
+    tablet: TabletId,
+    pool: Pool,
+    from: Seat,
+    to: Seat,
+    leads: bool,
+    /// The other core has no replica yet.
+    copies_rows: bool,
+}
+
+impl Handover {
+    /// `None` if the first core has nothing to give, or a rule of placement forbids it.
+    fn of(topology: &Topology, id: TabletId, [from, to]: [Seat; 2]) -> Option<Handover> {
         let tablet = topology.tablets.get(&id).filter(|tablet| is_movable(id, tablet))?;
         let at = tablet.wanted.iter().position(|place| place.seat == from)?;
         let leads = at == 0 && tablet.mode != Mode::Multi;
         // A leader-follower tablet stays where a failover has put it.
         let may_lead = tablet.mode == Mode::Raft && zones::may_lead(topology, tablet, to.node);
-        if tablet.anchor == Some(from.node) || (leads && !may_lead) {
+        if from == to || tablet.anchor == Some(from.node) || (leads && !may_lead) {
             return None;
         }
-        if tablet.wanted.iter().any(|place| place.seat == to) {
-            return leads.then_some(((tablet.pool, leads, false), Change::Lead { tablet: id, node: to.node }));
+        let copies_rows = tablet.wanted.iter().all(|place| place.seat != to);
+        let is_possible = if copies_rows { may_move(topology, tablet, from, to) } else { leads };
+        is_possible.then_some(Handover { tablet: id, pool: tablet.pool, from, to, leads, copies_rows })
+    }
+
+    pub(super) fn change(self) -> Change {
+        match self.copies_rows {
+            true => Change::Move { tablet: self.tablet, from: self.from, to: self.to },
+            false => Change::Lead { tablet: self.tablet, node: self.to.node },
         }
-        may_move(topology, tablet, from, to)
-            .then_some(((tablet.pool, leads, true), Change::Move { tablet: id, from, to }))
-    };
-    let ((kind, give), (other_kind, take)) = (step(ids[0], from, to)?, step(ids[1], to, from)?);
-    (kind == other_kind && from != to).then_some([give, take])
+    }
+}
+
+/// The handovers of a [`SpreadChange::Swap`]. `None` if one is not possible, or if they would change a count.
+pub(super) fn swap_steps(
+    topology: &Topology,
+    ids: [TabletId; 2],
+    follower: Option<TabletId>,
+    [from, to]: [Seat; 2],
+) -> Option<Vec<Handover>> {
+    let (give, take) = (Handover::of(topology, ids[0], [from, to])?, Handover::of(topology, ids[1], [to, from])?);
+    let back = if give.copies_rows { [to, from] } else { [from, to] };
+    with_equal_counts(give, take, follower.and_then(|id| Handover::of(topology, id, back)))
+}
+
+/// Two opposite handovers, if they leave both cores as many leaders and replicas of their pool as before. If only one of them moves
+/// a replica, one of `followers` goes the other way. Without that, cores whose tablets overlap in a cycle could swap no leaders.
+fn with_equal_counts(
+    give: Handover,
+    take: Handover,
+    followers: impl IntoIterator<Item = Handover>,
+) -> Option<Vec<Handover>> {
+    if (give.pool, give.leads) != (take.pool, take.leads) {
+        return None;
+    }
+    if give.copies_rows == take.copies_rows {
+        return Some(vec![give, take]);
+    }
+    let gaining = if give.copies_rows { give.to } else { take.to };
+    let back = followers.into_iter().find(|it| it.from == gaining && it.pool == give.pool && !it.leads)?;
+    Some(vec![give, take, back])
 }
 
 fn is_movable(id: TabletId, tablet: &Tablet) -> bool {
@@ -164,53 +208,57 @@ impl<'a> Scale<'a> {
         moves.max().filter(|(bytes, ..)| *bytes > 0).map(|(_, tablet, from, to)| Change::Move { tablet, from, to })
     }
 
-    /// The best swap for the core with the highest pressure that one relieves.
+    /// The best swap against the highest pressure that one relieves. A core's pressures are its bytes and its operations, each as a
+    /// multiple of the limit.
     fn swap(&self) -> Option<Change> {
         let slack = [self.topology.settings.split_bytes() as f64, OPS_SLACK];
         let limits = [0, 1].map(|at| {
             let mean = self.cores.values().map(|weight| weight[at]).sum::<f64>() / self.cores.len().max(1) as f64;
             (mean * TOLERANCE).max(mean + slack[at])
         });
-        let mut cores = Vec::from_iter(self.cores.iter().map(|(seat, weight)| (pressure(*weight, limits), *seat)));
-        cores.sort_by(|one, other| other.0.total_cmp(&one.0));
-        let mut overloaded = cores.iter().take_while(|(before, _)| *before > 1.0).take(CANDIDATES_MAX);
-        overloaded.find_map(|&(before, from)| {
-            let targets = cores.iter().rev().take(CANDIDATES_MAX);
-            let swaps = targets.flat_map(|(_, to)| self.swaps([from, *to], limits));
-            let useful = swaps.filter(|swap| swap.pressure <= before * PRESSURE_LEFT_MAX);
-            let best = useful.min_by(|a, b| a.copies_rows.cmp(&b.copies_rows).then(a.pressure.total_cmp(&b.pressure)));
-            best.map(|swap| Change::Spread(swap.change))
+        let all = self.cores.iter().flat_map(|(seat, weight)| [0, 1].map(|at| (weight[at] / limits[at], *seat, at)));
+        let mut pressures = Vec::from_iter(all);
+        pressures.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let mut overloaded = pressures.iter().take_while(|(before, ..)| *before > 1.0).take(CANDIDATES_MAX);
+        overloaded.find_map(|&(before, from, measure)| {
+            let targets = pressures.iter().rev().filter(|(.., at)| *at == measure).take(CANDIDATES_MAX);
+            let swaps = targets.flat_map(|(_, to, _)| self.swaps([from, *to]));
+            let rated = swaps.map(|steps| {
+                let copies = steps.iter().filter(|step| step.copies_rows).count();
+                (copies, self.pressure_after(&steps, measure, limits), steps)
+            });
+            let useful = rated.filter(|(_, after, _)| *after <= before * PRESSURE_LEFT_MAX);
+            let (.., steps) = useful.min_by(|one, other| one.0.cmp(&other.0).then(one.1.total_cmp(&other.1)))?;
+            let (tablets, follower) = ([steps[0].tablet, steps[1].tablet], steps.get(2).map(|step| step.tablet));
+            Some(Change::Spread(SpreadChange::Swap { tablets, follower, seats: [from, steps[0].to] }))
         })
     }
 
-    /// All swaps that two cores can make.
-    fn swaps(&self, seats: [Seat; 2], limits: Weight) -> Vec<Swap> {
-        let ([from, to], [given, taken]) = (seats, seats.map(|seat| self.movable_at(seat)));
-        let pairs = given.iter().flat_map(|(give, _)| taken.iter().map(move |(take, _)| [*give, *take]));
-        let swaps = pairs.filter_map(|tablets| {
-            let copies_rows = matches!(swap_steps(self.topology, tablets, seats)?, [Change::Move { .. }, _]);
-            if copies_rows && !(self.has_room(to.node, tablets[0]) && self.has_room(from.node, tablets[1])) {
-                return None;
-            }
-            let (give, take) = (self.weight(tablets[0], from), self.weight(tablets[1], to));
-            let shift = [if copies_rows { give[0] - take[0] } else { 0.0 }, give[1] - take[1]];
-            let after =
-                |seat: Seat, sign: f64| pressure([0, 1].map(|at| self.cores[&seat][at] + sign * shift[at]), limits);
-            let change = SpreadChange::Swap { tablets, seats };
-            Some(Swap { change, copies_rows, pressure: after(from, -1.0).max(after(to, 1.0)) })
+    /// All swaps that two cores can make, each beginning with what the first gives.
+    fn swaps(&self, [from, to]: [Seat; 2]) -> Vec<Vec<Handover>> {
+        let [given, taken] = [[from, to], [to, from]].map(|seats| {
+            let all = self.movable_at(seats[0]).into_iter().filter_map(|(id, _)| Handover::of(self.topology, id, seats));
+            let mut possible = Vec::from_iter(all.filter(|it| !it.copies_rows || self.has_room(it.to.node, it.tablet)));
+            // A follower that only evens out the counts should be small.
+            possible.sort_by_key(|it| self.bytes(it.tablet));
+            possible
         });
-        swaps.collect()
+        let pairs = given.iter().flat_map(|give| taken.iter().map(move |take| (*give, *take)));
+        pairs.filter_map(|(give, take)| with_equal_counts(give, take, given.iter().chain(&taken).copied())).collect()
     }
-}
 
-/// A possible swap, and the higher of the two cores' pressures after it.
-struct Swap {
-    change: SpreadChange,
-    copies_rows: bool,
-    pressure: f64,
-}
-
-/// Above 1 if a core has too many bytes or operations.
-fn pressure(weight: Weight, limits: Weight) -> f64 {
-    (weight[0] / limits[0]).max(weight[1] / limits[1])
+    /// The highest of the pressures that a swap raises, and of the one that it is to relieve on its first core.
+    fn pressure_after(&self, steps: &[Handover], relieved: usize, limits: Weight) -> f64 {
+        let (from, to, mut shift): (Seat, Seat, Weight) = (steps[0].from, steps[0].to, [0.0; 2]);
+        for step in steps {
+            let [bytes, ops] = self.weight(step.tablet, step.from);
+            let sign = if step.from == from { 1.0 } else { -1.0 };
+            shift = [shift[0] + if step.copies_rows { sign * bytes } else { 0.0 }, shift[1] + sign * ops];
+        }
+        let raised = (0..2).filter(|at| shift[*at] != 0.0).map(|at| {
+            let gaining = if shift[at] > 0.0 { to } else { from };
+            (self.cores[&gaining][at] + shift[at].abs()) / limits[at]
+        });
+        raised.fold((self.cores[&from][relieved] - shift[relieved]) / limits[relieved], f64::max)
+    }
 }

@@ -169,6 +169,7 @@ impl Node {
         probe(&config)?;
         let config = cluster::names::resolve_own(config)?;
         crate::config::time_zones::load();
+        let is_new = folder::is_new(&config)?;
         let (lock, identity) = folder::open(&config)?;
         layout::check(&config, &identity)?;
         let (lock, mut identity) = (Arc::new(lock), folder::upgrade(&config.data_dir, identity)?);
@@ -176,7 +177,7 @@ impl Node {
             if identity.is_migrating {
                 // The migration reads the trees of a single node, as format 1 has laid them out.
                 let single = NodeConfig { cores: identity.shards.into(), pg_port: 0, http_port: 0, ..config.clone() };
-                Node::launch(single, host, &identity, lock.clone(), &|_| {})?.stop()?;
+                Node::launch(single, host, is_new, &identity, lock.clone(), &|_| {})?.stop()?;
                 identity.is_migrating = false;
             }
             let config = config.clone();
@@ -185,9 +186,9 @@ impl Node {
                 layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
             })?;
         }
-        match Node::launch(config.clone(), host, &identity, lock.clone(), launched) {
+        match Node::launch(config.clone(), host, is_new, &identity, lock.clone(), launched) {
             Err(refusal) if cluster::entry::join_as_replacement(&config, identity.folder, &refusal) => {
-                Node::launch(config, host, &identity, lock, launched)
+                Node::launch(config, host, is_new, &identity, lock, launched)
             }
             started => started,
         }
@@ -197,6 +198,7 @@ impl Node {
     fn launch(
         wanted: NodeConfig,
         host: Host,
+        is_new: bool,
         folder: &folder::Identity,
         lock: Arc<FolderLock>,
         launched: &dyn Fn(&[Sender<Command>]),
@@ -233,6 +235,7 @@ impl Node {
                 config: config.clone(),
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
+                hot_spot_interval: host.hot_spot_interval().filter(|_| is_new && cluster.is_none()),
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
                 registry: registry.clone(),

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     base::{ids::ShardId, limits},
     catalog::Catalog,
+    cluster::Change,
     config::NodeConfig,
     control::unless_shut_down,
     coordinator::{Coordinator, Metrics, NodeAccess, TransactionRegistry},
@@ -53,6 +54,8 @@ pub struct Start {
     pub cores: u16,
     /// Whether rows have yet to move to those cores.
     pub is_resizing: bool,
+    /// What a new single node stores as this setting before it serves. A cluster has it in its first topology.
+    pub hot_spot_interval: Option<u64>,
     pub sequencer: Arc<Sequencer>,
     pub cluster: Option<Arc<Cluster>>,
     pub registry: Registry,
@@ -145,7 +148,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     stage.replace(Stage::Waiting(shard.clone()));
     let mut core = Core { env, config, shard, coordinator, security, stage, http };
     if id == ShardId(0)
-        && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands)).await
+        && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands, start.hot_spot_interval)).await
     {
         return report_failure(&reports, error);
     }
@@ -358,9 +361,13 @@ struct Core {
 
 impl Core {
     /// The first core's part of the start: when every shard has recovered, the catalog goes to all, and then they serve.
-    async fn lead_start(&self, commands: &[Sender<Command>]) -> Result<()> {
+    async fn lead_start(&self, commands: &[Sender<Command>], hot_spot_interval: Option<u64>) -> Result<()> {
         self.shard.control().start_node().await?;
         Box::pin(super::migrate::run(&self.shard)).await?;
+        if hot_spot_interval.is_some() {
+            let change = Change::Set { name: "hot_spot_interval".into(), value: hot_spot_interval };
+            Box::pin(self.shard.control().change_topology(change)).await?;
+        }
         Box::pin(security::settle(&self.security, &self.config, &self.coordinator)).await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.

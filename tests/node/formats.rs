@@ -190,6 +190,18 @@ fn overlapping_schema_changes_go_on_from_the_stored_id_slots() {
 }
 
 #[test]
+fn an_upgrade_leaves_balancing_by_load_off_and_leader_tables_together() {
+    let (folder, expected) = unpack("2-single.tar.xz");
+    let nodes = start(folder.path(), &expected.nodes);
+    assert!(crate::monitoring::get(&nodes[0], "/cluster")["settings"]["hot_spot_interval"].is_null());
+    for name in ["new_a", "new_b"] {
+        rows(&nodes[0], &format!("CREATE TABLE {name} (id int PRIMARY KEY) WITH (replication = 'leader')"));
+    }
+    let tablets = "SELECT count(*), count(DISTINCT tablet) FROM system.partitions WHERE table_name IN ('new_a', 'new_b')";
+    assert_eq!(rows(&nodes[0], tablets), ["2|1"]);
+}
+
+#[test]
 fn a_refused_start_leaves_a_folder_in_its_format() {
     let (folder, _) = unpack("1-own-records.tar.xz");
     let data = folder.path().join("data");

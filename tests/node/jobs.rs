@@ -123,6 +123,7 @@ fn a_single_node_cancels_a_move_or_says_that_it_has_ended() {
     });
     node.kill();
     let node = folder.start();
-    assert!(get(&node, "/cluster")["settings"]["balancing_paused_until"].is_u64());
+    let settings = get(&node, "/cluster")["settings"].clone();
+    assert!(settings["balancing_paused_until"].is_u64() && settings["hot_spot_interval"] == 10, "{settings}");
     assert_eq!(rows(&mut node.connect(), "SELECT count(*) FROM t"), ["100"]);
 }

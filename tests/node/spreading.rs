@@ -24,6 +24,9 @@ fn no_core_serves_much_more_than_its_share_after_growth_to_five_nodes() {
         rows(&mut single.connect(), &format!("CREATE TABLE {name} (k int PRIMARY KEY) {options}"));
         rows(&mut single.connect(), &format!("INSERT INTO {name} SELECT -k FROM generate_series(1, 100) k"));
     }
+    for number in 0..5 {
+        rows(&mut single.connect(), &format!("CREATE TABLE single{number} (k int PRIMARY KEY) WITH (replication = 'leader')"));
+    }
     single.kill();
     let first = start_member(&plan, 1, &["--cores", "1", "--join", &format!("127.0.0.1:{}", plan.ports[1])]).unwrap();
     let _others = ["a", "b", "c", "d"].map(|name| {
@@ -42,6 +45,11 @@ fn no_core_serves_much_more_than_its_share_after_growth_to_five_nodes() {
     };
     await_no_rows("SELECT count(*) FROM system.nodes HAVING count(*) < 5");
     await_no_rows("SHOW JOBS");
+    await_no_rows(
+        "SELECT array_agg(tablet) FROM system.partitions WHERE table_name LIKE 'single%' HAVING count(DISTINCT tablet) < 5",
+    );
+    let settings = distdb(&first, &["setting", "list"]).unwrap();
+    assert!(settings.contains("hot-spot-interval  10 s"), "{settings}");
     for (name, _) in TABLES {
         rows(&mut first.connect(), &format!("INSERT INTO {name} SELECT generate_series(1, 1000)"));
         assert_eq!(rows(&mut first.connect(), &format!("SELECT count(*) FROM {name}")), ["1100"]);

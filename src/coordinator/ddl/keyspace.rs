@@ -23,8 +23,7 @@ use crate::{
 const NAMESPACE_PARTITIONS: u16 = 128;
 
 /// The keyspace for these options. Hash and ring tables with equal options share one, so that their joins are co-located. A
-/// key-value namespace has its own, so that it is split and moved alone. So has a leader-follower table with few partitions, or
-/// all of them would share one core.
+/// key-value namespace has its own, so that it is split and moved alone. So has a leader-follower table that [`is_apart`].
 pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: &Placement) -> Result<KeyspaceId> {
     let is_namespace =
         execution.connection.catalog().namespace_schema() == Some(table.schema) && table.namespace_type().is_some();
@@ -86,13 +85,23 @@ fn create(id: KeyspaceId, placement: &Placement, topology: &Topology) -> Keyspac
         }
         Partitioning::Range { bounds } => (Partitioner::Range, [&[Vec::new()], &bounds[..]].concat()),
     };
+    let is_undeclared = placement.partitioning == Partitioning::Hash { partitions: None };
+    let name = if is_undeclared { spread::FOLLOWS_CORES } else { partitioner.name() };
     let partitions = starts.into_iter().map(|start| Partition::new(start, TabletId::default()));
-    Keyspace::new(id, partitioner.name().into(), placement.replication, partitioner, partitions.collect())
+    Keyspace::new(id, name.into(), placement.replication, partitioner, partitions.collect())
+}
+
+/// Whether a new keyspace is not shared, so that leader-follower tables with few partitions do not all lie on the same cores. Their
+/// common transactions then wait for followers, so it is done only where balancing by load is on, which an upgrade leaves off.
+fn is_apart(topology: &Topology, new: &Keyspace) -> bool {
+    new.replication.mode == ReplicationMode::Leader
+        && new.partitions().len() < usize::from(SQL_PARTITIONS_PER_SHARD)
+        && topology.settings.hot_spot_interval.is_some()
 }
 
 /// A keyspace of other tables that still has exactly the bounds and options of a new one.
 fn equal_to(catalog: &Catalog, topology: &Topology, new: &Keyspace) -> Option<KeyspaceId> {
-    if new.partitioner().is_ordered() || (new.replication.mode == ReplicationMode::Leader && spread::is_narrow(new)) {
+    if new.partitioner().is_ordered() || is_apart(topology, new) {
         return None;
     }
     let is_equal = |old: &Keyspace| {

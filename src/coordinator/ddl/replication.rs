@@ -5,10 +5,10 @@ use crate::{
     base::{features::Feature, ids::TableId, sqlstate::SqlState},
     catalog::{
         Catalog, Keyspace, MultiOptions, Partitioner, Partitioning, Placement, Replication, ReplicationMode,
-        SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD, Table, replacement,
+        SQL_PARTITIONS_PER_SHARD, Table, replacement,
     },
     cluster::Topology,
-    coordinator::{execution::Execution, jobs::replication::definition},
+    coordinator::{execution::Execution, jobs::{replication::definition, spread::follows_cores}},
     error::{Effect, Error, Result},
 };
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn partitioning(topology: &Topology, old: &Keyspace, mode: ReplicationMode) -> P
             let usual = cores * usize::from(SQL_PARTITIONS_PER_SHARD);
             let default = old.replication.mode.default_partitions().map_or(usual, usize::from);
             let partitions = match starts.count() {
-                count if count == default || old.id == SQL_KEYSPACE => mode.default_partitions(),
+                count if count == default || follows_cores(old) => mode.default_partitions(),
                 count => Some(u16::try_from(count).unwrap_or(u16::MAX)),
             };
             Partitioning::Hash { partitions }

@@ -24,18 +24,25 @@ use std::{
     rc::Rc,
 };
 
-/// Whether a keyspace has fewer partitions than any table gets by default. They were asked for, and are not split for new cores.
-pub fn is_narrow(keyspace: &Keyspace) -> bool {
-    keyspace.id != SQL_KEYSPACE && keyspace.partitions().len() < usize::from(SQL_PARTITIONS_PER_SHARD)
+/// The name of a hash keyspace whose tables have left the number of partitions to the cluster. Earlier releases did not record that.
+pub const FOLLOWS_CORES: &str = "hash by cores";
+
+/// Whether a keyspace gets more partitions for more cores. Programs may rely on a number that they have declared.
+pub fn follows_cores(keyspace: &Keyspace) -> bool {
+    keyspace.id == SQL_KEYSPACE || keyspace.name == FOLLOWS_CORES
 }
 
-/// A keyspace without rows on the tablets of its pool, which is claimed first.
+/// A keyspace of a backup on the tablets of its pool, which is claimed first.
 pub async fn place(core: &Core, keyspace: &Keyspace) -> Result<Keyspace> {
+    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
+    if keyspace.replication.leader_zone.is_some() {
+        core.shard.router().require_feature(cluster::Feature::PlacementRules)?;
+    }
     let topology = claim_pool(core, pool_of(&core.shard.control().topology(), keyspace)).await?;
     placed(&core.shard.catalog(), &topology, keyspace)
 }
 
-/// The same in a claimed pool. The keyspace keeps its bounds, but for a ring, whose bounds follow from the nodes.
+/// A keyspace without rows on the tablets of a claimed pool. It keeps its bounds, but for a ring, whose bounds follow from the nodes.
 pub fn placed(catalog: &Catalog, topology: &Topology, keyspace: &Keyspace) -> Result<Keyspace> {
     let pool = pool_of(topology, keyspace);
     let mut tablets = Vec::from_iter(topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet));
@@ -99,9 +106,8 @@ fn changes(catalog: &Catalog, topology: &Topology, occasion: Occasion<'_>) -> Ve
             true => ring_tablets(topology, pool).into_values().collect(),
             false => vec![topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect()],
         };
-        let may_grow = matches!(old.partitioner(), Partitioner::Hash { .. }) && !is_narrow(old);
         let is_default = old.id == SQL_KEYSPACE;
-        let effort = Effort { is_exact: is_request, may_split: may_grow && (is_default || !is_request) };
+        let effort = Effort { is_exact: is_request, may_split: follows_cores(old) };
         let least = if is_default && effort.is_exact { cores * usize::from(SQL_PARTITIONS_PER_SHARD) } else { 0 };
         let mut new = old.with_at_least(least);
         for tablets in sets {

@@ -31,7 +31,7 @@ use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, time::D
 /// How soon an address is tried again at the latest: the others may be started at any time, and nobody serves before.
 const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 
-/// The setting `hot-spot-interval` of a new cluster of servers.
+/// The setting `hot-spot-interval` of a new server, or a new cluster of them.
 const HOT_SPOT_INTERVAL_SECONDS: u64 = 10;
 
 /// The program that a node runs in.
@@ -43,10 +43,16 @@ pub enum Host {
     Library,
 }
 
+impl Host {
+    /// The setting `hot-spot-interval` that a new node or cluster begins with.
+    pub fn hot_spot_interval(self) -> Option<u64> {
+        (self == Host::Server).then_some(HOT_SPOT_INTERVAL_SECONDS)
+    }
+}
+
 /// The cluster that a node's settings lead to. It may have to wait for others; meanwhile it says so over HTTP, and can be stopped.
 pub(super) fn first_topology(config: &NodeConfig, identity: &Identity, host: Host) -> Result<Topology> {
-    let hot_spot_interval = (host == Host::Server).then_some(HOT_SPOT_INTERVAL_SECONDS);
-    let settings = Settings { hot_spot_interval, ..settings(config) };
+    let settings = Settings { hot_spot_interval: host.hot_spot_interval(), ..settings(config) };
     if config.join.is_empty() && names::seeds(config).all(|node| node.look_up().is_ok()) {
         return listed(config, identity.folder, settings);
     }

@@ -260,7 +260,7 @@ impl Run {
     }
 }
 
-fn set_paused(machine: &Machine, is_paused: bool) {
+pub(super) fn set_paused(machine: &Machine, is_paused: bool) {
     for Door { env, coordinator } in machine.doors() {
         let replicas = coordinator.shard().tablets().raft().expect("it is in a cluster").clone();
         env.spawn(TaskClass::Query, async move { replicas.set_paused(is_paused).await }).detach();

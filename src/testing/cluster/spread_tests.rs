@@ -1,6 +1,7 @@
 //! Tables of every kind follow the cores of a cluster, and replicas follow load, bytes and free space.
 
 use super::{
+    leader_tests::set_paused,
     statement_tests::shard,
     tests::{plan, with_machines_of},
     workload::{number, read},
@@ -33,12 +34,25 @@ async fn change(scenario: &Scenario, change: Change) {
     shard(&scenario.machines.all[0]).control().change_topology(change).await.unwrap();
 }
 
+/// A client of the first node, which is a member from the beginning.
+fn first(scenario: &Scenario) -> Client {
+    let mut client = scenario.client(1);
+    client.only = Some(NodeId(1));
+    client
+}
+
+/// Turns balancing by load on, as in a new cluster of servers, but with no check during a test.
+async fn balance_by_load(scenario: &Scenario) {
+    change(scenario, Change::Set { name: "hot_spot_interval".into(), value: Some(86_400) }).await;
+    until(scenario, "the setting does not arrive", |it| it.settings.hot_spot_interval.is_some()).await;
+}
+
 async fn execute(scenario: &Scenario, text: &str) {
-    scenario.client(1).run(text).await.unwrap_or_else(|failure| panic!("{text}: {failure}"));
+    first(scenario).run(text).await.unwrap_or_else(|failure| panic!("{text}: {failure}"));
 }
 
 async fn count(scenario: &Scenario, query: &str) -> i64 {
-    number(&read(&mut scenario.client(1), query).await[0], 0)
+    number(&read(&mut first(scenario), query).await[0], 0)
 }
 
 async fn create(scenario: &Scenario, name: &str, options: &str) {
@@ -67,9 +81,9 @@ async fn uneven_tables(scenario: &Scenario, round: i64) -> Vec<String> {
         let served = format!(
             "SELECT sum(ops)::bigint FROM system.partitions, unnest({servers}) n WHERE table_name = '{name}' GROUP BY n ORDER BY n"
         );
-        let before = scenario.client(1).run(&served).await.unwrap().0;
+        let before = first(scenario).run(&served).await.unwrap().0;
         execute(scenario, &format!("INSERT INTO {name} SELECT k, {round} FROM generate_series(0, {ROWS} - 1) k")).await;
-        let after = scenario.client(1).run(&served).await.unwrap().0;
+        let after = first(scenario).run(&served).await.unwrap().0;
         let ops =
             Vec::from_iter(after.iter().zip(before.iter()).map(|(after, before)| number(after, 0) - number(before, 0)));
         let total: i64 = ops.iter().sum();
@@ -88,7 +102,8 @@ async fn leaders_of_singles(scenario: &Scenario) -> i64 {
 
 async fn grow_to_five(scenario: &Scenario) {
     scenario.begin_with_table().await;
-    for (name, options) in TABLES {
+    balance_by_load(scenario).await;
+    for (name, options) in TABLES.into_iter().chain([("six", "WITH (partitions = 6)")]) {
         create(scenario, name, options).await;
     }
     for number in 0..5 {
@@ -105,6 +120,9 @@ fn every_table_follows_a_cluster_from_one_node_to_five_and_to_four() {
         grow_to_five(&scenario).await;
         assert_eq!(uneven_tables(&scenario, 1).await, [""; 0]);
         assert_eq!(leaders_of_singles(&scenario).await, 5);
+        let six = "FROM system.partitions WHERE table_name = 'six'";
+        assert_eq!(count(&scenario, &format!("SELECT count(DISTINCT owner) {six}")).await, 5);
+        assert_eq!(count(&scenario, &format!("SELECT count(*) {six}")).await, 6, "a declared number stays");
 
         scenario.machines.all[2].part.set(Part::Leaving);
         change(&scenario, Change::Leave { name: scenario.machines.all[2].name() }).await;
@@ -160,6 +178,7 @@ fn leader_tables_are_dealt_apart_and_commit_together() {
     with_machines_of(plan(1), |scenario| async move {
         let Scenario { env, machines, .. } = &scenario;
         scenario.begin_with_table().await;
+        balance_by_load(&scenario).await;
         for (name, more) in [("single0", ""), ("single1", ""), ("single2", ""), ("child", "REFERENCES single1")] {
             execute(
                 &scenario,
@@ -193,6 +212,28 @@ fn leader_tables_are_dealt_apart_and_commit_together() {
     });
 }
 
+/// Programs of earlier releases rely on that, and an upgrade leaves balancing by load off.
+#[test]
+fn leader_tables_commit_together_without_followers_unless_load_is_balanced() {
+    for is_balanced in [false, true] {
+        with_machines_of(plan(1), move |scenario| async move {
+            scenario.begin_with_table().await;
+            if is_balanced {
+                balance_by_load(&scenario).await;
+            }
+            for name in ["single0", "single1"] {
+                create(&scenario, name, "WITH (replication = 'leader')").await;
+            }
+            rest(&scenario).await;
+            scenario.machines.all.iter().for_each(|machine| set_paused(machine, true));
+            scenario.env.sleep(Duration::from_secs(1)).await;
+            let text = "BEGIN; INSERT INTO single0 VALUES (1, 1); INSERT INTO single1 VALUES (1, 1); COMMIT";
+            let failure = first(&scenario).run(text).await.err().map(|failure| failure.to_string());
+            assert_eq!(failure.is_some(), is_balanced, "{failure:?}");
+        });
+    }
+}
+
 /// Makes a range table with one key for each tablet, and returns the keys and tablets that a predicate selects.
 async fn keys_by_tablet(
     scenario: &Scenario,
@@ -204,7 +245,7 @@ async fn keys_by_tablet(
     let bounds = Vec::from_iter((1..topology.tablets.len() - 1).map(|bound| bound.to_string())).join(",");
     let columns = "(k int, n int, v text, PRIMARY KEY (k, n))";
     execute(scenario, &format!("CREATE TABLE t {columns} PARTITION BY RANGE (k) WITH (bounds = '{{{bounds}}}')")).await;
-    let rows = read(&mut scenario.client(1), "SELECT pid, tablet FROM system.partitions WHERE table_name = 't'").await;
+    let rows = read(&mut first(scenario), "SELECT pid, tablet FROM system.partitions WHERE table_name = 't'").await;
     let all = rows.iter().map(|row| (number(row, 0), TabletId(number(row, 1) as u32)));
     all.filter(|(_, tablet)| selects(&topology.tablets[tablet])).collect()
 }
