@@ -1,4 +1,4 @@
-//! Stored keys as text for people. What the catalog cannot explain is shown in hexadecimal.
+//! Stored keys and names as text for people. What the catalog cannot explain is shown in hexadecimal.
 
 use super::{Catalog, RECORDS_COLUMNS, SYSTEM_STORAGE, Table};
 use crate::base::{
@@ -31,6 +31,19 @@ pub fn key_values(table: &Table, index: IndexId, mut columns: &[u8]) -> Option<V
         values.push((decode_value(&mut columns, data_type, descending).ok()?, data_type));
     }
     columns.is_empty().then_some(values)
+}
+
+/// The database, the schema and the name of an object. `None` for an internal table.
+pub(crate) fn name_path(catalog: &Catalog, oid: u32) -> Option<[&str; 3]> {
+    let (schema, name) = catalog.schema_and_name(oid)?;
+    let schema = catalog.schema(schema)?;
+    let database = catalog.databases().find(|database| database.id == schema.database)?;
+    Some([database.name.as_str(), schema.name.as_str(), name])
+}
+
+/// The same as `database.schema.name`.
+pub(crate) fn qualified_name(catalog: &Catalog, oid: u32) -> Option<String> {
+    name_path(catalog, oid).map(|path| path.join("."))
 }
 
 /// A row's key as `users (17)`, an index entry's as `users.users_email (a@b.c, 17)`.

@@ -140,7 +140,10 @@ pub fn main() -> ExitCode {
         Command::Status(status) => status.run(),
         Command::Backup(backup) => on_io_backend(|| backup.run()),
         Command::Restore(restore) => on_io_backend(|| restore.run()),
-        Command::Recover(recover) => on_io_backend(|| recover.run()),
+        Command::Recover(recover) => match on_io_backend(|| recover.run()) {
+            Ok(status) => return status,
+            Err(error) => Err(error),
+        },
         Command::Scrub(scrub) => on_io_backend(|| scrub.run()),
         Command::Verify(verify) => match verify.run() {
             Ok(status) => return status,
@@ -165,7 +168,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs a command on the I/O back end that `DISTDB_IO_BACKEND` or the file of `DISTDB_CONFIG` names.
-fn on_io_backend(command: impl FnOnce() -> Result<()>) -> Result<()> {
+fn on_io_backend<T>(command: impl FnOnce() -> Result<T>) -> Result<T> {
     let _backend = crate::config::load_some([("io_backend", None)])?.select_io_backend()?;
     command()
 }
@@ -244,6 +247,7 @@ mod tests {
         for (name, words) in [
             ("backup", ["distdb backup /mnt/backups --keep 7", "without stopping it", "distdb restore"]),
             ("restore", ["distdb restore /mnt/backups --data-dir", "--wal-dir", "Everything is verified"]),
+            ("recover", ["distdb recover --data-dir", "must stay off", "4: recovered, but faults"]),
             ("scrub", ["--max-rate 50", "the order of all keys", "Exit status 1"]),
             ("verify", ["distdb verify --database shop", "REINDEX INDEX", "could not be checked"]),
             ("inspect", ["distdb inspect key 00", "sstable", "Nothing is modified"]),

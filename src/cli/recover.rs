@@ -1,6 +1,6 @@
 //! `distdb recover`: shows the plan of a recovery, asks, and prints the report.
 
-use super::{complain, progress::phase_bar, show, table::printable};
+use super::{complain, progress::phase_bar, show, table::printable, verify::INCOMPLETE};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
@@ -16,6 +16,7 @@ use indicatif::ProgressBar;
 use std::{
     io::{BufRead, Read},
     path::PathBuf,
+    process::ExitCode,
 };
 
 /// What `distdb recover --help` says first.
@@ -38,7 +39,13 @@ Examples:
   distdb recover --data-dir /srv/node1 < /dev/null           only show the plan
 
 Afterwards start the survivors with their usual flags, and add empty nodes with `distdb token create`. The old members cannot join \
-the new cluster, and must stay off.";
+the new cluster, and must stay off.
+
+Exit status 0: recovered, and the checks have found nothing. 3: recovered, but something could not be checked. 4: recovered, but \
+faults were found. With any other status the recovery is not complete.";
+
+/// The exit status of a recovery whose checks have found faults. `verify` has 1 for that, which here means that it is not done.
+const FAULTS: u8 = 4;
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: u64 = 256;
@@ -80,7 +87,7 @@ impl Operator for Terminal {
 
 impl Recover {
     /// Recovers, and says what to do next.
-    pub fn run(self) -> Result<()> {
+    pub fn run(self) -> Result<ExitCode> {
         if !self.wal_dir.is_empty() && self.wal_dir.len() != self.data_dir.len() {
             return Err(Error::new(
                 SqlState::CONFIG_FILE_ERROR,
@@ -97,8 +104,13 @@ impl Recover {
         let bar = phase_bar();
         let report = recover::recover(directories.clone(), Terminal { bar: bar.clone(), asks: !self.yes });
         bar.finish_and_clear();
-        show_report(&report?, &directories);
-        Ok(())
+        let report = report?;
+        show_report(&report, &directories);
+        if report.faults > 0 {
+            complain("warning: the recovered data has faults\nhint: `distdb verify --help` says how to repair each kind.\n");
+            return Ok(ExitCode::from(FAULTS));
+        }
+        Ok(if report.unchecked > 0 { ExitCode::from(INCOMPLETE) } else { ExitCode::SUCCESS })
     }
 }
 
@@ -134,10 +146,5 @@ fn show_report(report: &Report, directories: &[Folders]) {
     ));
     for root in directories.iter().flat_map(|folders| [&folders.data, &folders.logs]) {
         show(&format!("   {}\n", root.join(&report.originals).display()));
-    }
-    if report.faults > 0 {
-        complain(
-            "warning: the recovered data has faults\nhint: `distdb verify --help` says how to repair each kind.\n",
-        );
     }
 }

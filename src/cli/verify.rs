@@ -38,7 +38,7 @@ Exit status 0: all is consistent. 1: faults were found, or the command failed. 3
 checked, such as the replicas on a node that is down.";
 
 /// The exit status of a run that has found no fault, but is incomplete.
-const INCOMPLETE: u8 = 3;
+pub(super) const INCOMPLETE: u8 = 3;
 /// How often a step is sent while the cluster cannot serve it. The node waits for leaders by itself.
 const TRIES_MAX: u32 = 3;
 /// The notes that are remembered, so that each is printed once.

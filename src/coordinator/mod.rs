@@ -142,6 +142,11 @@ impl Coordinator {
         Box::pin(verify::step(&self.0, scope, cursor)).await
     }
 
+    /// Lists records of multi-leader tables in `system.divergent_ops`, and returns the number of rows.
+    pub(crate) async fn save_late_writes(&self, records: Vec<crate::replication::multi::proto::Entry>) -> Result<usize> {
+        Box::pin(lost_writes::save_records(&self.0, records)).await
+    }
+
     /// Shows and changes how tables are partitioned.
     pub fn partitions(&self) -> Partitions {
         Partitions(self.0.clone())

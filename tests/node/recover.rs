@@ -14,19 +14,19 @@ use std::{
 
 const MODES: [&str; 3] = ["raft", "leader", "multi"];
 
-/// Whether a command succeeds with this input, and all that it prints.
-fn distdb(arguments: &[&str], input: &str) -> (bool, String) {
+/// The exit status of a command with this input, and all that it prints.
+fn distdb(arguments: &[&str], input: &str) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
     let mut child =
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
 fn assert_refused(arguments: &[&str], reason: &str) {
-    let (is_done, text) = distdb(arguments, "");
-    assert!(!is_done && text.contains(reason), "{arguments:?}: {text}");
+    let (status, text) = distdb(arguments, "");
+    assert!([1, 78].contains(&status) && text.contains(reason), "{arguments:?}: {text}");
 }
 
 fn eventually<T>(attempt: impl Fn() -> Result<T, String>) -> T {
@@ -50,8 +50,8 @@ fn value(node: &Node, sql: &str) -> Option<String> {
 
 fn ask(node: &Node, command: &[&str]) -> String {
     eventually(|| match distdb(&[command, &["--http-port", &node.http_port.to_string()]].concat(), "") {
-        (true, text) => Ok(text),
-        (false, text) => Err(text),
+        (0, text) => Ok(text),
+        (_, text) => Err(text),
     })
 }
 
@@ -75,6 +75,11 @@ fn the_last_node_of_three_is_recovered_and_grows_again() {
         value(&nodes[0], &format!("CREATE INDEX IF NOT EXISTS by_{mode} ON of_{mode} (v)"));
         value(&nodes[0], &format!("INSERT INTO of_{mode} SELECT generate_series(1, 50) ON CONFLICT DO NOTHING"));
     }
+    // Some parents are lost with their only replica, and their children are then faults.
+    for (table, rest) in [("parent", ") WITH (rf = 1)"), ("child", " REFERENCES parent)")] {
+        value(&nodes[0], &format!("CREATE TABLE IF NOT EXISTS {table} (k int PRIMARY KEY{rest}"));
+        value(&nodes[0], &format!("INSERT INTO {table} SELECT generate_series(1, 50) ON CONFLICT DO NOTHING"));
+    }
     // It succeeds once all replicas have the rows.
     ask(&nodes[0], &["verify"]);
     let (last, data) = (nodes.pop().unwrap(), plan.folder.path().join("data2"));
@@ -90,22 +95,27 @@ fn the_last_node_of_three_is_recovered_and_grows_again() {
     let contents =
         || Command::new("tar").args(["-c", "--exclude=LOCK", "-C"]).arg(&data).arg(".").output().unwrap().stdout;
     let before = contents();
-    let (is_done, text) = distdb(&recover, "no\n");
-    assert!(!is_done && text.contains("(node0, node1) must stay off") && text.contains("may be missing"), "{text}");
+    let (status, text) = distdb(&recover, "no\n");
+    assert!(status == 1 && text.contains("(node0, node1) must stay off") && text.contains("may be missing"), "{text}");
     assert_refused(&recover, "not confirmed");
     assert_refused(&[&recover[..], &recover[1..]].concat(), "given twice");
     assert_refused(&[&recover[..], &["--wal-dir", plan.certs().to_str().unwrap()]].concat(), "are not in");
     assert!(before == contents());
-    let (is_done, text) = distdb(&recover, "yes\n");
-    assert!(is_done && text.contains("with 170 rows") && text.contains("no faults found"), "{text}");
-    let (is_done, text) = distdb(&recover, "");
-    assert!(is_done && text.contains("An earlier run"), "{text}");
+    assert!(text.contains("lost: table distdb.public.parent") && text.matches("lost: table").count() == 1, "{text}");
+    let (status, text) = distdb(&recover, "yes\n");
+    assert!(status == 4 && text.contains("fault: ") && text.contains("recovered: "), "{status}: {text}");
+    let faults = text.lines().filter(|line| line.starts_with("fault: ")).count();
+    let (status, text) = distdb(&recover, "");
+    assert!(status == 4 && text.contains("An earlier run"), "{text}");
     let old = plan.folder.path().join("data0");
     assert_refused(&[&recover[..], &[old.to_str().unwrap()]].concat(), "different clusters");
 
     let node = plan.start(2).join().unwrap();
     assert_rows(&node);
     assert_eq!(value(&node, "SELECT nextval('of_raft_v_seq') > 1000000").unwrap(), "t");
+    assert_eq!(value(&node, "SELECT 50 - count(*) FROM parent").unwrap(), faults.to_string());
+    value(&node, "DELETE FROM child WHERE k NOT IN (SELECT k FROM parent)");
+    ask(&node, &["verify"]);
 
     plan.lose_data(0);
     let (token, certs) = (ask(&node, &["token", "create"]), plan.certs());

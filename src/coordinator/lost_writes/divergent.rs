@@ -156,7 +156,7 @@ async fn save_hinted(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
 
 /// Saves records of multi-leader tables, and returns the number of rows. A record's siblings are numbered in the column `epoch`.
 /// A late delete has lost nothing, unless a change of replication has taken its row to another keyspace.
-pub(super) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result<usize> {
+pub(in crate::coordinator) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result<usize> {
     let (catalog, mut versions, mut saved) = (core.shard.catalog(), Vec::new(), 0);
     let mut tables = Tables { core, catalog: &catalog, last: None };
     for Entry { key, record } in records {

@@ -6,6 +6,8 @@ mod conflicts;
 mod divergent;
 mod salvage;
 
+pub(super) use divergent::save_records;
+
 use super::state::shared::Core;
 use crate::env::TaskClass;
 use std::rc::Rc;

@@ -19,6 +19,7 @@ use crate::{
         limits::TRANSACTION_BUFFER_BYTES_MAX,
         merge,
         sqlstate::SqlState,
+        time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::SYSTEM_STORAGE,
@@ -31,7 +32,7 @@ use crate::{
         Router,
         calls::{self, KeyValue},
     },
-    storage::lsm::Direction,
+    storage::lsm::{Direction, Lsm, View},
     txn::ReadView,
 };
 use prost::Message;
@@ -89,6 +90,17 @@ pub async fn hint_counts(kv: &Kv) -> Vec<HintCount> {
         })
     });
     join_all(asking.collect()).await.into_iter().flatten().collect()
+}
+
+/// Shows the records of all hints in the first core's tree of a stopped node.
+pub(crate) async fn read_stored_hints(tree: &Lsm, mut visit: impl FnMut(Entry) -> Result<()>) -> Result<()> {
+    let prefix = index_prefix(HINTS);
+    let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
+    let mut rows = tree.cursor(View::at(Timestamp::MAX), (Bound::Included(prefix), end), Direction::Forward);
+    while rows.next().await? {
+        decode(rows.value())?.entries.into_iter().try_for_each(&mut visit)?;
+    }
+    Ok(())
 }
 
 /// The hints that this node keeps. Only that of the first core is used.

@@ -14,6 +14,7 @@ mod read;
 mod salting;
 mod write;
 
+pub(crate) use hints::read_stored_hints;
 pub use hints::{HintCount, HintStore, SaveLate, hint_counts};
 pub use write::{Receipt, WriteOptions, partly_written};
 

@@ -24,6 +24,7 @@ use crate::{
         offline::Offline,
     },
     observe::metrics::Registry,
+    replication::multi::proto::Entry,
     shard::{self, Shard},
 };
 
@@ -47,7 +48,7 @@ pub(super) async fn run(recovery: &Recovery<'_>, plan: Plan) -> Result<Report> {
     let adjust = |options: &mut shard::Options| options.log.segment_bytes = 2 << 20;
     let (node, cores) = (Offline { env, config: &first.config, adjust: &adjust }, first.member.cores);
     let catalog = on_single_node(&plan.catalog, &first.member.name, cores);
-    Box::pin(rows::copy(recovery, &plan, &catalog, &node.shard_options(cores), &mut notes)).await?;
+    let late = Box::pin(rows::copy(recovery, &plan, &catalog, &node.shard_options(cores), &mut notes)).await?;
 
     let id = ClusterId(env.random_u64().max(1));
     let topology = successor(&plan.topology, plan.survivors[0].node, first.member.clone(), id);
@@ -58,7 +59,7 @@ pub(super) async fn run(recovery: &Recovery<'_>, plan: Plan) -> Result<Report> {
         clock_floor: plan.clock_floor,
     };
     drop(plan);
-    let faults = Box::pin(verify(recovery, &node, cores, &mut notes)).await?;
+    let Findings { faults, unchecked } = Box::pin(verify(recovery, &node, cores, late, &mut notes)).await?;
     Box::pin(grow::run_into(&node, &mut first.identity.clone(), Some(cluster), settings)).await?;
 
     let topology = topology_file::read(env, &first.config.data_dir).await?;
@@ -71,6 +72,7 @@ pub(super) async fn run(recovery: &Recovery<'_>, plan: Plan) -> Result<Report> {
         plan: lines,
         results: notes.lines(),
         faults,
+        unchecked,
         is_resumed: false,
     };
     for NewNode { config, identity, .. } in &nodes {
@@ -106,39 +108,64 @@ async fn new_node(env: &Env, survivor: &Survivor) -> Result<NewNode> {
     Ok(NewNode { config, identity, member })
 }
 
-/// Opens the single node without listeners or jobs, and runs the checks of `distdb verify`. Returns the number of faults.
-async fn verify(recovery: &Recovery<'_>, node: &Offline<'_>, cores: u16, notes: &mut Notes) -> Result<u64> {
+/// The counts that decide the exit status of `distdb verify`.
+#[derive(Default)]
+struct Findings {
+    faults: u64,
+    unchecked: u64,
+}
+
+/// Opens the single node without listeners or jobs, lists the late writes, and runs the checks of `distdb verify`.
+async fn verify(
+    recovery: &Recovery<'_>,
+    node: &Offline<'_>,
+    cores: u16,
+    late: Vec<Entry>,
+    notes: &mut Notes,
+) -> Result<Findings> {
     let open = |options| Box::pin(Shard::open(node.env.clone(), options));
     let shards = try_join_all(node.shard_options(cores).into_iter().map(open).collect()).await?;
-    let faults = Box::pin(check_tables(recovery, &shards[0], notes)).await;
+    let working = async {
+        let coordinator = Coordinator::new(shards[0].clone(), Metrics::new(&Registry::new().shard(0)));
+        shards[0].control().start_node().await?;
+        let listed = coordinator.save_late_writes(late).await?;
+        if listed > 0 {
+            notes.add("late", format!("writes that could undo a delete are in system.divergent_ops; rows: {listed}"));
+        }
+        check_tables(recovery, &coordinator, notes).await
+    };
+    let findings = Box::pin(working).await;
     for shard in &shards {
         shard.close().await?;
     }
-    faults
+    findings
 }
 
-async fn check_tables(recovery: &Recovery<'_>, shard: &Shard, notes: &mut Notes) -> Result<u64> {
-    let coordinator = Coordinator::new(shard.clone(), Metrics::new(&Registry::new().shard(0)));
-    shard.control().start_node().await?;
-    let (mut rows, mut entries, mut faults, mut cursor) = (0u64, 0u64, 0u64, None::<String>);
+async fn check_tables(recovery: &Recovery<'_>, coordinator: &Coordinator, notes: &mut Notes) -> Result<Findings> {
+    let (mut rows, mut entries, mut found, mut cursor) = (0u64, 0u64, Findings::default(), None::<String>);
     loop {
         let step = coordinator.verify(&VerifyScope::default(), cursor.as_deref()).await?;
         for Finding { kind, table, key, message } in step.findings {
-            faults += u64::from(kind != FindingKind::Skipped);
-            match key {
-                Some(key) => notes.add("fault", format!("{table}: {key}: {message}")),
-                None => notes.add("unchecked", format!("{table}: {message}")),
+            if let Some(key) = key {
+                found.faults += 1;
+                notes.add("fault", format!("{table}: {key}: {message}"));
+            } else if kind == FindingKind::Skipped {
+                notes.add("skipped", format!("{table}: {message}"));
+            } else {
+                found.unchecked += 1;
+                notes.add("unchecked", format!("{table}: {message}"));
             }
         }
         (rows, entries, cursor) = (rows + step.rows, entries + step.entries, step.cursor);
         recovery.operator.progress("checking", Progress { done_bytes: step.done, all_bytes: step.total });
         if cursor.is_none() {
-            let found = if faults == 0 { "no faults found".to_owned() } else { format!("faults found: {faults}") };
-            notes.add(
-                "verify",
-                format!("checked {} tables with {rows} rows and {entries} index entries; {found}", step.tables),
-            );
-            return Ok(faults);
+            let result = match found.faults {
+                0 => "no faults found".to_owned(),
+                faults => format!("faults found: {faults}"),
+            };
+            let tables = step.tables;
+            notes.add("verify", format!("checked {tables} tables with {rows} rows and {entries} index entries; {result}"));
+            return Ok(found);
         }
     }
 }

@@ -11,9 +11,9 @@ use crate::{
         position::Intervals,
         time::Timestamp,
     },
-    catalog::Keyspace,
+    catalog::{Keyspace, Table},
     error::Result,
-    tablet::multi::stored_marks,
+    tablet::multi::StoredState,
     txn::Ownership,
 };
 use std::cmp::Reverse;
@@ -30,8 +30,8 @@ struct Claim {
     tablet: TabletId,
     ownership: Ownership,
     committed_at: Timestamp,
-    /// A multi-leader replica's purge mark and promise.
-    marks: (Timestamp, Timestamp),
+    multi: StoredState,
+    is_damaged: bool,
 }
 
 impl Claim {
@@ -39,6 +39,22 @@ impl Claim {
     fn owned(&self, keyspace: KeyspaceId) -> Option<&Intervals> {
         self.ownership.current(keyspace).map(|period| &period.owned)
     }
+
+    /// Whether it may have purged a delete of a record that a multi-leader peer still has. Damage can uncover deleted records too.
+    fn is_ahead_of(&self, peer: &Claim, stamp: Timestamp) -> bool {
+        self.tablet == peer.tablet
+            && !self.is_damaged
+            && self.multi.mark() >= stamp
+            && (peer.is_damaged || self.multi.has_left_behind(&peer.multi))
+    }
+}
+
+/// What becomes of a key of a multi-leader table.
+pub(super) struct Merged<'a> {
+    /// `None` if the row is deleted.
+    pub record: Option<Vec<u8>>,
+    /// The records that are left out because they could undo a purged delete.
+    pub late: Vec<&'a [u8]>,
 }
 
 /// What each source says about itself, in the order of the sources.
@@ -54,8 +70,8 @@ impl Claims {
         let mut all = Vec::new();
         for source in sources {
             let (ownership, committed_at) = source.replica.ownership().await?;
-            let marks = stored_marks(source.replica.lsm()).await?;
-            all.push(Claim { tablet: source.tablet, ownership, committed_at, marks });
+            let (multi, is_damaged) = (StoredState::read(source.replica.lsm()).await?, !source.gaps.is_empty());
+            all.push(Claim { tablet: source.tablet, ownership, committed_at, multi, is_damaged });
         }
         let mut by_age: Vec<usize> = (0..all.len()).filter(|it| all[*it].committed_at > Timestamp::MIN).collect();
         by_age.sort_by_key(|source| Reverse(all[*source].committed_at));
@@ -91,22 +107,40 @@ impl Claims {
         found.iter().filter(is_usable).max_by_key(rank).map(|candidate| candidate.value)
     }
 
-    /// The merged record of a key of a multi-leader table. `None` if the row is deleted.
-    pub fn merge(&self, found: &[Candidate<'_>]) -> Result<Option<Vec<u8>>> {
-        let mut merged: Option<Vec<u8>> = None;
+    /// Merges the records of a key of a multi-leader table. Its hint comes with the tablet that has the key.
+    ///
+    /// As in a running cluster, the writes that no replica has waited for are merged last, unless they are too old for that.
+    pub fn merge<'a>(
+        &self,
+        table: &Table,
+        found: &[Candidate<'a>],
+        hint: Option<(TabletId, &'a [u8])>,
+    ) -> Result<Merged<'a>> {
+        let (mut merged, mut undelivered, mut late) = (None::<Vec<u8>>, Vec::from_iter(hint), Vec::new());
         for candidate in found {
-            // A peer that has purged tombstones without waiting for this replica has seen the record, and knows what became of it.
-            let own = &self.all[candidate.source];
-            let latest = merge::latest_stamp(candidate.value)?;
-            let is_ahead = |peer: &Claim| peer.tablet == own.tablet && peer.marks.0 > own.marks.0.max(own.marks.1);
-            if self.all.iter().any(|peer| is_ahead(peer) && peer.marks.0 >= latest) {
-                continue;
+            let (own, latest) = (&self.all[candidate.source], merge::latest_stamp(candidate.value)?);
+            let ahead = || self.all.iter().filter(|peer| peer.is_ahead_of(own, latest));
+            if ahead().next().is_none() {
+                merged = Some(match merged {
+                    Some(old) => merge::merge(&old, candidate.value)?.unwrap_or(old),
+                    None => candidate.value.to_vec(),
+                });
+            } else if !ahead().any(|peer| peer.multi.includes(&own.multi)) {
+                undelivered.push((own.tablet, candidate.value));
             }
-            merged = Some(match merged {
-                Some(old) => merge::merge(&old, candidate.value)?.unwrap_or(old),
-                None => candidate.value.to_vec(),
-            });
         }
-        Ok(merged.filter(|record| !merge::is_purgeable(record, Timestamp::MAX)))
+        for (tablet, record) in undelivered {
+            let (replicas, latest) = (self.all.iter().filter(|it| it.tablet == tablet), merge::latest_stamp(record)?);
+            let is_old = replicas.map(|it| it.multi.late_bound(table)).any(|bound| latest <= bound);
+            let (changed, may_undo_delete) = match &merged {
+                Some(old) => (merge::merge(old, record)?, is_old && merge::may_be_reinserted(old, record)?),
+                None => (Some(record.to_vec()), is_old),
+            };
+            match changed {
+                Some(_) if may_undo_delete => late.push(record),
+                changed => merged = changed.or(merged),
+            }
+        }
+        Ok(Merged { record: merged.filter(|record| !merge::is_purgeable(record, Timestamp::MAX)), late })
     }
 }

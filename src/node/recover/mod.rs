@@ -2,7 +2,7 @@
 //!
 //! 1. The newest replica of each tablet is replayed in memory (`replicas.rs`), and in-doubt transactions are resolved
 //!    (`transactions.rs`). The operator confirms the plan (`plan.rs`).
-//! 2. The rows are merged into a new single node, in a workspace within the first directory (`rows.rs`, `claims.rs`).
+//! 2. The rows are merged into a new single node, in a workspace within the first directory (`rows.rs`, `claims.rs`, `hints.rs`).
 //! 3. That node is verified, and grows into a cluster in which the other survivors are members without replicas (`build.rs`).
 //! 4. Each directory exchanges its files for those of its workspace (`switch.rs`).
 //!
@@ -14,6 +14,7 @@
 
 mod build;
 mod claims;
+mod hints;
 mod plan;
 mod replicas;
 mod report;

@@ -3,15 +3,16 @@
 use super::{
     Recovery,
     claims::Claims,
+    hints::{self, Hints},
     refused,
     replicas::{Search, Source},
-    report::{Notes, list, table_name, time},
+    report::{Notes, list, time},
     survivor::Survivor,
     transactions,
 };
 use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog, replacement},
+    catalog::{CLUSTER_SYSTEM_TABLET, Catalog, SYSTEM_PREFIX, key_text::qualified_name, replacement},
     cluster::{Place, Topology},
     control::{SystemRows, catalog_file},
     env::Env,
@@ -37,6 +38,7 @@ pub(super) struct Plan {
     pub system: SystemRows,
     pub sources: Vec<Source>,
     pub claims: Claims,
+    pub hints: Hints,
     /// The new cluster's timestamps are above this.
     pub clock_floor: Timestamp,
     notes: Notes,
@@ -49,7 +51,10 @@ pub(super) async fn make(recovery: &Recovery<'_>, survivors: Vec<Survivor>) -> R
         Search { recovery, survivors: &survivors, clock: clock.clone(), notes: &mut notes, sources: Vec::new() };
     let mut sources = search.run().await?;
     let evidence = transactions::resolve(&mut sources)?;
-    let system = match sources.iter().find(|source| source.tablet == CLUSTER_SYSTEM_TABLET) {
+    let hints = hints::read_all(env, &survivors, &mut notes).await?;
+    // A catalog that lacks rows would silently leave out tables, indexes or privileges.
+    let has_catalog = |source: &&Source| source.tablet == CLUSTER_SYSTEM_TABLET && !source.has_gap_in(&SYSTEM_PREFIX);
+    let system = match sources.iter().find(has_catalog) {
         Some(source) => Some(system_rows(source.replica.lsm(), Timestamp::MAX).await?),
         None => None,
     };
@@ -66,7 +71,7 @@ pub(super) async fn make(recovery: &Recovery<'_>, survivors: Vec<Survivor>) -> R
     let latest = clock.last().millis().max(wall).max(catalog.clock_floor_millis());
     let clock_floor = Timestamp::from_millis(latest + CLOCK_MARGIN_MILLIS);
     let (claims, system) = (Claims::read(&sources).await?, system.unwrap_or(SystemRows(BTreeMap::new())));
-    let mut plan = Plan { survivors, topology, catalog, system, sources, claims, clock_floor, notes };
+    let mut plan = Plan { survivors, topology, catalog, system, sources, claims, hints, clock_floor, notes };
     plan.note_sources();
     plan.note_losses();
     Ok(plan)
@@ -110,7 +115,7 @@ async fn newest_catalog(
 fn cancel_replication_changes(catalog: &mut Catalog, notes: &mut Notes) {
     let tables: Vec<_> = replacement::pending(catalog).map(|pending| pending.change.table).collect();
     for id in tables {
-        if let Some(name) = catalog.table(id).and_then(|table| table_name(catalog, table)) {
+        if let Some(name) = qualified_name(catalog, id.0) {
             notes.add("cancelled", format!("the change of the replication of table {name}; run its ALTER TABLE again"));
         }
         replacement::discard(catalog, id);
@@ -137,7 +142,7 @@ impl Plan {
     fn note_losses(&mut self) {
         for table in self.catalog.tables() {
             let (Some(name), Some(keyspace)) =
-                (table_name(&self.catalog, table), self.catalog.keyspace(table.keyspace))
+                (qualified_name(&self.catalog, table.id.0), self.catalog.keyspace(table.keyspace))
             else {
                 continue;
             };
@@ -147,6 +152,18 @@ impl Plan {
                 self.notes
                     .add("lost", format!("table {name} has no surviving replica of {share}; their rows are missing"));
             }
+            let storage = table.storage.0.to_be_bytes();
+            let is_whole = |replicas: &[Source]| replicas.iter().any(|source| !source.has_gap_in(&storage));
+            let partial = self.sources.chunk_by(|one, next| one.tablet == next.tablet).filter(|it| !is_whole(it));
+            let partial = list(partial.map(|it| it[0].tablet).filter(|it| !keyspace.owned_by(*it).is_empty()));
+            if !partial.is_empty() {
+                let effect = "some rows may be missing or out of date, and deleted ones may be back";
+                self.notes.add("lost", format!("table {name} has damaged blocks in partition {partial}; {effect}"));
+            }
+        }
+        if self.sources.iter().any(|source| source.tablet == CLUSTER_SYSTEM_TABLET && !source.gaps.is_empty()) {
+            let text = "the system partition has damaged blocks; check the sequences that no column owns";
+            self.notes.add("lost", text.to_owned());
         }
         let text = "writes and schema changes that had reached no surviving replica, in any table, even if they were acknowledged";
         self.notes.add("may be missing", text.to_owned());

@@ -2,28 +2,29 @@
 //!
 //! Of a Raft or leader-follower tablet, that is the undamaged replica with the most recent log. Its whole log counts, because a lost
 //! leader may have acknowledged entries that the survivor does not know as committed. Of a multi-leader tablet all replicas count.
+//!
+//! A damaged replica still gives the end of its log to an undamaged one. Without such a one, it gives the blocks that can be read.
 
-use super::{Recovery, report::Notes, survivor::Survivor};
+use super::{Recovery, report::{Notes, is_damage}, survivor::Survivor};
 use crate::{
     base::{
         ids::{ShardId, TabletId},
-        sqlstate::SqlState,
         time::Timestamp,
     },
     error::{Error, Result},
-    node::{Progress, folder::of_shard, inspect::Core},
+    node::{Progress, inspect::Core},
     replication::raft::{self, EntryId, Payload},
     storage::{
         log::{self, LogPosition},
-        lsm::{self, Stored},
+        lsm::{self, Gap, Stored},
     },
     tablet::{
         self,
-        raft::{MARK, Recovered, adopt::REPLICAS_DIR},
+        raft::{MARK, Recovered, adopt::REPLICAS_DIR, read_needed},
     },
     txn::{Broken, OfflineReplica, Sequencer},
 };
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::{Path, PathBuf}, sync::Arc};
 
 /// The block cache and the read-ahead of each tree. All trees are scanned at once, and once.
 const CACHE_BYTES: usize = 512 << 10;
@@ -44,7 +45,58 @@ pub(super) struct Source {
     pub bytes: u64,
     /// The same without compression.
     pub raw_bytes: u64,
+    /// The keys that damage may hide, or show in older versions.
+    pub gaps: Vec<Gap>,
     last: EntryId,
+}
+
+impl Source {
+    /// Whether damage affects keys that begin with `prefix`.
+    pub fn has_gap_in(&self, prefix: &[u8]) -> bool {
+        self.gaps.iter().any(|gap| gap.has_prefix(prefix))
+    }
+
+    /// Applies the entries of a log that follow its last one. Its SSTables have those up to `flushed`.
+    fn replay(&mut self, log: &raft::Stored, flushed: LogPosition, broken: Option<Broken>) -> Result<()> {
+        for entry in &log.entries {
+            let is_unconfirmed = entry.id.index > log.hard_state.commit;
+            if entry.id.index <= self.last.index || is_unconfirmed && Broken::RecoversWithoutLogTail.is_selected(broken) {
+                continue;
+            }
+            self.last = entry.id;
+            let (Payload::Command(record), end) = (&entry.payload, LogPosition(entry.id.index.0)) else { continue };
+            self.unconfirmed += usize::from(is_unconfirmed && !self.is_multi);
+            let unflushed = if end > flushed { record.len() as u64 } else { 0 };
+            (self.bytes, self.raw_bytes) = (self.bytes + unflushed, self.raw_bytes + unflushed);
+            let applied = LogPosition(log.applied.0).min(flushed);
+            self.replica.replay(end, record, applied)?;
+        }
+        Ok(())
+    }
+}
+
+/// A replica in a surviving directory, before its tree is read.
+struct Found<'a> {
+    survivor: &'a Survivor,
+    tablet: TabletId,
+    dir: PathBuf,
+    log: raft::Stored,
+}
+
+impl Found<'_> {
+    fn last(&self) -> EntryId {
+        self.log.entries.last().map_or(self.log.base, |entry| entry.id)
+    }
+
+    /// Whether its log goes on from another that ends with `last`. Logs that share an entry are equal up to it.
+    fn continues(&self, last: EntryId) -> bool {
+        self.log.base == last || self.log.entries.iter().any(|entry| entry.id == last)
+    }
+}
+
+/// How a tree is opened for one scan.
+pub(super) fn tree_options(dir: &Path) -> lsm::Options {
+    lsm::Options { cache_bytes: CACHE_BYTES, read_ahead_bytes: READ_AHEAD_BYTES, ..lsm::Options::new(dir, 64 << 20) }
 }
 
 /// The search through all directories.
@@ -60,45 +112,40 @@ pub(super) struct Search<'a> {
 impl Search<'_> {
     /// The sources, in the order of their tablets.
     pub async fn run(mut self) -> Result<Vec<Source>> {
-        let survivors = self.survivors;
+        let (survivors, mut damaged) = (self.survivors, Vec::new());
         let cores: u64 = survivors.iter().map(|survivor| u64::from(survivor.identity.shards)).sum();
         let shards = survivors.iter().flat_map(|it| (0..it.identity.shards).map(move |shard| (it, ShardId(shard))));
         for (done, (survivor, shard)) in (0u64..).zip(shards) {
-            let (home, log) =
-                (survivor.folders.data.join(of_shard(shard)), survivor.folders.logs.join(of_shard(shard)));
-            let core = Core { shard, log, log_end: LogPosition::default(), home, replicas: Vec::new() };
+            let core = survivor.core(shard);
             let logs = self.read_logs(&core).await?;
             let count = logs.len() as u64;
             for (number, (name, (tablet, log))) in (0u64..).zip(logs) {
                 let progress = Progress { done_bytes: done * count + number, all_bytes: cores * count };
                 self.recovery.operator.progress("reading", progress);
-                let dir = core.home.join(REPLICAS_DIR).join(name);
-                if let Err(error) = Box::pin(self.consider(survivor, tablet, &dir, log)).await {
-                    self.note_damage(
-                        &format!("the replica of partition {tablet} on {} is not used", survivor.member.name),
-                        error,
-                    )?;
+                let found = Found { survivor, tablet, dir: core.home.join(REPLICAS_DIR).join(name), log };
+                match Box::pin(self.consider(&found, false)).await {
+                    Err(error) if is_damage(&error) => damaged.push((found, error)),
+                    considered => considered?,
                 }
             }
+        }
+        damaged.sort_by_key(|(found, _)| std::cmp::Reverse(found.last()));
+        for (found, damage) in damaged {
+            Box::pin(self.salvage(&found, damage)).await?;
         }
         self.sources.sort_by_key(|source| source.tablet);
         Ok(self.sources)
     }
 
-    /// Any other error may pass, and must not cost a replica.
-    fn note_damage(&mut self, consequence: &str, error: Error) -> Result<()> {
-        if error.state() != SqlState::DATA_CORRUPTED {
-            return Err(error);
-        }
-        self.notes.add("damaged", format!("{consequence}: {}", error.message()));
-        Ok(())
-    }
-
     /// The Raft logs of a core, by the names of their trees' directories.
     async fn read_logs(&mut self, core: &Core) -> Result<BTreeMap<String, (TabletId, raft::Stored)>> {
-        let (env, mut recovered) = (self.recovery.env, Recovered::default());
+        let (env, mut recovered, dir) = (self.recovery.env, Recovered::default(), core.home.join(REPLICAS_DIR));
         let reading = async {
-            let (from, reached) = core.log_range(env).await?;
+            let (from, reached) = match core.log_range(env).await {
+                // The replicas do not need the core's own tree.
+                Err(error) if is_damage(&error) => (read_needed(env, &dir).await?.unwrap_or_default(), core.log_end),
+                range => range?,
+            };
             let visit = |end: LogPosition, record: &[u8]| match record.first() {
                 Some(&MARK) => recovered.visit(end, record),
                 _ => Ok(()),
@@ -113,9 +160,9 @@ impl Search<'_> {
             }
         }
         let Some(error) = damage else { return Ok(logs) };
-        self.note_damage(&format!("only a part of the log in {} is used", core.log.display()), error)?;
+        self.notes.add_damage(&format!("only a part of the log in {} is used", core.log.display()), error)?;
         // A tree without its log is better than no replica.
-        let dir = core.home.join(REPLICAS_DIR);
+        logs.retain(|_, (_, log)| log.base.index.0 > 0 || !log.entries.is_empty());
         for name in env.list(&dir).await.map_err(|error| Error::io(format!("cannot read {}", dir.display()), error))? {
             let number = name.strip_prefix("tablet_").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
             if let Some(number) = number
@@ -128,10 +175,31 @@ impl Search<'_> {
         Ok(logs)
     }
 
+    /// Uses what it can of a damaged replica, once the undamaged ones are known.
+    async fn salvage(&mut self, found: &Found<'_>, damage: Error) -> Result<()> {
+        let (broken, node) = (self.recovery.broken, &found.survivor.member.name);
+        let rival = self.sources.iter().position(|other| other.tablet == found.tablet && !other.is_multi);
+        let consequence = match rival.map(|at| &mut self.sources[at]) {
+            Some(rival) if rival.last >= found.last() => "is not needed".to_owned(),
+            Some(rival) if found.continues(rival.last) => {
+                let flushed = rival.replica.lsm().flushed();
+                rival.replay(&found.log, flushed, broken)?;
+                format!("gives only its later log entries to that on {}", rival.node)
+            }
+            Some(rival) => format!("has later writes, but is not used while {} is among the survivors", rival.node),
+            None => match self.consider(found, true).await {
+                Ok(()) => "is used without its damaged blocks".to_owned(),
+                Err(error) if is_damage(&error) => "cannot be used".to_owned(),
+                Err(error) => return Err(error),
+            },
+        };
+        self.notes.add_damage(&format!("the replica of partition {} on {node} {consequence}", found.tablet), damage)
+    }
+
     /// Makes a replica a source, unless it is empty or a better one is known.
-    async fn consider(&mut self, survivor: &Survivor, tablet: TabletId, dir: &Path, log: raft::Stored) -> Result<()> {
+    async fn consider(&mut self, found: &Found<'_>, skips_damage: bool) -> Result<()> {
+        let (Found { survivor, dir, log, .. }, tablet, last) = (found, found.tablet, found.last());
         let is_multi = self.survivors.iter().any(|survivor| survivor.topology.is_multi(tablet));
-        let last = log.entries.last().map_or(log.base, |entry| entry.id);
         let is_rival = |other: &Source| other.tablet == tablet && !is_multi;
         if last.index.0 == 0 || self.sources.iter().any(|other| is_rival(other) && other.last >= last) {
             return Ok(());
@@ -139,48 +207,32 @@ impl Search<'_> {
         let env = self.recovery.env;
         let tree = if lsm::is_tree(env, dir).await? { Stored::read(env, dir).await? } else { None };
         let tree = tree.ok_or_else(|| tablet::tree_missing(dir, &survivor.folders.logs))?;
-        let (mut bytes, mut raw_bytes) = (0u64, 0u64);
+        let (mut bytes, mut raw_bytes, mut gaps) = (0u64, 0u64, Vec::new());
         for (_, table) in tree.tables() {
             let count = |version: lsm::StoredVersion<'_>| -> Result<()> {
                 raw_bytes += (version.key.len() + version.value.map_or(0, <[u8]>::len)) as u64;
                 Ok(())
             };
-            tree.open(table).await?.read_all(count).await?;
+            let reading = async { tree.open(table).await?.read_all(count).await };
+            if let Err(error) = reading.await {
+                let more = if skips_damage && is_damage(&error) { tree.gaps(table).await? } else { Vec::new() };
+                // Damage behind right checksums cannot be skipped.
+                if more.is_empty() {
+                    return Err(error);
+                }
+                gaps.extend(more);
+            }
             bytes += table.file_bytes;
         }
-        let options = lsm::Options {
-            cache_bytes: CACHE_BYTES,
-            read_ahead_bytes: READ_AHEAD_BYTES,
-            ..lsm::Options::new(dir, 64 << 20)
-        };
-        let mut replica = OfflineReplica::read(env, options, self.clock.clone()).await?;
+        let options = lsm::Options { skips_damage, ..tree_options(dir) };
+        let replica = OfflineReplica::read(env, options, self.clock.clone()).await?;
         let logged_after = if log.base.index.0 == 0 { Timestamp::MIN } else { replica.lsm().newest_commit() };
-        let mut unconfirmed = 0;
-        for entry in &log.entries {
-            let (Payload::Command(record), end) = (&entry.payload, LogPosition(entry.id.index.0)) else { continue };
-            if entry.id.index > log.hard_state.commit
-                && Broken::RecoversWithoutLogTail.is_selected(self.recovery.broken)
-            {
-                break;
-            }
-            unconfirmed += usize::from(entry.id.index > log.hard_state.commit && !is_multi);
-            let unflushed = if end > tree.state.flushed { record.len() as u64 } else { 0 };
-            (bytes, raw_bytes) = (bytes + unflushed, raw_bytes + unflushed);
-            replica.replay(end, record, LogPosition(log.applied.0))?;
-        }
+        let (node, last) = (survivor.member.name.clone(), log.base);
+        let mut source =
+            Source { tablet, node, is_multi, replica, unconfirmed: 0, logged_after, bytes, raw_bytes, gaps, last };
+        source.replay(log, tree.state.flushed, self.recovery.broken)?;
         self.sources.retain(|other| !is_rival(other));
-        let node = survivor.member.name.clone();
-        self.sources.push(Source {
-            tablet,
-            node,
-            is_multi,
-            replica,
-            unconfirmed,
-            logged_after,
-            bytes,
-            raw_bytes,
-            last,
-        });
+        self.sources.push(source);
         Ok(())
     }
 }

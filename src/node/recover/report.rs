@@ -1,8 +1,7 @@
 //! What a recovery reports, and the file in which each directory keeps that.
 
 use crate::{
-    base::{ids::ClusterId, time::Timestamp},
-    catalog::{Catalog, Table},
+    base::{ids::ClusterId, sqlstate::SqlState, time::Timestamp},
     config::certificates,
     env::Env,
     error::{Error, Result},
@@ -30,8 +29,10 @@ pub struct Report {
     /// The lines that were shown before the start, and those of the work itself.
     pub plan: Vec<String>,
     pub results: Vec<String>,
-    /// The faults that the checks have found, and the parts that they could not check.
+    /// The faults that the checks have found.
     pub faults: u64,
+    /// The parts that they could not check.
+    pub unchecked: u64,
     /// An earlier run has made it.
     #[serde(skip)]
     pub is_resumed: bool,
@@ -75,6 +76,15 @@ impl Notes {
         }
     }
 
+    /// Notes damage with what follows from it. Any other error may pass, and must not cost data.
+    pub fn add_damage(&mut self, consequence: &str, error: Error) -> Result<()> {
+        if !is_damage(&error) {
+            return Err(error);
+        }
+        self.add("damaged", format!("{consequence}: {}", error.message()));
+        Ok(())
+    }
+
     pub fn has(&self, kind: &str) -> bool {
         self.counts.contains_key(kind)
     }
@@ -87,6 +97,10 @@ impl Notes {
             .chain(cut.map(|(kind, count)| format!("{kind}: and {} more", count - LINES_MAX)))
             .collect()
     }
+}
+
+pub(super) fn is_damage(error: &Error) -> bool {
+    error.state() == SqlState::DATA_CORRUPTED
 }
 
 /// The first items, with commas between them.
@@ -102,11 +116,4 @@ pub(super) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 /// A timestamp as a date and time. That of a busy cluster may be ahead of the wall clock.
 pub(super) fn time(at: Timestamp) -> String {
     certificates::time(at.millis() / 1000)
-}
-
-/// `database.schema.table`. `None` for an internal table.
-pub(super) fn table_name(catalog: &Catalog, table: &Table) -> Option<String> {
-    let schema = catalog.schema(table.schema)?;
-    let database = catalog.databases().find(|database| database.id == schema.database)?;
-    Some(format!("{}.{}.{}", database.name, schema.name, table.name))
 }

@@ -1,6 +1,6 @@
 //! Merges the rows of all sources, in key order, into the trees of a new single node.
 
-use super::{Recovery, claims::Candidate, plan::Plan, report::Notes};
+use super::{Recovery, claims::{Candidate, Merged}, plan::Plan, report::Notes};
 use crate::{
     base::{
         ids::{IndexId, StorageId, TableId},
@@ -11,6 +11,7 @@ use crate::{
     catalog::{self, Catalog, SYSTEM_STORAGE, Sequence, Table, recovery::advanced_counter, sequence_blocks::Counter},
     error::{Error, Result},
     node::{Progress, grow::flush_and_close},
+    replication::multi::proto::Entry,
     shard,
     storage::{
         log::{Log, LogPosition},
@@ -26,6 +27,8 @@ use std::{
 /// Less than the minute beyond which multi-leader replicas refuse each other's operations.
 const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
 const KEYS_BETWEEN_REPORTS: u64 = 4096;
+/// Of the records that wait in memory for `system.divergent_ops`.
+const LATE_BYTES_MAX: usize = 256 << 20;
 
 /// A column that owns a sequence.
 struct SerialColumn<'a> {
@@ -48,16 +51,36 @@ struct Writer<'a> {
     serials: BTreeMap<TableId, Vec<SerialColumn<'a>>>,
     /// Keys of tables and indexes that are newer than the catalog.
     unknown_keys: u64,
+    late: LateWrites,
 }
 
-/// Makes the trees of `shards`, with the rows where `catalog` wants them.
+/// The multi-leader writes that cannot be merged.
+#[derive(Default)]
+struct LateWrites {
+    records: Vec<Entry>,
+    bytes: usize,
+    /// Those that cannot be listed either.
+    left_out: u64,
+}
+
+impl LateWrites {
+    fn add(&mut self, key: &[u8], record: &[u8]) {
+        self.bytes += key.len() + record.len() + size_of::<Entry>();
+        match self.bytes <= LATE_BYTES_MAX {
+            true => self.records.push(Entry { key: key.to_vec().into(), record: record.to_vec().into() }),
+            false => self.left_out += 1,
+        }
+    }
+}
+
+/// Makes the trees of `shards`, with the rows where `catalog` wants them. Returns the records that came too late to be merged.
 pub(super) async fn copy(
     recovery: &Recovery<'_>,
     plan: &Plan,
     catalog: &Catalog,
     shards: &[shard::Options],
     notes: &mut Notes,
-) -> Result<()> {
+) -> Result<Vec<Entry>> {
     let first = shards.first().ok_or_else(|| Error::corrupt("a node has no cores"))?;
     let mut trees = Vec::new();
     for shard in shards {
@@ -76,7 +99,8 @@ pub(super) async fn copy(
     }
     let (clock, flush_bytes) = (&*first.sequencer, first.lsm.memtable_bytes);
     let at = clock.draw(recovery.env.wall_micros());
-    let mut writer = Writer { plan, catalog, trees, flush_bytes, clock, at, serials, unknown_keys: 0 };
+    let late = LateWrites::default();
+    let mut writer = Writer { plan, catalog, trees, flush_bytes, clock, at, serials, unknown_keys: 0, late };
     writer.merge_sources(recovery).await?;
     writer.write_system_rows(recovery, notes).await?;
     if writer.unknown_keys > 0 {
@@ -84,10 +108,14 @@ pub(super) async fn copy(
         notes
             .add("lost", format!("{count} rows and index entries of a schema change that the surviving catalog lacks"));
     }
+    if writer.late.left_out > 0 {
+        let count = writer.late.left_out;
+        notes.add("lost", format!("{count} late multi-leader writes, whose table is gone or which are too many to list"));
+    }
     for (tree, _) in writer.trees {
         flush_and_close(tree).await?;
     }
-    Ok(())
+    Ok(writer.late.records)
 }
 
 impl Writer<'_> {
@@ -102,7 +130,8 @@ impl Writer<'_> {
             trees.map(|it| it.cursor(View::at(Timestamp::MAX), range.clone(), Direction::Forward)).collect();
         let all_bytes = self.plan.sources.iter().map(|source| source.raw_bytes).sum();
         let (mut heads, mut due) = (BTreeSet::<(Vec<u8>, usize)>::new(), Vec::from_iter(0..cursors.len()));
-        let (mut keys, mut done_bytes) = (0u64, 0u64);
+        let (mut keys, mut done_bytes, plan) = (0u64, 0u64, self.plan);
+        let mut hints = plan.hints.iter().peekable();
         loop {
             for source in due.drain(..) {
                 let cursor = &mut cursors[source];
@@ -111,7 +140,12 @@ impl Writer<'_> {
                     heads.insert((cursor.key().to_vec(), source));
                 }
             }
-            let Some((key, source)) = heads.pop_first() else { return Ok(()) };
+            let head = heads.pop_first();
+            while let Some((key, hint)) = hints.next_if(|(key, _)| head.as_ref().is_none_or(|(next, _)| *key < next)) {
+                self.take(key, &[], Some(hint)).await?;
+            }
+            let Some((key, source)) = head else { return Ok(()) };
+            let hint = hints.next_if(|(hinted, _)| **hinted == key).map(|(_, hint)| &hint[..]);
             due.push(source);
             while heads.first().is_some_and(|(next, _)| *next == key) {
                 due.extend(heads.pop_first().map(|(_, source)| source));
@@ -121,7 +155,7 @@ impl Writer<'_> {
                 value: cursors[source].value(),
                 at: cursors[source].timestamp(),
             });
-            self.take(&key, &found.collect::<Vec<_>>()).await?;
+            self.take(&key, &found.collect::<Vec<_>>(), hint).await?;
             if keys.is_multiple_of(KEYS_BETWEEN_REPORTS) {
                 recovery.operator.progress("copying", Progress { done_bytes, all_bytes });
             }
@@ -130,13 +164,15 @@ impl Writer<'_> {
     }
 
     /// Writes the valid version of a key, if it has one.
-    async fn take(&mut self, key: &[u8], found: &[Candidate<'_>]) -> Result<()> {
+    async fn take(&mut self, key: &[u8], found: &[Candidate<'_>], hint: Option<&[u8]>) -> Result<()> {
         let plan = self.plan;
         let Some((storage, index, ..)) = key::split(key) else { return Ok(()) };
         let (Some(table), Some((keyspace, position))) =
             (plan.catalog.table_of_storage(storage), plan.catalog.position_of_key(key))
         else {
-            self.unknown_keys += u64::from(plan.catalog.is_older_than_key(key));
+            let is_unknown = plan.catalog.is_older_than_key(key);
+            self.unknown_keys += u64::from(is_unknown);
+            self.late.left_out += u64::from(hint.is_some() && !is_unknown);
             return Ok(());
         };
         if !table.is_multi() {
@@ -147,9 +183,13 @@ impl Writer<'_> {
             return self.write(key, value).await;
         }
         // Each multi-leader replica builds its own indexes.
-        if index == IndexId::PRIMARY
-            && let Some(record) = plan.claims.merge(found)?
-        {
+        if index != IndexId::PRIMARY {
+            return Ok(());
+        }
+        let hint = hint.map(|record| (keyspace.tablet_at(&position), record));
+        let Merged { record, late } = plan.claims.merge(table, found, hint)?;
+        late.into_iter().for_each(|record| self.late.add(key, record));
+        if let Some(record) = record {
             let limit = Timestamp::from_millis(self.at.millis() + STAMP_AHEAD_MAX_MILLIS);
             let record = merge::with_stamps_up_to(record, self.at, limit)?;
             self.clock.observe(merge::latest_stamp(&record)?);

@@ -9,8 +9,9 @@ use crate::{
     error::Result,
     node::{
         folder::{Identity, of_shard},
-        inspect::Folders,
+        inspect::{Core, Folders},
     },
+    storage::log::LogPosition,
 };
 
 /// A stopped member of the old cluster.
@@ -21,6 +22,14 @@ pub(super) struct Survivor {
     pub topology: Topology,
     pub node: NodeId,
     pub member: Member,
+}
+
+impl Survivor {
+    /// The files of one of its cores, without the list of replicas.
+    pub fn core(&self, shard: ShardId) -> Core {
+        let (home, log) = (self.folders.data.join(of_shard(shard)), self.folders.logs.join(of_shard(shard)));
+        Core { shard, log, log_end: LogPosition::default(), home, replicas: Vec::new() }
+    }
 }
 
 /// Reads at least one directory. Refuses those of different clusters, and two of one node.

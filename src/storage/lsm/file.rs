@@ -18,6 +18,7 @@ use super::table::filter::Filter;
 use super::table::format::{self, Handle};
 use super::table::metadata::{Damage, Metadata, Parsed, read_handle};
 use crate::base::limits::READ_AHEAD_BYTES_MAX;
+use crate::base::sqlstate::SqlState;
 use crate::base::time::Timestamp;
 use crate::env::{Buffer, Env, File, OpenOptions};
 use crate::error::{Error, Result};
@@ -55,6 +56,8 @@ pub struct Store {
     pub on_damage: RefCell<Option<OnDamage>>,
     /// Damage is not logged: the files are no tree's yet, or the caller reports it.
     is_silent: Cell<bool>,
+    /// See [`Options::skips_damage`].
+    pub skips_damage: bool,
     pub bytes_read: Cell<u64>,
     pub bytes_written: Cell<u64>,
     pub metadata_bytes: Cell<usize>,
@@ -76,6 +79,7 @@ impl Store {
             damage: RefCell::default(),
             on_damage: RefCell::default(),
             is_silent: Cell::new(false),
+            skips_damage: options.skips_damage,
             bytes_read: Cell::new(0),
             bytes_written: Cell::new(0),
             metadata_bytes: Cell::new(0),
@@ -121,6 +125,11 @@ impl Store {
             Some(hook) => hook(error),
             None => error,
         }
+    }
+
+    /// Whether a reader goes on after an error, without what it wanted to read.
+    pub(super) fn skips(&self, error: &Error) -> bool {
+        self.skips_damage && error.state() == SqlState::DATA_CORRUPTED
     }
 
     /// Where the table of a number lies.

@@ -300,7 +300,10 @@ impl Merge {
             if let Source::Run(run) = &mut self.sources[waiting as usize]
                 && run.needs_load()?
             {
-                run.load().await?;
+                match run.skips_damage() {
+                    true => _ = Box::pin(run.load_or_skip()).await?,
+                    false => run.load().await?,
+                }
             }
         }
         Ok(())

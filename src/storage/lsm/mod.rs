@@ -78,7 +78,7 @@ pub use resident::storage_range;
 pub use retention::{Gone, Provisional, Resolution, Retention, View};
 pub use sample::KeySample;
 pub use statistics::Statistics;
-pub use stored::{Stored, StoredVersion, open_table};
+pub use stored::{Gap, Stored, StoredVersion, open_table};
 pub use throttle::Backlog;
 pub use value::ValueRef;
 
@@ -298,7 +298,10 @@ impl Lsm {
             match engine.find_visible(&snapshot, &held, view, key)? {
                 Lookup::Found(version) => return Ok(version.value),
                 Lookup::Absent => return Ok(None),
-                Lookup::Need(need) => held.load(need).await?,
+                Lookup::Need(need) => match held.load(need).await {
+                    Err(error) if engine.store.skips(&error) => return Ok(None),
+                    loaded => loaded?,
+                },
             }
         }
     }

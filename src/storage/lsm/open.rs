@@ -34,7 +34,10 @@ pub async fn open(env: &Env, options: Options) -> Result<Rc<Engine>> {
     for metas in &found.state.levels {
         let mut tables = Vec::with_capacity(metas.len());
         for meta in metas {
-            tables.push(Rc::new(Table::open(&store, meta.clone()).await?));
+            match Table::open(&store, meta.clone()).await {
+                Err(error) if store.skips(&error) => {}
+                table => tables.push(Rc::new(table?)),
+            }
         }
         levels.push(tables);
     }

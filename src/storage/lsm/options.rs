@@ -58,6 +58,8 @@ pub struct Options {
     pub manifest_bytes_max: u64,
     /// What may be forgotten; the transaction layer keeps it up to date.
     pub retention: Rc<Retention>,
+    /// Damaged blocks and SSTables read as empty, so keys may be missing or have older versions. Only for a tree that never begins.
+    pub skips_damage: bool,
 }
 
 impl Options {
@@ -87,6 +89,7 @@ impl Options {
             read_ahead_bytes: 256 << 10,
             manifest_bytes_max: 1 << 20,
             retention: Rc::new(Retention::default()),
+            skips_damage: false,
         }
     }
 

@@ -443,7 +443,12 @@ impl RunCursor {
         Ok(())
     }
 
-    /// The same, but a damaged block is passed over. Tells whether one was.
+    /// Whether its tree was opened to pass over all damage.
+    pub fn skips_damage(&self) -> bool {
+        self.tables.first().is_some_and(|table| table.store().skips_damage)
+    }
+
+    /// Like `load`, but a damaged block is passed over. Tells whether one was.
     pub async fn load_or_skip(&mut self) -> Result<bool> {
         let is_damage = |error: &Error| error.state() == SqlState::DATA_CORRUPTED;
         let mut loaded = self.load().await;

@@ -13,6 +13,7 @@ use super::table::block::BlockCursor;
 use super::table::filter;
 use super::table::format::Handle;
 use super::table::metadata::{Damage, read_handle};
+use crate::base::sqlstate::SqlState;
 use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::error::{Error, Result};
@@ -45,6 +46,20 @@ pub struct StoredVersion<'a> {
     pub value: Option<&'a [u8]>,
     /// Where the block that holds it lies in the file.
     pub offset: u64,
+}
+
+/// The keys, both ends included, of which damage may hide versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    first: Vec<u8>,
+    last: Vec<u8>,
+}
+
+impl Gap {
+    /// Whether it has keys that begin with `prefix`.
+    pub fn has_prefix(&self, prefix: &[u8]) -> bool {
+        *prefix <= *self.last && (*self.first <= *prefix || self.first.starts_with(prefix))
+    }
 }
 
 impl Stored {
@@ -89,6 +104,37 @@ impl Stored {
     pub async fn open(&self, table: &TableMeta) -> Result<Table> {
         Table::open(&self.store, table.clone()).await
     }
+
+    /// What a tree that is opened with [`Options::skips_damage`] leaves out of a table.
+    pub async fn gaps(&self, meta: &TableMeta) -> Result<Vec<Gap>> {
+        let (mut gaps, mut from) = (Vec::<Gap>::new(), meta.smallest().to_vec());
+        let mut pass = |last: &[u8], is_damaged: bool| {
+            let first = std::mem::replace(&mut from, last.to_vec());
+            if is_damaged {
+                let first = gaps.pop_if(|gap| gap.last == first).map_or(first, |gap| gap.first);
+                gaps.push(Gap { first, last: last.to_vec() });
+            }
+        };
+        let Some(table) = unless_damaged(self.open(meta).await)? else {
+            pass(meta.largest(), true);
+            return Ok(gaps);
+        };
+        for (number, part) in table.metadata.parts.iter().enumerate() {
+            let Some((_, index)) = unless_damaged(table.load_part(number).await)? else {
+                pass(&part.last_key, true);
+                continue;
+            };
+            for (last, handle) in table.block_handles(number, &index)? {
+                let is_damaged = unless_damaged(table.load_data(&[handle], false).await)?.is_none();
+                pass(&last, is_damaged);
+            }
+        }
+        Ok(gaps)
+    }
+}
+
+fn unless_damaged<T>(read: Result<T>) -> Result<Option<T>> {
+    read.map(Some).or_else(|error| if error.state() == SqlState::DATA_CORRUPTED { Ok(None) } else { Err(error) })
 }
 
 fn store(env: &Env, dir: &Path) -> Rc<Store> {

@@ -52,7 +52,7 @@ pub use losers::{LoserReport, LostWrite};
 pub use repair::records_of;
 pub use rules::BindRules;
 pub use salvage::{Salvage, StoredReplica};
-pub(crate) use state::stored_marks;
+pub(crate) use state::StoredState;
 
 use self::{
     calls::{MultiReply, MultiRequest},

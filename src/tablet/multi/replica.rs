@@ -48,6 +48,12 @@ const PURGE_DELAY: Duration = Duration::from_secs(5);
 /// The same in a sloppy table, for blind writes that wait on a node without a replica.
 const SLOPPY_PURGE_DELAY: Duration = Duration::from_secs(3 * 3600);
 
+/// The stamp up to which a table's tombstones are old enough to be purged at a time.
+pub(super) fn purgeable_at(now: Timestamp, options: Option<&crate::catalog::MultiOptions>) -> Timestamp {
+    let delay = if options.is_some_and(|options| !options.sloppy) { PURGE_DELAY } else { SLOPPY_PURGE_DELAY };
+    Timestamp::from_millis(now.millis().saturating_sub(delay.as_millis() as u64))
+}
+
 /// The replicas of the tablet in one version of the topology.
 #[derive(Default)]
 pub(super) struct Layout {
@@ -344,8 +350,7 @@ impl Replica {
             Some(table) if table.replaces.is_some() => return Timestamp::MIN,
             table => table.and_then(|table| table.multi.as_ref()),
         };
-        let delay = if options.is_some_and(|options| !options.sloppy) { PURGE_DELAY } else { SLOPPY_PURGE_DELAY };
-        stable.min(Timestamp::from_millis(self.host.wall().millis().saturating_sub(delay.as_millis() as u64)))
+        stable.min(purgeable_at(self.host.wall(), options))
     }
 
     pub fn status(self: &Rc<Self>) -> ReplicaStatus {

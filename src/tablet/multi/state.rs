@@ -11,14 +11,14 @@
 //!
 //! Integers are big-endian.
 
-use super::fence::Fences;
+use super::{fence::Fences, replica::purgeable_at};
 use crate::{
     base::{
         ids::{IndexId, KeyspaceId, PartitionId, StorageId},
         key,
         time::Timestamp,
     },
-    catalog::SYSTEM_STORAGE,
+    catalog::{SYSTEM_STORAGE, Table},
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
@@ -70,9 +70,33 @@ pub(super) fn damaged() -> Error {
     Error::corrupt("the state of a multi-leader replica cannot be decoded")
 }
 
-/// The purge mark and the promise of the replica that a tree stores.
-pub(crate) async fn stored_marks(lsm: &Lsm) -> Result<(Timestamp, Timestamp)> {
-    State::read(lsm).await.map(|state| (state.mark, state.promise))
+/// The state of a stopped replica, for `distdb recover`. That of another mode's replica is empty.
+pub(crate) struct StoredState(State);
+
+impl StoredState {
+    pub async fn read(lsm: &Lsm) -> Result<StoredState> {
+        State::read(lsm).await.map(StoredState)
+    }
+
+    /// The stamp up to which it may have purged tombstones.
+    pub fn mark(&self) -> Timestamp {
+        self.0.mark
+    }
+
+    /// Whether it has purged tombstones without waiting for a peer.
+    pub fn has_left_behind(&self, peer: &StoredState) -> bool {
+        self.0.mark > peer.0.mark.max(peer.0.promise)
+    }
+
+    /// Whether it has applied all operations of a peer.
+    pub fn includes(&self, peer: &StoredState) -> bool {
+        self.0.applied.covers(&peer.0.applied)
+    }
+
+    /// The stamp up to which a write to a table that it has not waited for could undo a purged delete.
+    pub fn late_bound(&self, table: &Table) -> Timestamp {
+        self.0.purged(table.keyspace).min(purgeable_at(self.0.promise, table.multi.as_ref()))
+    }
 }
 
 /// The state row, decoded. The fields are those of [`ReplicaState`].

@@ -2,6 +2,8 @@
 //! in the table afterwards, superseded, or in `system.divergent_ops`.
 
 use super::{
+    commit_tests::small,
+    recover_tests::{mentions, recover_machines},
     statement_tests::{ask, session, shard},
     tests::{found_unaided, plan, with_table_of},
     workload::divergence,
@@ -313,6 +315,41 @@ fn a_node_is_removed_only_after_it_has_delivered_its_hints() {
         scenario.heal_and_settle().await;
         shard(away).control().change_topology(leave).await.unwrap();
         assert_eq!(rows(away).await, "1=hinted");
+    });
+}
+
+#[test]
+fn a_recovery_merges_hints_whose_replica_is_lost() {
+    with_table_of(small(1), |scenario| async move {
+        let options = LOOSE.replace("partitions = 1", "partitions = 1, rf = 1, sloppy = true");
+        run_all(&scenario.machines.all[0], &[&format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {options}")]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        scenario.pause(10).await;
+        for value in ["first", "hinted"] {
+            let upsert = format!("INSERT INTO t VALUES (1, '{value}') ON CONFLICT (k) DO UPDATE SET v = excluded.v");
+            run_all(other, &[&upsert]).await;
+        }
+        let survivors = Vec::from_iter((0..3).filter(|it| scenario.machines.all[*it].id != away.id));
+        let report = recover_machines(&scenario, &survivors).await;
+        assert!(mentions(&report, "hints:"), "{report:#?}");
+        assert_eq!(rows(other).await, "1=hinted", "{report:#?}");
+    });
+}
+
+#[test]
+fn a_recovery_merges_or_lists_the_writes_of_a_replaced_replica() {
+    with_table_of(Plan { nodes: 4, ..small(1) }, |scenario| async move {
+        let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {LOOSE}");
+        run_all(&scenario.machines.all[0], &[&create, "INSERT INTO t VALUES (1, 'old'), (2, 'old'), (3, 'old')"]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["UPDATE t SET v = 'away' WHERE k < 3"]).await;
+        scenario.await_eviction([away, other]).await;
+        run_all(other, &["DELETE FROM t WHERE k = 1"]).await;
+        scenario.pause(20).await;
+        assert!(scenario.machines.all.iter().flat_map(statuses).all(|status| status.tombstones == 0));
+        let report = recover_machines(&scenario, &[0, 1, 2, 3]).await;
+        assert!(mentions(&report, "late:"), "{report:#?}");
+        assert_eq!([rows(away).await, text(away, LISTED).await], ["2=away 3=old", "1=away"], "{report:#?}");
     });
 }
 

@@ -109,6 +109,17 @@ fn restart(machines: &Machines, recovered: &Disk, survivors: &[usize]) {
     }
 }
 
+/// Cuts the power of all machines, and makes a cluster of some.
+pub(super) async fn recover_machines(scenario: &Scenario, survivors: &[usize]) -> Report {
+    let (disk, report) = recovered(scenario, &disaster(&scenario.machines, survivors), survivors.len(), None).await;
+    restart(&scenario.machines, &disk, survivors);
+    scenario.machines.simulation.mend_all();
+    for survivor in survivors {
+        sql(scenario, *survivor, "SELECT count(*) FROM late").await;
+    }
+    report
+}
+
 /// Repeats a statement on one machine until it succeeds. Gives its first value, or 0.
 async fn sql(scenario: &Scenario, machine: usize, text: &str) -> i64 {
     let (mut client, until) = (scenario.client(700), scenario.env.now() + HEALED_MAX);
@@ -143,7 +154,7 @@ async fn assert_all_modes(scenario: &Scenario, machine: usize, rows: i64) {
     }
 }
 
-fn mentions(report: &Report, text: &str) -> bool {
+pub(super) fn mentions(report: &Report, text: &str) -> bool {
     report.plan.iter().chain(&report.results).any(|line| line.contains(text))
 }
 
@@ -309,10 +320,12 @@ fn survivors_from_different_moments_of_a_split_agree() {
 }
 
 #[test]
-fn a_small_disk_is_refused_and_a_damaged_replica_gives_way_to_another() {
+fn a_small_disk_is_refused_and_damaged_replicas_give_what_they_can() {
     with_table_of(small(1), |scenario| async move {
         create(&scenario, "large", "", 1500).await;
         scenario.env.sleep(Duration::from_secs(2)).await;
+        scenario.machines.stop(&scenario.machines.all[1], true);
+        sql(&scenario, 0, "INSERT INTO large SELECT generate_series(1501, 1520) ON CONFLICT DO NOTHING").await;
         let disk = disaster(&scenario.machines, &[0, 1]);
 
         let tight = disk.copy();
@@ -321,12 +334,30 @@ fn a_small_disk_is_refused_and_a_damaged_replica_gives_way_to_another() {
         assert_eq!(refused.outcome.unwrap().unwrap_err().state(), SqlState::DISK_FULL);
         assert_eq!(refused.disk.files(), disk.files());
 
-        for (path, _) in disk.files() {
-            if path.starts_with(directory(0)) && path.extension().is_some_and(|it| it == "table") {
-                disk.flip_bit(&path, 20, 1);
+        // The first block of the system tablet has the catalog, so that SSTable is damaged only in the end.
+        let system = format!("tablet_{}", crate::catalog::CLUSTER_SYSTEM_TABLET.0);
+        let damage = |of_system: bool| {
+            for (path, _) in disk.files().into_iter().filter(|(path, _)| path.starts_with(directory(0))) {
+                let is_system = path.to_string_lossy().split(['/', '.']).any(|name| name == system);
+                if is_system == of_system && path.extension().is_some_and(|it| it == "table") {
+                    disk.flip_bit(&path, 20, 1);
+                }
             }
-        }
+        };
+        damage(false);
         let (_, report) = recovered(&scenario, &disk, 2, None).await;
-        assert!(mentions(&report, "damaged:") && mentions(&report, "with 1500 rows"), "{report:#?}");
+        assert!(mentions(&report, "only its later log entries") && mentions(&report, "with 1520 rows"), "{report:#?}");
+        assert!(!mentions(&report, "lost:"), "{report:#?}");
+
+        let (alone, report) = recovered(&scenario, &disk, 1, None).await;
+        assert!(mentions(&report, "lost: table distdb.public.large has damaged blocks"), "{report:#?}");
+        restart(&scenario.machines, &alone, &[0]);
+        let rows = sql(&scenario, 0, "SELECT count(*) FROM large WHERE v = repeat('v', 100) || k").await;
+        assert!((750..1500).contains(&rows), "{rows} rows: {report:#?}");
+        assert_eq!(sql(&scenario, 0, "SELECT count(*) FROM large WHERE v IS NULL").await, 20);
+
+        damage(true);
+        let (_, report) = recovered(&scenario, &disk, 2, None).await;
+        assert!(mentions(&report, "with 1520 rows"), "{report:#?}");
     });
 }

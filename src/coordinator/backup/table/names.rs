@@ -2,7 +2,7 @@
 
 use crate::{
     base::{ids::SchemaId, limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState},
-    catalog::{Catalog, Schema, Table, TableKind},
+    catalog::{Catalog, Schema, Table, TableKind, key_text::{name_path as path, qualified_name}},
     error::{Error, Result},
     sql::names::quote,
 };
@@ -10,17 +10,9 @@ use crate::{
 /// The most tables that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// The database, the schema and the name of an object.
-fn path(catalog: &Catalog, oid: u32) -> Option<[&str; 3]> {
-    let (schema, name) = catalog.schema_and_name(oid)?;
-    let schema = catalog.schema(schema)?;
-    let database = catalog.databases().find(|database| database.id == schema.database)?;
-    Some([database.name.as_str(), schema.name.as_str(), name])
-}
-
 /// `database.schema.name`.
 pub(super) fn qualified(catalog: &Catalog, oid: u32) -> String {
-    path(catalog, oid).unwrap_or_default().join(".")
+    qualified_name(catalog, oid).unwrap_or_default()
 }
 
 /// `schema.name` as SQL text.

@@ -118,6 +118,39 @@ fn every_flipped_bit_is_noticed_or_harmless() {
     }
 }
 
+#[test]
+fn a_tree_that_skips_damage_lacks_only_keys_of_its_gaps() {
+    let (disk, mut partial) = (disk(), 0);
+    let (path, len) = files(&disk).into_iter().find(|(path, _)| path.to_string_lossy().ends_with(".table")).unwrap();
+    for offset in (0..len).step_by(13) {
+        let (copy, simulation) = (disk.copy(), Simulation::new(2));
+        assert!(copy.flip_bit(&path, offset, 1));
+        let env = simulation.node(copy).env();
+        let own = env.clone();
+        let reading = async move {
+            let stored = Stored::read(&own, Path::new("/lsm")).await.unwrap().unwrap();
+            let (_, table) = stored.tables().next().unwrap();
+            let gaps = stored.gaps(table).await.unwrap();
+            let lsm = Lsm::read(&own, Options { skips_damage: true, ..options() }).await.unwrap();
+            let (view, mut found) = (View::at(Timestamp::MAX), Rows::new());
+            let mut cursor = lsm.cursor(view.clone(), (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
+            while cursor.next().await.unwrap() {
+                found.push((cursor.key().to_vec(), cursor.value().to_vec()));
+            }
+            assert!(found.iter().all(|row| rows().contains(row)), "{offset}");
+            for row in rows() {
+                let is_found = found.contains(&row);
+                assert!(is_found || gaps.iter().any(|gap| gap.has_prefix(&row.0)), "{offset}: {row:?}, {gaps:?}");
+                assert_eq!(lsm.get(&view, &row.0).await.unwrap().is_some(), is_found, "{offset}: {row:?}");
+            }
+            found.len()
+        };
+        let found = simulation.block_on(&env, 1 << 20, reading).expect("reading ends");
+        partial += usize::from((1..rows().len()).contains(&found));
+    }
+    assert!(partial > 0);
+}
+
 /// Reads all tables as they lie there, without opening the tree.
 async fn read_stored(env: Env) -> Result<usize> {
     let stored = Stored::read(&env, Path::new("/lsm")).await?.expect("a tree");
