@@ -18,6 +18,7 @@ shortcuts() {
   tests+=(increment_under_faults linearizable_under_faults faults_take_effect_once cached_plans_follow_the_changes)
   tests+=(cancelled_under_faults a_replica_stays_exactly)
   tests+=(change_their_replication_under_faults)
+  tests+=(rules_and_losers_hold_under_faults)
   tests+=(any_zone_is_lost_under_faults)
   while ((SECONDS < until)); do
     if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then

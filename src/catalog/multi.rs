@@ -41,8 +41,9 @@ pub trait RowRules: Send + Sync {
     /// Fails with 23514 if a stored row violates a validated constraint.
     fn check_stored(&self, row: &[u8]) -> Result<()>;
 
-    /// A stored row with its [computed columns](Table::is_computed). A merge cannot be refused, so a failed expression gives NULL.
-    fn complete(&self, row: &[u8]) -> Result<Vec<u8>>;
+    /// A stored row with its [computed columns](Table::is_computed). No merge is refused, so an expression may fail. That is an
+    /// error for the positions that the caller uses. The others get NULL, so that the row can still be indexed, changed and deleted.
+    fn complete(&self, row: &[u8], is_used: &dyn Fn(usize) -> bool) -> Result<Vec<u8>>;
 }
 
 /// A column that is computed from a row's merge state. `*` leaves it out.

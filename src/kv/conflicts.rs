@@ -18,7 +18,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{SYSTEM_STORAGE, system_tablet},
+    catalog::{Catalog, SYSTEM_STORAGE, system_tablet},
     error::{Error, Result},
     rpc::calls::{self, KeyValue},
     storage::lsm::{Direction, View},
@@ -161,9 +161,14 @@ pub async fn sweep(kv: &Kv) -> Result<bool> {
     let mut tallies = system.lsm().cursor(View::at(Timestamp::MAX), range, Direction::Forward);
     while tallies.next().await? {
         let storage = StorageId(tallies.key().last_chunk().copied().map_or(0, u32::from_be_bytes));
-        let is_off = catalog.table_of_storage(storage).is_some_and(|table| !table.has_conflict_log());
-        if catalog.is_gone(storage) || is_off && Tally::decode(tallies.value())?.logged > 0 {
+        let is_off = |catalog: &Catalog| catalog.table_of_storage(storage).is_some_and(|it| !it.has_conflict_log());
+        if catalog.is_gone(storage) || is_off(&catalog) && Tally::decode(tallies.value())?.logged > 0 {
             let mut log = ConflictLog::open(kv, storage).await?;
+            // This core's catalog may have been behind the one that has turned the log on.
+            let current = log.transaction.catalog();
+            if !current.is_gone(storage) && !is_off(&current) {
+                continue;
+            }
             let kept = log.tally.logged_bytes.saturating_sub(QUOTA_BYTES / 8);
             log.trim(kept).await?;
             return log.commit().await.map(|()| true);

@@ -42,6 +42,8 @@ pub struct RecordReader {
     types: Types,
     /// Present if it reads a computed column.
     rules: Option<Arc<dyn RowRules>>,
+    /// The positions whose values the caller uses, if those are not all.
+    used: Option<Vec<usize>>,
 }
 
 impl RecordReader {
@@ -61,12 +63,22 @@ impl RecordReader {
             topology,
             types: Types::default(),
             rules: None,
+            used: None,
         })
     }
 
     /// For a table with enums or computed columns. It needs the rules if it [reads such a column](RecordReader::reads_computed).
     pub fn with_definitions(self, types: Types, rules: Option<Arc<dyn RowRules>>) -> RecordReader {
         RecordReader { types, rules, ..self }
+    }
+
+    /// For a caller that uses only the columns at these positions. Other generated columns are NULL where they cannot be computed.
+    pub fn using(self, used: Option<Vec<usize>>) -> RecordReader {
+        RecordReader { used, ..self }
+    }
+
+    fn used(&self) -> &[usize] {
+        self.used.as_ref().unwrap_or(&self.positions)
     }
 
     /// Whether it shows a generated column that rows do not store.
@@ -116,7 +128,8 @@ impl RecordReader {
     pub fn push(&self, key: &[u8], record: &[u8], columns: &mut [Column]) -> Result<bool> {
         let header = merge::header(record)?;
         let Some(row) = header.row else { return Ok(false) };
-        let completed = self.rules.as_ref().map(|rules| rules.complete(row)).transpose()?;
+        let is_used = |position: usize| self.used().contains(&position);
+        let completed = self.rules.as_ref().map(|rules| rules.complete(row, &is_used)).transpose()?;
         let (row, mut next) = (completed.as_deref().unwrap_or(row), 0);
         for &(place, hidden) in &self.hidden {
             row::decode_columns(
@@ -148,7 +161,8 @@ impl RecordReader {
     }
 
     fn version(&self, version: &Version<'_>, has_siblings: bool) -> Result<Json> {
-        let completed = self.rules.as_ref().map(|rules| rules.complete(version.row)).transpose()?;
+        let is_used = |_: usize| self.used().iter().any(|at| self.table.columns[*at].hidden == Some(HiddenColumn::Versions));
+        let completed = self.rules.as_ref().map(|rules| rules.complete(version.row, &is_used)).transpose()?;
         let row = completed.as_deref().unwrap_or(version.row);
         if self.table.has_enums() {
             let values = self.table.columns.iter().zip(self.table.row_values(row)?);

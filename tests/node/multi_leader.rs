@@ -120,6 +120,8 @@ fn last_write_wins(http: &Http) {
 
     let changed = http.ok(1, "PATCH /namespaces/lww", json!({ "write_quorum": "all", "sloppy": false }));
     assert_eq!((&changed["write_quorum"], &changed["sloppy"]), (&json!("all"), &json!(false)));
+    let logging = http.ok(1, "PATCH /namespaces/lww", json!({ "conflict_log": true }));
+    assert_eq!((&created["conflict_log"], &logging["conflict_log"]), (&json!(false), &json!(true)));
     assert_eq!(http.put(2, "bob?namespace=lww", "x")["acks"], http.ports.len());
     http.ok(1, "PATCH /namespaces/lww", json!({ "write_quorum": "quorum" }));
     for query in ["w=0", "w=4", "r=many", "sloppy=2", "session=s1x", "context=c"] {

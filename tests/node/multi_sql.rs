@@ -1,12 +1,16 @@
 //! SQL on multi-leader tables that the files in `tests/sql` cannot cover: COPY, parameters, large statements, and stopped nodes.
 
 use crate::{
-    cluster::{NODES, PATIENCE, Plan, ask},
+    api::Api,
+    backup::{distdb, done, refused, text},
+    cluster::{NODES, PATIENCE, Plan, ask, start_all},
     harness::{Folder, Node},
     plans::rows,
+    shell::url,
     sql::state,
 };
 use postgres::Client;
+use serde_json::json;
 use std::{
     io::{Read, Write},
     thread,
@@ -135,5 +139,83 @@ fn on_a_cluster_and_on_its_last_node() {
         client.batch_execute("SET distdb.read_quorum = 'one'").unwrap();
         await_rows(&mut client, summary, &["2991|5001|others|111|{new}"]);
         await_rows(&mut client, "SELECT _siblings FROM carts", &["2"]);
+    }
+}
+
+const RULED: &str = "
+    CREATE TYPE stage AS ENUM ('open', 'paid');
+    CREATE TABLE orders (id int PRIMARY KEY, stage stage, amount int CHECK (amount > 0), parts int, returned pncounter,
+        share int GENERATED ALWAYS AS (amount / (parts - returned)) STORED) WITH (replication = 'multi');
+    CREATE INDEX ON orders (share);
+    CREATE TABLE seats (id int PRIMARY KEY, guest text CHECK (guest <> ''), stage stage DEFAULT 'open')
+        WITH (replication = 'multi', conflict_log = true);
+    CREATE ROLE visitor";
+const ALONE: &str = "SET distdb.write_quorum = 'one'; SET distdb.read_quorum = 'one'";
+const LOSERS: &str = "SELECT losers, logged FROM system.conflicts WHERE table_name = 'seats'";
+
+/// Has two nodes write the same rows while one of them is paused.
+fn write_concurrently(nodes: &[Node]) {
+    let pause = |paused: bool| {
+        let answer = Api::new(nodes[2].http_port).call("POST", "/nodes/node2/replication", json!({ "paused": paused }));
+        assert_eq!(answer.0, 200, "{answer:?}");
+    };
+    let (mut first, mut second) = (nodes[2].connect(), nodes[0].connect());
+    first.batch_execute(RULED).unwrap();
+    await_rows(&mut first, "SELECT count(*) FROM system.replicas WHERE role = 'peer' AND state <> 'ok'", &["0"]);
+    first.batch_execute("SET distdb.write_quorum = 'all'").unwrap();
+    assert_eq!(copy(&mut first, "COPY orders FROM STDIN", "3\topen\t0\t2\t0\n").unwrap_err().code().unwrap().code(), "23514");
+    let fill = "INSERT INTO orders VALUES (1, 'open', 60, 4, 0), (2, 'open', 60, 2, 0); INSERT INTO seats VALUES (1, 'ann')";
+    first.batch_execute(fill).unwrap();
+    pause(true);
+    let own = "UPDATE orders SET amount = 90, returned = returned + 1; UPDATE seats SET guest = 'bob'";
+    first.batch_execute(&format!("{ALONE}; {own}")).unwrap();
+    // The wait for a later timestamp decides who wins.
+    let stamp = rows(&mut first, "SELECT _timestamp >> 22 FROM seats").remove(0);
+    await_rows(&mut second, &format!("SELECT extract(epoch FROM now()) * 1000 > {stamp} + 1"), &["t"]);
+    let own = "UPDATE orders SET stage = 'paid', returned = returned + 1; UPDATE seats SET guest = 'cy'";
+    second.batch_execute(&format!("{ALONE}; {own}")).unwrap();
+    pause(false);
+    for node in nodes {
+        let mut client = node.connect();
+        client.batch_execute(ALONE).unwrap();
+        await_rows(&mut client, "SELECT sum(returned), min(amount), max(guest) FROM orders, seats", &["4|90|cy"]);
+    }
+    await_rows(&mut first, LOSERS, &["1|1"]);
+}
+
+#[test]
+fn conflicts_are_logged_and_generated_columns_follow_merges() {
+    let (plan, folder) = (Plan::new(), Folder::new());
+    let nodes = start_all(&plan);
+    write_concurrently(&nodes);
+    let (mut client, port) = (nodes[1].connect(), nodes[1].http_port.to_string());
+    let log = "SELECT key, operation, data->>'guest', data->>'stage', node, winner_node FROM system.conflict_log";
+    assert_eq!(rows(&mut client, log), ["1|write|bob|open|node2|node0"]);
+    let metrics = nodes[2].http("GET", "/metrics").1;
+    assert!(metrics.lines().any(|line| line.starts_with("distdb_lww_losers") && line.ends_with(" 1")), "{metrics}");
+    let seen = "SET ROLE visitor; SELECT (SELECT count(*) FROM system.conflicts), count(*) FROM system.conflict_log";
+    assert_eq!(rows(&mut nodes[0].connect(), seen), ["0|0"]);
+    client.batch_execute("GRANT SELECT ON seats TO visitor").unwrap();
+    assert_eq!(rows(&mut nodes[1].connect(), seen), ["1|1"]);
+
+    // The merge has made the divisor of the second order zero. A backup keeps that row, and a dump could not restore it.
+    let verified = distdb(&["verify", "--http-port", &port]);
+    let report = String::from_utf8_lossy(&verified.stdout);
+    assert!(!verified.status.success() && report.contains("(id)=(2)") && report.contains("division by zero"), "{report}");
+    assert!(refused(&["dump", &url(&nodes[1])]).contains("cannot be computed"));
+    let said = done(&["backup", text(&folder.path().join("backups")), "--http-port", &port]);
+    let backup = said.split_once("are saved in ").unwrap().1.split_whitespace().next().unwrap();
+    let data = folder.path().join("restored");
+    done(&["restore", backup, "--data-dir", text(&data)]);
+    let single = Node::start(data, &[]).unwrap_or_else(|log| panic!("{log}"));
+    for node in [&nodes[1], &single] {
+        let mut client = node.connect();
+        assert_eq!(rows(&mut client, "SELECT * FROM orders WHERE share = 45"), ["1|paid|90|4|2|45"]);
+        assert_eq!(rows(&mut client, "TABLE seats"), ["1|cy|open"]);
+        assert_eq!(state(&mut client, "SELECT share FROM orders WHERE id = 2"), "22012");
+        assert_eq!(state(&mut client, "UPDATE seats SET guest = ''"), "23514");
+        assert_eq!(rows(&mut client, "UPDATE orders SET parts = 5 WHERE id = 2 RETURNING share"), ["30"]);
+        done(&["verify", "--http-port", &node.http_port.to_string()]);
+        assert!(done(&["dump", &url(node)]).contains("2\tpaid\t90\t5\t2\n"));
     }
 }

@@ -78,7 +78,7 @@ pub fn loses_conflict(loser: &[u8], winner: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Change, header},
+        super::{Change, header, is_purgeable, merge},
         *,
     };
 
@@ -102,6 +102,26 @@ mod tests {
         assert_eq!(header(&third).unwrap().row, Some(&b"row"[..]));
         remove_history(&mut third);
         assert_eq!(third, Change::Put(b"row".to_vec()).apply(None, stamp(5, 3)).unwrap());
+    }
+
+    #[test]
+    fn records_with_and_without_a_history_merge_by_their_stamps() {
+        let plain = Change::Put(b"plain".to_vec()).apply(None, stamp(2, 1)).unwrap();
+        let (earlier, later) = (put(None, stamp(1, 2), None), put(Some(&plain), stamp(3, 2), None));
+        let mut deleted = Change::Delete.apply(Some(&later), stamp(4, 3)).unwrap();
+        add_history(&mut deleted, Some(&later), Some(stamp(3, 2)));
+        // A backup has the same write without its history.
+        let mut copied = later.clone();
+        remove_history(&mut copied);
+        let ascending = [&earlier, &plain, &copied, &later, &deleted];
+        for (place, low) in ascending.iter().enumerate() {
+            for high in &ascending[place + 1..] {
+                assert_eq!((merge(low, high).unwrap().as_ref(), merge(high, low).unwrap()), (Some(*high), None));
+            }
+        }
+        assert!(is_purgeable(&deleted, stamp(4, 3)) && !is_purgeable(&later, Timestamp::MAX));
+        assert!(!loses_conflict(&plain, &deleted) && !loses_conflict(&copied, &later));
+        assert!((0..deleted.len()).all(|length| header(&deleted[..length]).is_err()));
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub async fn log_rows(
     let node = |stamp: Timestamp| Value::text(topology.name_of(NodeId(stamp.node())));
     for (schema, table) in readable(catalog, reader).filter(|(_, table)| table.has_conflict_log()) {
         let data = |row: &[u8]| -> Result<Value> {
-            let row = core.shard.tablets().multi().complete(&core.shard.catalog(), table, row)?;
+            let row = core.shard.tablets().multi().complete_or_null(&core.shard.catalog(), table, row)?;
             let mut text = String::new();
             Json::object(json_members(table, &row, &types)?).write(&mut text);
             Ok(Value::text(text))

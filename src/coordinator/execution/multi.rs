@@ -142,7 +142,7 @@ pub async fn read_row(
         return own;
     }
     let record = access.quorums(shard.kv(), table).read_one(key).await.map_err(for_client)?;
-    row_of_record(shard, (table, key), positions, record)
+    row_of_record(shard, (table, key), (positions, None), record)
 }
 
 /// The same if the transaction has written or deleted the row.
@@ -160,15 +160,15 @@ pub fn own_row(
     Some(values.map(|values| values.map(batch)))
 }
 
-/// The same from the key's record.
+/// The same from the key's record. `used` are the positions whose values the caller needs, if those are not all.
 pub fn row_of_record(
     shard: &Shard,
     (table, key): (&Arc<Table>, &[u8]),
-    positions: &[usize],
+    (positions, used): (&[usize], Option<Vec<usize>>),
     record: Option<Vec<u8>>,
 ) -> Result<Option<Batch>> {
     let Some(record) = &record else { return Ok(None) };
-    let reader = records::reader(shard.router(), table, positions.to_vec())?;
+    let reader = records::reader(shard.router(), table, positions.to_vec())?.using(used);
     let mut columns = reader.empty_columns();
     let is_live = reader.push(key, record, &mut columns)?;
     reader.check_labels(&columns, None)?;

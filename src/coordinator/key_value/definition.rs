@@ -59,6 +59,7 @@ pub struct NamespaceInfo {
     write_quorum: Option<String>,
     read_quorum: Option<String>,
     sloppy: Option<bool>,
+    conflict_log: Option<bool>,
     /// A word, or a graph.
     topology: Option<serde_json::Value>,
     sync_followers: Option<u8>,
@@ -227,6 +228,7 @@ impl<'a> Namespaces<'a> {
             write_quorum: multi.map(|options| options.write_quorum.to_string()),
             read_quorum: multi.map(|options| options.read_quorum.to_string()),
             sloppy: multi.map(|options| options.sloppy),
+            conflict_log: multi.map(|options| options.conflict_log),
             topology: multi.map(|options| topology(replication.links, options)),
             sync_followers: is_leader.then_some(replication.sync_followers),
             failover: is_leader.then(|| replication.failover.name()),

@@ -56,7 +56,7 @@ impl<'p> Row<'p> {
             return Ok(None);
         };
         let multi = checker.connection.core.shard.tablets().multi();
-        let values = table.row_values(&multi.complete(checker.catalog, table, bytes)?)?;
+        let values = table.row_values(&multi.complete_or_null(checker.catalog, table, bytes)?)?;
         Ok(Some(Row { key, stored, values }))
     }
 
@@ -150,6 +150,13 @@ impl<'a> Checker<'a> {
                 let message = format!("it is stored under the key of {}", show_key(self.catalog, row.key));
                 row.report(table, FindingKind::BadRow, message, checked);
             }
+        }
+        for row in rows.iter().filter(|_| table.has_computed_columns()) {
+            let (shard, stored) = (&self.connection.core.shard, merge::header(row.stored)?.row.unwrap_or_default());
+            if let Err(error) = shard.tablets().multi().complete(self.catalog, table, stored) {
+                row.report(table, FindingKind::Check, error.message().to_owned(), checked);
+            }
+            shard.env().yield_if_needed().await;
         }
         constraints::check(self, &rows, checked).await?;
         for index in table.indexes.iter().filter(|index| index.is_readable()) {

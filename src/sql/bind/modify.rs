@@ -21,7 +21,7 @@ use crate::{
         parse::markers,
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
-            expressions::{RoutineCalls, any, column, compares_typed_rows, conjuncts, needs_coordinator},
+            expressions::{RoutineCalls, any, column, columns_of, compares_typed_rows, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
@@ -115,9 +115,13 @@ impl Modification {
         let kept = if returning.is_some() { plan.width() } else { own };
         let types = plan.types().into_iter().enumerate().take(kept);
         let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
-        let versions = table.readable_columns().position(|(_, column)| column.hidden == Some(HiddenColumn::Versions));
-        if let Some(place) = versions.filter(|_| returning.is_none()) {
-            expressions[place] = Expr::Literal { value: Value::Null, data_type: HiddenColumn::Versions.data_type() };
+        // Reading these takes time, and fails for a row whose generated column cannot be computed. Only DELETE returns old values.
+        let returned = returning.iter().filter(|_| assignments.is_none()).flat_map(|it| &it.expressions);
+        let returned = Vec::from_iter(returned.filter(|_| table.is_multi()).flat_map(columns_of));
+        for (place, (position, column)) in table.readable_columns().enumerate() {
+            if (column.hidden == Some(HiddenColumn::Versions) || table.is_computed(position)) && !returned.contains(&place) {
+                expressions[place] = Expr::Literal { value: Value::Null, data_type: column.data_type };
+            }
         }
         let updated = assignments.map(|assignments| {
             let (positions, values): (Vec<usize>, Vec<Expr>) = assignments.into_iter().unzip();

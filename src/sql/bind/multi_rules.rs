@@ -25,7 +25,7 @@ use crate::{
         expr::{self, Context, Expr, SessionFacts},
         parse::zones::zones_in,
         plan::{
-            expressions::{BOOL, any, needs_coordinator},
+            expressions::{BOOL, any, columns_of, needs_coordinator},
             statistics::Unknown,
             write::RowProgram,
         },
@@ -59,7 +59,7 @@ pub fn check_definition(catalog: &Catalog, table: &Table) -> Result<()> {
     }
     let session = session_of(catalog, table);
     for check in &table.checks {
-        check_survives_merges(table, check)?;
+        check_survives_merges(table, check, &bind(table, &check.expression, BOOL, &session)?)?;
         check_repeatable(table, &format!("CHECK constraint \"{}\"", check.name), (&check.expression, BOOL), &session)?;
     }
     for (position, column, sql) in generated_columns(table) {
@@ -88,8 +88,10 @@ fn unsupported_feature(table: &Table) -> Option<&'static str> {
 }
 
 /// A merge of rows that satisfy the constraint must satisfy it.
-fn check_survives_merges(table: &Table, check: &CheckConstraint) -> Result<()> {
-    let positions = || check.columns.iter().map(|column| usize::from(column.0));
+fn check_survives_merges(table: &Table, check: &CheckConstraint, condition: &Expr) -> Result<()> {
+    // A reference to the whole row reads columns that the constraint does not name.
+    let read = columns_of(condition);
+    let positions = || read.iter().copied();
     let (what, detail, hint) = if positions().any(|position| table.columns[position].crdt.is_some()) {
         ("a CRDT column", "Concurrent updates that each satisfy it could add up to a value that does not.", USE_RAFT)
     } else if positions().any(|position| table.is_computed(position)) {
@@ -211,6 +213,19 @@ impl BoundRules {
         Ok(None)
     }
 
+    fn not_computable(&self, position: usize, cause: Error) -> Error {
+        if !["22", "54"].iter().any(|class| cause.state().as_str().starts_with(class)) {
+            return cause;
+        }
+        let (table, column) = (&self.table.name, &self.table.columns[position].name);
+        let message = format!("generated column \"{column}\" of table \"{table}\" cannot be computed: {}", cause.message());
+        Error::new(cause.state(), message)
+            .with_detail("A row was merged from concurrent writes, or was written without knowledge of the column.")
+            .with_hint("`distdb verify` lists such rows. Update the columns that it is computed from, or delete the rows.")
+            .with_table(&self.schema, table)
+            .with_column(column)
+    }
+
     fn violation(&self, name: &str, message: String) -> Error {
         Error::new(SqlState::CHECK_VIOLATION, message).with_table(&self.schema, &self.table.name).with_constraint(name)
     }
@@ -240,10 +255,13 @@ impl RowRules for BoundRules {
         Err(self.violation(name, message))
     }
 
-    fn complete(&self, stored: &[u8]) -> Result<Vec<u8>> {
+    fn complete(&self, stored: &[u8], is_used: &dyn Fn(usize) -> bool) -> Result<Vec<u8>> {
         let mut values = self.table.row_values(stored)?;
         for (position, program) in self.generated.iter().filter(|(position, _)| self.table.is_computed(*position)) {
-            values[*position] = self.evaluate(program, &values).unwrap_or(Value::Null);
+            values[*position] = match self.evaluate(program, &values) {
+                Err(cause) if is_used(*position) => return Err(self.not_computable(*position, cause)),
+                outcome => outcome.unwrap_or(Value::Null),
+            };
         }
         let types = Vec::from_iter(self.table.columns.iter().map(|column| column.data_type));
         Ok(row::encode(self.table.version, &values, &types))

@@ -287,7 +287,8 @@ impl Question<'_> {
         // The value of a unique entry has the primary key too. Nodes that know no INCLUDE do not read it there.
         let primary = if included.is_empty() { Vec::new() } else { key_parts(self.table, IndexId::PRIMARY) };
         needed.iter().all(|&position| {
-            let stored = self.columns.get(position);
+            // An entry has NULL where a merged row's generated column cannot be computed, and a read must fail.
+            let stored = self.columns.get(position).filter(|stored| !self.table.is_computed(**stored));
             stored.is_some_and(|&stored| {
                 is_included(stored) || parts.iter().chain(&primary).any(|part| part.column == stored && part.readable)
             })

@@ -149,7 +149,7 @@ pub(super) fn entry(
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
     let is_computed = index.columns.iter().any(|part| table.is_computed(usize::from(part.column.0)));
     let rules = if is_computed { replica.host.rules.get(catalog, table)? } else { None };
-    let completed = rules.map(|rules| rules.complete(row)).transpose()?;
+    let completed = rules.map(|rules| rules.complete(row, &|_| false)).transpose()?;
     let row = completed.as_deref().unwrap_or(row);
     let (reader, mut values) = (RowReader::new(row)?, vec![Value::Null; table.columns.len()]);
     for position in index.columns.iter().map(|part| usize::from(part.column.0)) {

@@ -40,7 +40,7 @@ pub struct LostWrite {
     pub stamp: Timestamp,
     pub winner: Timestamp,
     pub is_delete: bool,
-    /// The stored row. Empty for a delete, and if it is too long.
+    /// The stored row. Empty for a delete, if it is too long, and if its table has no conflict log.
     pub row: Vec<u8>,
 }
 
@@ -102,19 +102,25 @@ pub(super) fn of_conflict(batch: &Batch<'_>, key: &[u8], loser: &[u8], winner: &
     if is_salted || is_copy || table.is_some_and(|table| table.is_companion()) {
         return None;
     }
-    let row = header.row.filter(|row| row.len() <= ROW_BYTES_MAX).unwrap_or_default().to_vec();
+    let is_logged = |row: &&[u8]| row.len() <= ROW_BYTES_MAX && table.is_none_or(|table| table.has_conflict_log());
+    let row = header.row.filter(is_logged).unwrap_or_default().to_vec();
     let (storage, winner) = (storage_of(key).ok()?, merge::header(winner).ok()?.stamp);
     Some(LostWrite { storage, key: key.to_vec(), stamp: header.stamp, winner, is_delete: header.row.is_none(), row })
 }
 
 /// The same for a stored record that is being replaced, if it is for this replica to count.
 pub(super) fn of_replaced(batch: &Batch<'_>, key: &[u8], stored: &[u8], winner: &[u8]) -> Option<LostWrite> {
-    let (lost, replica, places) = (of_conflict(batch, key, stored, winner)?, batch.replica, &batch.layout.established);
-    let counter = places.iter().find(|place| place.seat.node == NodeId(lost.stamp.node())).or(places.first())?;
+    let (origin, replica, places) = (merge::header(stored).ok()?.stamp.node(), batch.replica, &batch.layout.established);
+    let counter = places.iter().find(|place| place.seat.node == NodeId(origin)).or(places.first())?;
+    if counter.id() != replica.name {
+        return None;
+    }
     // An origin that has purged a tombstone has seen it, although its next write does not say so.
-    let complete = replica.stability.borrow().complete(&batch.layout.peer_names(), batch.state.promise);
-    let may_be_purged = lost.is_delete && lost.stamp <= replica.delayed(&batch.catalog, lost.storage, complete);
-    (counter.id() == replica.name && !may_be_purged).then_some(lost)
+    let may_be_purged = |lost: &LostWrite| {
+        let complete = replica.stability.borrow().complete(&batch.layout.peer_names(), batch.state.promise);
+        lost.stamp <= replica.delayed(&batch.catalog, lost.storage, complete)
+    };
+    of_conflict(batch, key, stored, winner).filter(|lost| !(lost.is_delete && may_be_purged(lost)))
 }
 
 /// Counts a loser, and queues it if its table has a conflict log.

@@ -288,8 +288,12 @@ impl Multi {
 
     /// A stored row of any table as readers see it: with its [computed columns](Table::is_computed).
     pub fn complete<'r>(&self, catalog: &Catalog, table: &Table, row: &'r [u8]) -> Result<Cow<'r, [u8]>> {
-        let rules = if table.has_computed_columns() { self.rules(catalog, table)? } else { None };
-        rules.map_or(Ok(Cow::Borrowed(row)), |rules| rules.complete(row).map(Cow::Owned))
+        self.host.rules.complete(catalog, table, row, true)
+    }
+
+    /// The same with NULL for those that cannot be computed, as indexes have them.
+    pub fn complete_or_null<'r>(&self, catalog: &Catalog, table: &Table, row: &'r [u8]) -> Result<Cow<'r, [u8]>> {
+        self.host.rules.complete(catalog, table, row, false)
     }
 
     /// The last-write-wins losers that this core has counted since it started.

@@ -6,6 +6,7 @@ use crate::{
     error::Result,
 };
 use std::{
+    borrow::Cow,
     cell::{Cell, RefCell},
     collections::BTreeMap,
     sync::Arc,
@@ -45,6 +46,12 @@ impl RuleCache {
         }
         self.tables.borrow_mut().insert(table.id, rules.clone());
         Ok(Some(rules))
+    }
+
+    /// See [`RowRules::complete`].
+    pub fn complete<'r>(&self, catalog: &Catalog, table: &Table, row: &'r [u8], are_used: bool) -> Result<Cow<'r, [u8]>> {
+        let rules = if table.has_computed_columns() { self.get(catalog, table)? } else { None };
+        rules.map_or(Ok(Cow::Borrowed(row)), |rules| rules.complete(row, &|_| are_used).map(Cow::Owned))
     }
 
     /// Whether all siblings of a record satisfy NOT NULL and the validated CHECK constraints.

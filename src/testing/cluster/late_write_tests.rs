@@ -155,6 +155,33 @@ fn a_replaced_replica_does_not_add_a_deleted_count_to_a_row_that_was_inserted_ag
     });
 }
 
+/// The others add a constraint after they have replaced the replica, whose node has a row that violates it and one that loses.
+fn miss_constraint(adjust: Adjust, expected: [&'static str; 2]) {
+    with_table_of(Plan { nodes: 4, adjust, ..plan(1) }, move |scenario| async move {
+        let options = LOOSE.replace("partitions = 1", "partitions = 1, conflict_log = true");
+        run_all(&scenario.machines.all[0], &[&format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) {options}")]).await;
+        let [away, other] = scenario.cut_off_replica().await;
+        run_all(away, &["INSERT INTO t VALUES (1, 'good'), (2, 'bad'), (3, 'loser')"]).await;
+        scenario.await_eviction([away, other]).await;
+        scenario.pause(10).await;
+        run_all(other, &["ALTER TABLE t ADD CHECK (v <> 'bad')", "INSERT INTO t VALUES (3, 'winner')"]).await;
+        scenario.heal_and_settle().await;
+        assert_eq!([rows(other).await, text(other, LISTED).await], expected);
+        assert_eq!(text(other, &LISTED.replace("divergent_ops", "conflict_log")).await, "3=loser");
+    });
+}
+
+#[test]
+fn a_late_write_that_violates_a_newer_check_is_listed() {
+    miss_constraint(|_| {}, ["1=good 3=winner", "2=bad"]);
+}
+
+#[test]
+fn trusting_a_late_write_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsLateWrites);
+    miss_constraint(adjust, ["1=good 2=bad 3=winner", ""]);
+}
+
 const RANGES: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) \
     WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')";
 

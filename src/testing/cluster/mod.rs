@@ -64,6 +64,8 @@ mod membership_tests;
 #[cfg(test)]
 mod mixed_tests;
 #[cfg(test)]
+mod multi_rule_tests;
+#[cfg(test)]
 mod multi_tests;
 mod outage;
 #[cfg(test)]

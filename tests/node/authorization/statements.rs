@@ -63,6 +63,7 @@ const USERS: [&str; 4] = ["nobody", "reader", "writer", "distdb"];
 const CASES: &str = "
 nrwd SELECT 1
 nrwd SELECT count(*) FROM pg_class, pg_roles, pg_stats, system.tables, system.partitions, system.jobs
+nrwd SELECT count(*) FROM system.conflicts, system.conflict_log
 -r-d SELECT * FROM {t}
 -r-d SELECT value FROM {t} WHERE partition_key = 'a' AND clustering_key = 'b'
 -r-d SELECT 1 WHERE false AND EXISTS (SELECT FROM {t})

@@ -1,6 +1,6 @@
 //! Decides what becomes of the rows that INSERT and COPY propose, by reading their keys at R.
 
-use super::{mutator_of, read_values, writer::Writer};
+use super::{mutator_of, positions_read, read_values, writer::Writer};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -99,7 +99,7 @@ impl Inserter {
         self.writer.load_keys(execution, || Ok(inserts.iter().map(|insert| insert.key.clone()).collect())).await?;
         for (((values, line), insert), record) in proposed.into_iter().zip(inserts).zip(records) {
             let existing = match self.writer.reads_by_key {
-                true => self.existing_row(&core.shard, &insert.key, record)?,
+                true => self.existing_row(&core.shard, &insert.key, record, update)?,
                 false => None,
             };
             let decided = match (self.writer.has_key(&insert.key), existing, update) {
@@ -127,14 +127,16 @@ impl Inserter {
     }
 
     /// The readable columns of the row that a key has for the transaction, given the record that the replicas have.
-    fn existing_row(&self, shard: &Shard, key: &[u8], record: Option<Vec<u8>>) -> Result<Option<Batch>> {
+    fn existing_row(&self, shard: &Shard, key: &[u8], record: Option<Vec<u8>>, update: Option<&ConflictUpdate>) -> Result<Option<Batch>> {
         let Writer { table, access, .. } = &self.writer;
         if record.is_none() && access.own.is_empty() {
             return Ok(None);
         }
         let positions = Vec::from_iter(table.readable_columns().map(|(position, _)| position));
+        let values = update.iter().flat_map(|it| it.assignments.iter().map(|(_, value)| value).chain(&it.condition));
+        let used = table.has_computed_columns().then(|| positions_read(table, values));
         own_row(access, (table, key), &positions)
-            .unwrap_or_else(|| row_of_record(shard, (table, key), &positions, record))
+            .unwrap_or_else(|| row_of_record(shard, (table, key), (&positions, used), record))
     }
 }
 

@@ -22,12 +22,12 @@ use crate::{
     error::{Error, Result},
     sql::{
         execute::output_types,
-        expr::Context,
+        expr::{Context, Expr},
         mutation::Mutator,
-        plan::{ChangeFound, Insert, Node},
+        plan::{ChangeFound, Insert, Node, expressions::columns_of},
     },
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Runs an INSERT; gives the number of rows that were inserted or updated, and these for RETURNING.
 pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
@@ -129,6 +129,13 @@ fn read_values(table: &Table, batch: &Batch, row: usize) -> Vec<Value> {
         values[position] = column.value(row);
     }
     values
+}
+
+/// The stored positions that expressions read, if their input begins with the readable columns of a table.
+fn positions_read<'e>(table: &Table, expressions: impl Iterator<Item = &'e Expr>) -> Vec<usize> {
+    let read: BTreeSet<usize> = expressions.flat_map(columns_of).collect();
+    let columns = table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
+    columns.map(|(_, (position, _))| position).collect()
 }
 
 /// Whether a plan can put out a row of its table twice.

@@ -2,6 +2,7 @@
 //!
 //! Nothing is sent before [`BUFFER_BYTES`] have gathered, so an error in a small statement leaves no row changed.
 
+use super::positions_read;
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -26,10 +27,9 @@ use crate::{
         execute::memory::Held,
         expr::{Context, Expr},
         mutation::Mutator,
-        plan::expressions::columns_of,
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 const BUFFER_BYTES: usize = 4 << 20;
 /// What it takes to keep a mutation or a key, besides its bytes.
@@ -225,7 +225,7 @@ impl Writer {
             return Ok(());
         }
         let positions = self.table.readable_columns().map(|(position, _)| position).collect();
-        let reader = records::reader(core.shard.router(), &self.table, positions)?;
+        let reader = records::reader(core.shard.router(), &self.table, positions)?.using(Some(self.returned_positions()));
         let mut merged = reader.empty_columns();
         for (row, (key, receipt)) in keys.iter().zip(receipts).enumerate() {
             let is_read = receipt.record.map_or(Ok(false), |record| reader.push(key, &record, &mut merged))?;
@@ -240,12 +240,15 @@ impl Writer {
 
     /// Whether RETURNING needs the new records: it reads a column that only the origin can compute. DELETE returns the old rows.
     fn returns_merged_columns(&self) -> bool {
-        let Some(returning) = &self.returning else { return false };
-        let read: BTreeSet<usize> = returning.iter().flat_map(columns_of).collect();
-        let mut columns = self.table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
-        !self.mutations.first().is_some_and(is_delete)
-            && columns
-                .any(|(_, (at, column))| column.hidden.is_some() || column.crdt.is_some() || self.table.is_computed(at))
+        let is_merged = |position: usize| {
+            let column = &self.table.columns[position];
+            column.hidden.is_some() || column.crdt.is_some() || self.table.is_computed(position)
+        };
+        !self.mutations.first().is_some_and(is_delete) && self.returned_positions().into_iter().any(is_merged)
+    }
+
+    fn returned_positions(&self) -> Vec<usize> {
+        self.returning.as_ref().map_or_else(Vec::new, |returning| positions_read(&self.table, returning.iter()))
     }
 
     async fn project(&mut self, execution: &mut Execution<'_>) -> Result<()> {

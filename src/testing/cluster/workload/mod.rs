@@ -76,7 +76,7 @@ pub enum Told {
 }
 
 impl Told {
-    fn of<T>(answer: &Result<T, Failure>) -> Told {
+    pub(super) fn of<T>(answer: &Result<T, Failure>) -> Told {
         match answer {
             Ok(_) => Told::Done,
             Err(Failure::Refused(..)) => Told::NotDone,
