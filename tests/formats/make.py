@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [shrunk] [application] [ingested] [history] [integrity] [definitions] [locks]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -156,6 +156,33 @@ def fill_integrity(node: Node) -> list[str]:
     return ["SELECT count(*) FROM ids", "SELECT nextval('numbers') > 500", "SELECT * FROM loose ORDER BY id"]
 
 
+def fill_conflicts(nodes: list[Node]) -> list[str]:
+    """What the feature multi_leader_checks stores. The last node writes first, while it is paused, and loses."""
+    def pause(paused: bool) -> None:
+        HTTP.open(f"http://127.0.0.1:{nodes[2].http}/nodes/node3/replication", json.dumps({"paused": paused}).encode()).close()
+
+    nodes[0].sql("""CREATE TYPE stage AS ENUM ('open', 'paid');
+        CREATE TABLE seats (id int PRIMARY KEY, guest text CHECK (guest <> ''), stage stage,
+            loud text GENERATED ALWAYS AS (upper(guest)) STORED) WITH (replication = 'multi', conflict_log = true);
+        CREATE TABLE votes (id int PRIMARY KEY, up gcounter, down gcounter,
+            score bigint GENERATED ALWAYS AS (up - down) STORED) WITH (replication = 'multi');
+        CREATE INDEX ON votes (score); SET distdb.write_quorum = 'all';
+        INSERT INTO seats SELECT g, 'ann', 'open' FROM generate_series(1, 5) g; INSERT INTO votes VALUES (1, 1, 1), (2, 0, 0);
+        ALTER TABLE seats ADD letters int GENERATED ALWAYS AS (length(guest)) STORED;""")
+    alone = "SET distdb.write_quorum = 'one'; SET distdb.read_quorum = 'one';"
+    pause(True)
+    nodes[2].sql(f"{alone} UPDATE seats SET guest = 'bob' WHERE id < 3; DELETE FROM seats WHERE id = 3; UPDATE votes SET up = up + 5 * id;")
+    nodes[0].sql(f"{alone} UPDATE seats SET guest = 'cy', stage = 'paid' WHERE id < 5; UPDATE votes SET down = down + 2;")
+    pause(False)
+    tally = "SELECT table_name, losers, logged FROM system.conflicts"
+    for _ in range(600):
+        if nodes[0].sql(f"{tally} UNION ALL SELECT 'votes', sum(up), sum(down) FROM votes ORDER BY 1") == ["seats|3|3", "votes|16|5"]:
+            return [tally, "SELECT * FROM system.conflict_log ORDER BY key", "SELECT * FROM seats ORDER BY id",
+                    "SELECT * FROM votes WHERE score = 3", "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'c'"]
+        time.sleep(0.1)
+    sys.exit("the losers were not logged")
+
+
 def fill_definitions(node: Node) -> list[str]:
     """Stored SQL over row types and enums. The feature bound_definitions stores the meanings of routines."""
     node.sql("""CREATE TYPE spot AS (x int); CREATE TYPE light AS ENUM ('red', 'green');
@@ -205,7 +232,7 @@ def format_of(folder):
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "shrunk", "ingested", "integrity"):
+    if kind not in ("cluster", "shrunk", "ingested", "conflicts", "integrity"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -236,6 +263,7 @@ def make(binary, kind):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks,
+                       "conflicts": lambda _: fill_conflicts(nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
@@ -256,7 +284,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "shrunk", "application", "ingested", "history", "integrity", "definitions", "locks"]
+    kinds = ["single", "cluster", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
