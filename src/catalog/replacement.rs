@@ -7,8 +7,9 @@
 use super::{Catalog, FIRST_USER_OID, Relation, SQL_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
 use crate::{
     base::{
-        ids::{KeyspaceId, NodeId, TableId},
+        ids::{KeyspaceId, NodeId, Seat, TableId, TabletId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     error::Error,
 };
@@ -25,6 +26,33 @@ pub struct ReplicationChange {
     pub obstacle: Option<String>,
     /// Set when the job has given up. The replacement then has no rows, and stays until the table's next change of replication.
     pub refusal: Option<Refusal>,
+    pub checkpoint: Option<Checkpoint>,
+}
+
+/// Where the copy goes on after its node has restarted, or on another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// A hash of the definition and the partitions that the positions are valid for.
+    pub fingerprint: [u8; 16],
+    /// Every node keeps the deletions after this time.
+    pub snapshot: Timestamp,
+    /// The first stamp for multi-leader records that no runner has reserved.
+    pub free_stamp: Timestamp,
+    /// The epochs of the leader-follower tablets that were read or written.
+    pub epochs: Vec<(TabletId, u64)>,
+    /// One for each tablet of the table, in their order.
+    pub positions: Vec<CopyPosition>,
+}
+
+/// The replacement has every change up to `since` of a tablet's keys before `rest`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyPosition {
+    /// The core and incarnation of the multi-leader replica that is read. `since` is then by its clock.
+    pub replica: Option<(Seat, u32)>,
+    pub since: Timestamp,
+    pub rest: Vec<u8>,
+    /// The bytes of the rows before `rest`.
+    pub bytes: u64,
 }
 
 /// The error that has ended a job, for the statement that waits for it on any node.
@@ -70,6 +98,11 @@ pub fn pending_for(catalog: &Catalog, table: TableId) -> Option<Replacement<'_>>
     pending(catalog).find(|it| it.change.table == table)
 }
 
+/// The time after which a resumed job would ask for deletions.
+pub fn oldest_checkpoint(catalog: &Catalog) -> Option<Timestamp> {
+    pending(catalog).filter_map(|it| Some(it.change.checkpoint.as_ref()?.snapshot)).min()
+}
+
 /// Whether a job reads a table of this keyspace. A move of its partitions would make that job start over.
 pub fn is_copied_from(catalog: &Catalog, keyspace: KeyspaceId) -> bool {
     pending(catalog).any(|it| catalog.table(it.change.table).is_some_and(|table| table.keyspace == keyspace))
@@ -83,6 +116,7 @@ pub fn has_switched(catalog: &Catalog, old: &Table) -> bool {
 /// Adds the replacement `id` for a table that is to get the definition `changed`, or empties it by giving it a new storage.
 pub fn stage(catalog: &mut Catalog, id: TableId, changed: &Table, runner: NodeId) {
     let name = format!("replacement_{id}");
+    let change = ReplicationChange { table: changed.id, runner, obstacle: None, refusal: None, checkpoint: None };
     let mut hidden = Table {
         id,
         schema: NO_SCHEMA,
@@ -93,7 +127,7 @@ pub fn stage(catalog: &mut Catalog, id: TableId, changed: &Table, runner: NodeId
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
         triggers: Vec::new(),
-        replaces: Some(Box::new(ReplicationChange { table: changed.id, runner, obstacle: None, refusal: None })),
+        replaces: Some(Box::new(change)),
         ..changed.clone()
     };
     // All hidden tables share one name space.
@@ -111,6 +145,12 @@ pub fn edit(catalog: &mut Catalog, id: TableId, edit: impl FnOnce(&mut Replicati
     catalog.put_table(hidden);
 }
 
+/// Gives the replacement a new version, so that its tablets refuse the commits of earlier runners, and records a checkpoint.
+pub fn resume(catalog: &mut Catalog, hidden: &Table, checkpoint: Checkpoint) {
+    catalog.put_table(Table { version: hidden.version + 1, ..hidden.clone() });
+    edit(catalog, hidden.id, |change| change.checkpoint = Some(checkpoint));
+}
+
 /// Ends that job with an error, and releases the replacement's storage and keyspace.
 pub fn refuse(catalog: &mut Catalog, id: TableId, error: &Error) {
     let Some(old) = catalog.table(id).cloned() else { return };
@@ -118,7 +158,8 @@ pub fn refuse(catalog: &mut Catalog, id: TableId, error: &Error) {
     let empty = Table::new(id, NO_SCHEMA, &old.name, SQL_KEYSPACE, catalog.next_storage());
     catalog.put_table(Table { version: old.version + 1, replaces: old.replaces.clone(), ..empty });
     let (state, message) = (error.state().as_str().to_owned(), error.message().to_owned());
-    edit(catalog, id, |change| change.refusal = Some(Refusal { state, message, hint: error.hint().map(String::from) }));
+    let refusal = Refusal { state, message, hint: error.hint().map(String::from) };
+    edit(catalog, id, |change| (change.refusal, change.checkpoint) = (Some(refusal), None));
 }
 
 /// Removes the replacement of a table, pending or refused.

@@ -128,6 +128,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Err(error) => return report_failure(&reports, error),
     };
     options.sequencer.history().hold();
+    options.sequencer.newest_catalog().hold();
     let shard = match orders.unless_stopped(Shard::open(env.clone(), options)).await {
         Some(Ok(shard)) => shard,
         Some(Err(error)) => return report_failure(&reports, error),

@@ -3,7 +3,8 @@
 //! Deltas are applied here, once for the node, so that the catalogs of all cores share their descriptors.
 
 use crate::{
-    catalog::{Catalog, Delta, DeltaLog},
+    base::time::Timestamp,
+    catalog::{Catalog, Delta, DeltaLog, replacement},
     error::Result,
 };
 use std::sync::{
@@ -15,6 +16,8 @@ use std::sync::{
 #[derive(Debug, Default)]
 pub struct NewestCatalog {
     version: AtomicU64,
+    /// See [`NewestCatalog::floor`]; 0 if there is none.
+    floor: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -29,6 +32,22 @@ impl NewestCatalog {
     /// The catalog's version; 0 before the first is installed.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// The oldest checkpoint of a change of replication, which holds the horizon back; [`Timestamp::MAX`] if there is none.
+    pub(super) fn floor(&self) -> Timestamp {
+        match self.floor.load(Ordering::SeqCst) {
+            0 => Timestamp::MAX,
+            floor => Timestamp(floor),
+        }
+    }
+
+    /// Keeps all versions until the first catalog is installed: a starting node does not know its checkpoints yet.
+    pub(crate) fn hold(&self) {
+        let state = self.lock();
+        if state.catalog.version() == 0 {
+            self.floor.store(1, Ordering::SeqCst);
+        }
     }
 
     /// The catalog, which may be newer than a version that was read before.
@@ -74,6 +93,7 @@ impl NewestCatalog {
     }
 
     fn replace(&self, state: &mut State, catalog: Arc<Catalog>) {
+        self.floor.store(replacement::oldest_checkpoint(&catalog).map_or(0, |oldest| oldest.0), Ordering::SeqCst);
         self.version.store(catalog.version(), Ordering::Release);
         state.catalog = catalog;
     }

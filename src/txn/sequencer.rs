@@ -275,7 +275,9 @@ impl Sequencer {
         let last = self.last().min(self.history.get()).0;
         fence(Ordering::SeqCst);
         let oldest = self.oldest.iter().map(|slot| slot.0.load(Ordering::Acquire)).min().unwrap_or(NO_SNAPSHOT);
-        Timestamp(last.min(oldest))
+        // Read last: a job closes its snapshot after its checkpoint has taken over. A hybrid clock does not count in its times.
+        let checkpoint = if self.follows || self.reads_wall { self.newest_catalog.floor() } else { Timestamp::MAX };
+        Timestamp(last.min(oldest)).min(checkpoint)
     }
 }
 

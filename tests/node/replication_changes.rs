@@ -112,7 +112,8 @@ fn a_job_can_be_cancelled_and_survives_a_crash() {
     assert_eq!(rows(&mut client, OPTIONS), ["raft|1"]);
 
     let waiting = start(node.connect());
-    eventually("the job has copied rows", || rows(&mut client, &copied).len() == 1);
+    let blocked = format!("{JOBS} AND state LIKE '%an open transaction%'");
+    eventually("the job has saved a checkpoint", || rows(&mut client, &blocked).len() == 1);
     rows(&mut client, "DELETE FROM t WHERE k < -150");
     node.kill();
     waiting.join().unwrap().unwrap_err();
@@ -121,6 +122,8 @@ fn a_job_can_be_cancelled_and_survives_a_crash() {
     eventually("the job has ended", || rows(&mut client, JOBS).is_empty());
     assert_eq!(rows(&mut client, OPTIONS), ["multi|1"]);
     assert_eq!(rows(&mut client, "SELECT count(_timestamp) FROM t WHERE v = 'old'"), ["150"]);
+    let (_, log) = node.terminate();
+    assert!(log.contains("resumes at its checkpoint"), "{log}");
 }
 
 #[test]
@@ -146,6 +149,32 @@ fn constraints_triggers_views_and_grants_carry_over() {
     assert!(failure(client, "UPDATE child SET note = ''").starts_with("23514"));
     assert_eq!(rows(client, "SELECT has_table_privilege('reader', 'child', 'SELECT')"), ["t"]);
     assert!(rows(client, "SHOW CREATE TABLE parent")[0].contains("bounds = '{5}', replication_factor = 2"));
+    assert!(done(&["verify", "--http-port", &node.http_port.to_string()]).contains("no faults found"));
+}
+
+#[test]
+fn enums_checks_and_computed_columns_carry_over() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let client = &mut node.connect();
+    let schema = "
+        CREATE TYPE mood AS ENUM ('sad', 'glad');
+        CREATE TABLE t (k int PRIMARY KEY, m mood, n int CHECK (n > 0), twice int GENERATED ALWAYS AS (2 * n) STORED)
+            WITH (replication = 'multi');
+        INSERT INTO t VALUES (1, 'glad', 1), (2, 'sad', 100)";
+    rows(client, schema);
+    // No record has this column, and the index has what replicas compute.
+    rows(client, "ALTER TABLE t ADD next int GENERATED ALWAYS AS (n + 1) STORED");
+    rows(client, "CREATE INDEX ON t (next)");
+    let steps = ["rf = 2", "replication = 'raft'", "replication = 'multi', conflict = 'crdt'", "replication = 'leader'"];
+    for (n, options) in (2..).zip(steps) {
+        rows(client, &format!("UPDATE t SET n = {n} WHERE k = 1"));
+        rows(client, &format!("ALTER TABLE t SET ({options})"));
+        let expected = ["2|sad|100|200|101".to_owned(), format!("1|glad|{n}|{}|{}", 2 * n, n + 1)];
+        assert_eq!(rows(client, "SELECT * FROM t ORDER BY m"), expected, "{options}");
+        assert_eq!(rows(client, "SELECT k FROM t WHERE next = 101"), ["2"], "{options}");
+        assert!(failure(client, "UPDATE t SET n = 0").starts_with("23514"), "{options}");
+    }
     assert!(done(&["verify", "--http-port", &node.http_port.to_string()]).contains("no faults found"));
 }
 

@@ -238,6 +238,66 @@ fn another_node_takes_the_job_over_and_follows_schema_changes() {
     });
 }
 
+/// The runner is killed when its checkpoint has one page of rows, it has written a second, and rows of all pages have changed.
+fn resume_after_a_crash(old: &'static str, new: &'static str) {
+    const DIGEST: &str = "SELECT count(*) || ' ' || md5(string_agg(k || v, ' ' ORDER BY k)) FROM t";
+    with_table_of(small(1), move |scenario| async move {
+        create(&scenario, old).await;
+        let (env, [first, runner]) = (&scenario.env, [0, 2].map(|number| &scenario.machines.all[number]));
+        text(first, "INSERT INTO t SELECT g, repeat('v', 1000) FROM generate_series(2, 750) g").await;
+        let slow = Change::Set { name: "max_transfer_rate".into(), value: Some(1 << 20) };
+        shard(first).control().change_topology(slow).await.unwrap();
+        env.sleep(Duration::from_secs(5)).await;
+        // Takes so many seconds of the runner's transfer rate, after those that are taken already.
+        let delay = |seconds: usize| async move {
+            env.timeout(Duration::from_millis(1), shard(runner).tablets().pace_transfer(seconds << 20)).await;
+        };
+        let saved = || {
+            let catalog = shard(first).catalog();
+            let job = replacement::pending(&catalog).next().expect("the job runs");
+            job.change.checkpoint.as_ref().map(|checkpoint| (job.hidden.storage, checkpoint.positions[0].bytes))
+        };
+        delay(45).await;
+        start_blocked(runner, new).await;
+        env.sleep(Duration::from_secs(10)).await;
+        delay(10).await;
+        while saved().is_none() {
+            env.sleep(Duration::from_millis(250)).await;
+        }
+        env.sleep(Duration::from_secs(3)).await;
+        delay(60).await;
+        env.sleep(Duration::from_secs(12)).await;
+        let (storage, bytes) = saved().unwrap();
+        assert!((200_000..400_000).contains(&bytes), "{bytes} bytes are in the checkpoint");
+        text(first, "DELETE FROM t WHERE k % 3 = 0").await;
+        text(first, "UPDATE t SET v = 'new' WHERE k % 3 = 1").await;
+        let expected = text(first, DIGEST).await;
+        scenario.machines.stop(runner, true);
+        // For so long that the runner's own snapshot no longer keeps the deletions.
+        env.sleep(Duration::from_secs(50)).await;
+        scenario.machines.start(runner).unwrap();
+        env.sleep(Duration::from_secs(20)).await;
+        await_text(env, first, "SELECT 'jobs: ' || count(*) FROM system.jobs WHERE job LIKE 'change %'", ": 0").await;
+        assert_eq!(text(first, DIGEST).await, expected);
+        assert!(shard(first).catalog().table_of_storage(storage).is_some_and(|it| it.name == "t"), "it started over");
+    });
+}
+
+#[test]
+fn a_copy_between_raft_tablets_resumes_on_another_node() {
+    resume_after_a_crash("partitions = 1", "rf = 3");
+}
+
+#[test]
+fn a_copy_into_multi_leader_records_resumes_on_another_node() {
+    resume_after_a_crash("partitions = 1", "replication = 'multi', conflict = 'vector'");
+}
+
+#[test]
+fn a_copy_of_multi_leader_records_resumes_on_another_node() {
+    resume_after_a_crash("replication = 'multi', partitions = 1", "replication = 'raft'");
+}
+
 #[test]
 fn a_constraint_that_is_added_during_the_job_ends_it() {
     with_table_of(small(1), |scenario| async move {

@@ -2,9 +2,9 @@
 
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Address, Catalog, IndexState, MultiOptions, Table},
+    catalog::{Catalog, IndexState, MultiOptions, Table},
     error::{Error, Result},
-    sql::bind::multi_rules,
+    sql::{bind::multi_rules, parse},
 };
 
 /// The table with these multi-leader options or none, still in its old keyspace and storage.
@@ -54,11 +54,19 @@ fn check_may_leave_multi(catalog: &Catalog, table: &Table) -> Result<()> {
         return Err(refused(SqlState::FEATURE_NOT_SUPPORTED, table, &reason)
             .with_hint("Copy its values into an ordinary column, and drop it."));
     }
-    let mut hidden = table.columns.iter().filter(|column| column.hidden.is_some());
-    if let Some(column) = hidden.find(|it| !catalog.dependents(Address::column(table.id.0, it.id)).is_empty()) {
-        let reason = format!("other objects depend on its hidden column \"{}\"", column.name);
-        return Err(refused(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, table, &reason)
-            .with_hint("Drop the views and routines that read it."));
+    // Stored SQL records no dependency on a hidden column, so its text has to tell.
+    for user in catalog.users_of(table.id.0) {
+        let (kind, name, text) = match (catalog.view(user), catalog.routine(user)) {
+            (Some(view), _) => ("view", &view.name, view.query.text()),
+            (_, Some(routine)) => ("routine", &routine.name, routine.body.as_str()),
+            (None, None) => continue,
+        };
+        let names = parse::names_in(text);
+        if let Some((_, column)) = table.hidden_columns().find(|(_, column)| names.contains(column.name())) {
+            let reason = format!("{kind} \"{name}\" names its hidden column \"{}\"", column.name());
+            return Err(refused(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, table, &reason)
+                .with_hint("Drop or replace the views and routines that read it."));
+        }
     }
     Ok(())
 }

@@ -4,8 +4,8 @@
 //! 2. It copies the rows, and then what has changed meanwhile, until that is little (`copy.rs`).
 //! 3. It stops the writers, copies the last changes, and commits the new definition (`switch.rs`).
 //!
-//! The job waits out unreachable tablets and changes of Raft leaders, and goes on where it was. Its position is in memory, so the copy
-//! starts over after a restart of its node. If that node stays away, the leader of the system tablet takes the job over.
+//! The job waits out unreachable tablets and changes of Raft leaders, and goes on where it was. After a restart of its node it resumes
+//! at a checkpoint in the catalog. If that node stays away, the leader of the system tablet takes the job over.
 
 mod copy;
 pub mod definition;
@@ -52,7 +52,7 @@ pub(super) async fn run(weak: Weak<Core>) {
             if runner == router.node() && router.core() == ShardId(0) && started.borrow_mut().insert(id) {
                 let (weak, started) = (weak.clone(), started.clone());
                 let job = async move {
-                    Box::pin(Job { id, copy: None, failing_since: None }.run(weak)).await;
+                    Box::pin(Job { id, copy: None, given_up: None, failing_since: None }.run(weak)).await;
                     started.borrow_mut().remove(&id);
                 };
                 env.spawn(TaskClass::Background, job).detach();
@@ -97,6 +97,8 @@ struct Job {
     /// That of the replacement.
     id: TableId,
     copy: Option<TableCopy>,
+    /// The version of the replacement in which a copy could not go on, so that its checkpoint is of no use.
+    given_up: Option<u32>,
     /// When it began to fail, or last reported why.
     failing_since: Option<Duration>,
 }
@@ -124,9 +126,12 @@ impl Job {
     /// One round of the copy, and the switch if that is due.
     async fn step(&mut self, core: &Rc<Core>) -> Result<()> {
         core.shard.control().refresh_catalog().await?;
-        let copy = match self.copy.take().filter(|copy| copy.may_go_on(core)) {
+        if let Some(ended) = self.copy.take_if(|copy| !copy.may_go_on(core)) {
+            self.given_up = Some(ended.target.hidden.version);
+        }
+        let copy = match self.copy.take().filter(|copy| copy.target.has_stamps()) {
             Some(copy) => copy,
-            None => Box::pin(TableCopy::begin(core, self.id)).await?,
+            None => Box::pin(TableCopy::begin(core, self.id, self.given_up)).await?,
         };
         let copy = self.copy.insert(copy);
         if Box::pin(copy.round(core)).await? {

@@ -1,6 +1,7 @@
 //! Reads a table's rows, and their changes, from one of its tablets.
 //!
 //! Invariant: once `unwritten` is written, the replacement has every change up to `since` of the keys before `rest`.
+//! In a resumed copy that also holds for the later keys that an earlier runner has written.
 
 use super::{copy::outdated, target::Target};
 use crate::{
@@ -13,6 +14,7 @@ use crate::{
         time::Timestamp,
         write::Write,
     },
+    catalog::replacement::CopyPosition,
     cluster::{
         Place,
         proto::{MedianRequest, Proto},
@@ -36,6 +38,10 @@ pub(super) struct Source {
     since: Timestamp,
     /// The first key that is not copied yet.
     rest: Vec<u8>,
+    /// Of the rows before `rest`.
+    pub copied_bytes: u64,
+    /// An earlier runner may have copied rows beyond `rest`, after its last checkpoint.
+    is_resumed: bool,
     /// The last page. A write whose outcome is unknown is repeated as it was, before any later one.
     unwritten: Vec<Write>,
     /// The tablet has forgotten deletions that the copy lacks.
@@ -67,11 +73,23 @@ impl Source {
                 replica,
                 since: Timestamp::MIN,
                 rest: rows.start.to_vec(),
+                copied_bytes: 0,
+                is_resumed: false,
                 unwritten: Vec::new(),
                 has_expired: false,
             })
         };
         target.old_keyspace.tablets().map(source).collect()
+    }
+
+    pub fn position(&self) -> CopyPosition {
+        let replica = self.replica.map(|place| (place.seat, place.incarnation));
+        CopyPosition { replica, since: self.since, rest: self.rest.clone(), bytes: self.copied_bytes }
+    }
+
+    pub fn resume(&mut self, CopyPosition { replica, since, rest, bytes }: CopyPosition) {
+        self.replica = replica.map(|(seat, incarnation)| Place { seat, incarnation });
+        (self.since, self.rest, self.copied_bytes, self.is_resumed) = (since, rest, bytes, true);
     }
 
     /// False if the changes since the last round cannot be found any more.
@@ -90,7 +108,9 @@ impl Source {
             let keys = self.rest.clone()..self.keys.end.clone();
             let page = self.read(core, Timestamp::MIN, keys).await?;
             self.rest = page.next.unwrap_or_else(|| self.keys.end.clone());
-            meter.add(row_bytes(&page.writes));
+            let bytes = row_bytes(&page.writes);
+            meter.add(bytes);
+            self.copied_bytes += bytes as u64;
             self.unwritten = page.writes;
             self.flush(core, target, true).await?;
         }
@@ -121,8 +141,9 @@ impl Source {
             }
         };
         let mut next = Some(self.keys.start.clone());
+        let end = if self.is_resumed { self.keys.end.clone() } else { self.rest.clone() };
         while let Some(from) = next {
-            let (since, keys) = (self.since, from..self.rest.clone());
+            let (since, keys) = (self.since, from..end.clone());
             let page = self.read(core, since, keys).await?;
             complete = complete.or(Some(page.at));
             (next, self.unwritten) = (page.next, page.writes);

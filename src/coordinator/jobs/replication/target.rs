@@ -1,18 +1,23 @@
 //! Writes pages of a table into its replacement, and converts between rows and multi-leader records.
 //!
 //! Invariant: a write that is repeated, or that arrives after a later one, does no harm. Records are merged, and a commit fails if
-//! one of its keys was written after it was made.
+//! one of its keys was written after it was made, or if a later runner has resumed the copy.
+//!
+//! Records that are made of rows get their stamps from a counter, not from a clock. It begins with a stamp of the first runner, and
+//! each later runner reserves a higher range. So all stamps name one node, and in every conflict mode a later record replaces an
+//! earlier one, whatever the clocks say and however late a former runner's writes arrive.
 
 use super::{copy::outdated, definition::refused};
 use crate::{
     base::{
-        ids::TabletId,
+        ids::{TableId, TabletId},
         join::join_all,
         key,
         limits::LOAD_PACK_BYTES,
-        merge::{self, Cell, Change, Mutation, VersionVector},
+        merge::{self, Change, Mutation, VersionVector},
         modes::{Conflict, Quorum},
         sqlstate::SqlState,
+        time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{Catalog, Keyspace, Table},
@@ -26,7 +31,10 @@ use crate::{
     sql::modify::Layout,
     txn::{ReadView, TableUse},
 };
-use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+use std::{cell::{Cell, RefCell}, collections::BTreeMap, sync::Arc};
+
+/// The stamps that a runner reserves: those of so many milliseconds, which are enough for a million pages.
+const RESERVED_MILLIS: u64 = 250;
 
 /// A user key of the replacement with its value; `None` deletes it.
 type Entry = (Vec<u8>, Option<Vec<u8>>);
@@ -37,12 +45,38 @@ pub(super) struct Target {
     pub old_keyspace: Arc<Keyspace>,
     pub hidden: Arc<Table>,
     /// The epochs in which leader-follower tablets were first read or written. A later leader may lack some of those rows.
-    epochs: RefCell<BTreeMap<TabletId, u64>>,
+    pub epochs: RefCell<BTreeMap<TabletId, u64>>,
+    /// A later rebuild may have taken rows from the table or from the replacement.
+    last_rebuild: Option<Timestamp>,
+    /// The stamp for the next page, and the end of the reserved ones.
+    stamp: Cell<Timestamp>,
+    pub stamps_end: Timestamp,
 }
 
 impl Target {
-    pub fn new(table: Arc<Table>, old_keyspace: Arc<Keyspace>, hidden: Arc<Table>) -> Target {
-        Target { table, old_keyspace, hidden, epochs: RefCell::default() }
+    pub fn new(core: &Core, catalog: &Catalog, table: Arc<Table>, hidden: TableId, stamp: Timestamp) -> Result<Target> {
+        Ok(Target {
+            old_keyspace: catalog.keyspace(table.keyspace).cloned().ok_or_else(outdated)?,
+            table,
+            hidden: catalog.table(hidden).cloned().ok_or_else(outdated)?,
+            epochs: RefCell::default(),
+            last_rebuild: last_rebuild(core),
+            stamp: Cell::new(stamp),
+            stamps_end: Timestamp(stamp.0 + Timestamp::from_millis(RESERVED_MILLIS).0),
+        })
+    }
+
+    /// A hash of what must stay the same between a checkpoint and its use. A single node may have grown into a cluster meanwhile.
+    pub fn fingerprint(&self, core: &Core) -> Result<[u8; 16]> {
+        let (table, tablets) = (&self.table, Vec::from_iter(self.old_keyspace.tablets()));
+        let is_cluster = core.shard.router().network().is_some();
+        let parts = (table.storage, &table.columns, &table.indexes, tablets, self.last_rebuild, is_cluster);
+        serde_json::to_vec(&parts).map(|bytes| merge::digest(&bytes)).map_err(|it| Error::internal(it.to_string()))
+    }
+
+    /// False once the copy must be resumed in order to reserve further stamps.
+    pub fn has_stamps(&self) -> bool {
+        self.stamp.get() < self.stamps_end
     }
 
     /// Precedes the use of a tablet, and tells whether it has followers.
@@ -61,7 +95,8 @@ impl Target {
         let is_current = !core.stopping.get()
             && (old.storage, &old.columns, &old.indexes) == (new.storage, &new.columns, &new.indexes)
             && new.salting().is_none()
-            && catalog.table(self.hidden.id).is_some_and(|hidden| hidden.storage == self.hidden.storage)
+            && catalog.table(self.hidden.id).is_some_and(|hidden| hidden.version == self.hidden.version)
+            && last_rebuild(core) == self.last_rebuild
             && catalog.keyspace(new.keyspace).is_some_and(|now| now.tablets().eq(self.old_keyspace.tablets()))
             && self.epochs.borrow().iter().all(is_same_epoch);
         if is_current { Ok(new) } else { Err(outdated()) }
@@ -71,7 +106,11 @@ impl Target {
     pub async fn write(&self, core: &Core, page: &[Write]) -> Result<()> {
         let catalog = core.shard.catalog();
         let table = self.check_current(core, &catalog)?;
-        let keyspace = catalog.keyspace(self.hidden.keyspace).ok_or_else(outdated)?;
+        let keyspace = catalog.keyspace(self.hidden.keyspace).filter(|_| self.has_stamps()).ok_or_else(outdated)?;
+        let stamp = self.stamp.get();
+        if !page.is_empty() {
+            self.stamp.set(Timestamp(stamp.0 + Timestamp::STEP));
+        }
         let mut by_tablet = BTreeMap::<TabletId, Vec<Entry>>::new();
         for write in page {
             let (_, index, _, columns) =
@@ -79,7 +118,8 @@ impl Target {
             let position =
                 keyspace.partitioner().position(self.hidden.partition_key_of(index, columns).ok_or_else(outdated)?);
             let key = [&key::prefix(self.hidden.storage, index, position.bucket())[..], columns].concat();
-            by_tablet.entry(keyspace.tablet_at(&position)).or_default().push((key, self.convert(core, write.value())?));
+            let value = self.convert(core, table, write.value(), stamp)?;
+            by_tablet.entry(keyspace.tablet_at(&position)).or_default().push((key, value));
             core.shard.env().yield_if_needed().await;
         }
         // A single node keeps no tombstones, so a merge would mix a deleted row with its successor. There, records are overwritten.
@@ -92,30 +132,14 @@ impl Target {
         outcomes.into_iter().collect()
     }
 
-    fn convert(&self, core: &Core, value: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+    fn convert(&self, core: &Core, current: &Table, value: Option<&[u8]>, stamp: Timestamp) -> Result<Option<Vec<u8>>> {
         match (self.table.is_multi(), self.hidden.conflict(), value) {
-            (true, None, Some(record)) => self.row_of(core, record),
+            (true, None, Some(record)) => row_of(core, current, record),
             (false, Some(conflict), row) if row.is_some() || core.shard.router().network().is_some() => {
-                // All stamps are this node's, so in every conflict mode a later record replaces an earlier one.
-                self.change_to(conflict, row)?.apply(None, core.shard.tablets().multi().stamp()?).map(Some)
+                self.change_to(conflict, row)?.apply(None, stamp).map(Some)
             }
             _ => Ok(value.map(<[u8]>::to_vec)),
         }
-    }
-
-    fn row_of(&self, core: &Core, record: &[u8]) -> Result<Option<Vec<u8>>> {
-        if merge::versions(record)?.len() > 1 {
-            return Err(refused(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, &self.table, "a row has siblings")
-                .with_hint("Find such rows with WHERE _siblings > 1, and UPDATE each with its _context."));
-        }
-        let Some(row) = merge::header(record)?.row else { return Ok(None) };
-        let row = core.shard.tablets().multi().complete(&core.shard.catalog(), &self.table, row)?.into_owned();
-        if let Some(column) = self.table.forbidden_null(&row)? {
-            let reason = format!("column \"{}\" contains null values", column.name);
-            return Err(refused(SqlState::NOT_NULL_VIOLATION, &self.table, &reason)
-                .with_hint("Update or delete the rows that `distdb verify` lists."));
-        }
-        Ok(Some(row))
     }
 
     fn change_to(&self, conflict: Conflict, row: Option<&[u8]>) -> Result<Change> {
@@ -128,7 +152,7 @@ impl Target {
             (Conflict::Vector, None) => Change::DeleteVersions(VersionVector::default()),
             (Conflict::Crdt, Some(row)) => Change::Update {
                 version: self.table.version,
-                cells: self.hidden.row_values(row)?.iter().map(Cell::set).collect(),
+                cells: self.hidden.row_values(row)?.iter().map(merge::Cell::set).collect(),
             },
             (Conflict::Crdt, None) => Change::Clear,
         })
@@ -198,4 +222,30 @@ impl Target {
         let is_stored = stored.iter().zip(&sent).all(|(value, write)| value.as_deref() == write.value());
         if is_stored { Ok(()) } else { Err(outdated()) }
     }
+}
+
+/// The last time at which any tablet was rebuilt from a source that may have lacked rows.
+fn last_rebuild(core: &Core) -> Option<Timestamp> {
+    core.shard.control().topology().tablets.values().filter_map(|tablet| tablet.incomplete_before).max()
+}
+
+/// The row of a multi-leader record, with its computed columns. Fails if a table of another mode could not have it.
+fn row_of(core: &Core, table: &Table, record: &[u8]) -> Result<Option<Vec<u8>>> {
+    if merge::versions(record)?.len() > 1 {
+        return Err(refused(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, "a row has siblings")
+            .with_hint("Find such rows with WHERE _siblings > 1, and UPDATE each with its _context."));
+    }
+    let Some(row) = merge::header(record)?.row else { return Ok(None) };
+    let (multi, catalog) = (core.shard.tablets().multi(), core.shard.catalog());
+    let row = multi.complete(&catalog, table, row)?.into_owned();
+    let violates = |state: SqlState, reason: &str| {
+        refused(state, table, reason).with_hint("Update or delete the rows that `distdb verify` lists.")
+    };
+    if let Some(column) = table.forbidden_null(&row)? {
+        return Err(violates(SqlState::NOT_NULL_VIOLATION, &format!("column \"{}\" contains null values", column.name)));
+    }
+    if let Some(rules) = multi.rules(&catalog, table)? {
+        rules.check_stored(&row).map_err(|error| violates(error.state(), error.message()))?;
+    }
+    Ok(Some(row))
 }
