@@ -232,7 +232,9 @@ fn another_node_takes_the_job_over_and_follows_schema_changes() {
         ask(&mut holder, "ROLLBACK").await.unwrap();
         env.sleep(Duration::from_secs(30)).await;
         assert_eq!(replacement::pending(&shard(first).catalog()).count(), 0, "{}", text(first, STATE).await);
-        assert!(text(first, "SHOW CREATE TABLE t").await.contains("replication_factor = 3"));
+        let catalog = shard(first).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        assert_eq!(catalog.keyspace(table.keyspace).unwrap().replication.factor, Some(3));
         let duplicate = ask(&mut session(first), "INSERT INTO t VALUES (2, 'old')").await.unwrap_err();
         assert_eq!(duplicate.state(), SqlState::UNIQUE_VIOLATION);
     });
