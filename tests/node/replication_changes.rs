@@ -148,7 +148,7 @@ fn constraints_triggers_views_and_grants_carry_over() {
     assert!(failure(client, "INSERT INTO parent VALUES (2, 'seven')").starts_with("23505"));
     assert!(failure(client, "UPDATE child SET note = ''").starts_with("23514"));
     assert_eq!(rows(client, "SELECT has_table_privilege('reader', 'child', 'SELECT')"), ["t"]);
-    assert!(rows(client, "SHOW CREATE TABLE parent")[0].contains("bounds = '{5}', replication_factor = 2"));
+    assert!(rows(client, "SHOW CREATE TABLE parent")[0].contains("bounds = ARRAY['5'], replication_factor = 2"));
     assert!(done(&["verify", "--http-port", &node.http_port.to_string()]).contains("no faults found"));
 }
 
