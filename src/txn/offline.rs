@@ -31,6 +31,8 @@ pub(crate) struct OfflineReplica {
     follower: Follower,
     /// All that are in the log or carried by the tree, including forgotten ones.
     pub transactions: BTreeMap<TransactionId, Participation>,
+    /// The timestamp of the first commit or prepare in the log.
+    pub first_logged: Option<Timestamp>,
 }
 
 impl OfflineReplica {
@@ -46,7 +48,7 @@ impl OfflineReplica {
         for (id, (decision, _)) in &follower.decided {
             transactions.insert(*id, Participation { decision: Some(*decision), ..Participation::default() });
         }
-        Ok(OfflineReplica { follower, transactions })
+        Ok(OfflineReplica { follower, transactions, first_logged: None })
     }
 
     /// The tree, for reading.
@@ -58,7 +60,9 @@ impl OfflineReplica {
     pub fn replay(&mut self, end: LogPosition, bytes: &[u8], applied: LogPosition) -> Result<()> {
         let is_new = end > applied.max(self.follower.end());
         match Record::decode(bytes)? {
+            Record::Commit { at, .. } => self.first_logged = self.first_logged.or(Some(at)),
             Record::Prepare { transaction, proposed, participants, writes, .. } => {
+                self.first_logged = self.first_logged.or(Some(proposed));
                 let known = self.transactions.entry(transaction).or_default();
                 (known.participants, known.proposed) = (participants, proposed);
                 known.first_key = writes.iter().next().map(|(key, _)| key.to_vec());

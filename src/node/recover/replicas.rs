@@ -231,6 +231,10 @@ impl Search<'_> {
         let mut source =
             Source { tablet, node, is_multi, replica, unconfirmed: 0, logged_after, bytes, raw_bytes, gaps, last };
         source.replay(log, tree.state.flushed, self.recovery.broken)?;
+        // A transaction that has only locked keys here leaves no timestamp in the SSTables.
+        if log.base.index.0 > 0 {
+            source.logged_after = logged_after.max(source.replica.first_logged.unwrap_or(Timestamp::MIN));
+        }
         self.sources.retain(|other| !is_rival(other));
         self.sources.push(source);
         Ok(())
