@@ -26,6 +26,11 @@ fn apply(topology: &mut Topology, change: Change) {
 
 /// A new cluster with a pool of each kind.
 fn founded(layout: &str) -> Topology {
+    founded_with(layout, Some(2))
+}
+
+/// `copies` is the replication factor of the pool that has a leader zone.
+fn founded_with(layout: &str, copies: Option<u8>) -> Topology {
     let members = layout.chars().enumerate().map(|(number, letter)| member(number, letter)).collect();
     let mut topology =
         tablet_count::first_topology(members, 3, Settings { tablets_per_core: 2, ..Settings::default() });
@@ -34,7 +39,7 @@ fn founded(layout: &str) -> Topology {
         Pool { is_ring: true, ..Pool::default() },
         Pool { mode: Mode::Multi, ..Pool::default() },
         Pool { mode: Mode::Leader, ..Pool::default() },
-        Pool { leader_zone: zone('b'), copies: Some(2), ..Pool::default() },
+        Pool { leader_zone: zone('b'), copies, ..Pool::default() },
     ] {
         apply(&mut topology, Change::ClaimPool(pool));
     }
@@ -101,7 +106,8 @@ fn a_cluster_gets_zones_and_changes_them_node_by_node() {
 
 #[test]
 fn nodes_that_join_share_the_work_of_their_zone_and_those_that_leave_keep_the_spread() {
-    let mut topology = founded("abc");
+    // A Raft tablet with two replicas would have no majority once a node is lost.
+    let mut topology = founded_with("abc", None);
     for (number, letter) in (3..).zip("aabc".chars()) {
         apply(&mut topology, Change::Invite { token: "t".into(), until: 1 });
         apply(&mut topology, Change::Join(Box::new(Newcomer { token: "t".into(), member: member(number, letter) })));
@@ -117,7 +123,7 @@ fn nodes_that_join_share_the_work_of_their_zone_and_those_that_leave_keep_the_sp
         settle(&mut topology, &BTreeSet::new());
         assert_spread(&topology, &format!("{change:?}"));
     }
-    assert_eq!(topology.members.len(), 3);
+    assert_eq!(topology.members.len(), 3, "{topology:?}");
 }
 
 #[test]
