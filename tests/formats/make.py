@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -135,6 +135,16 @@ def fill_ingested(node: Node) -> list[str]:
     return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
 
 
+def fill_zones(node: Node) -> list[str]:
+    """The zones of members, pools and keyspaces, which the feature placement_rules stores."""
+    tables = {"near": "leader_zone = 'b'", "followed": "replication = 'leader', sync_followers = 1, leader_zone = 'c'"}
+    for table, options in tables.items():
+        node.sql(f"CREATE TABLE {table} ({COLUMNS}) WITH ({options}); {rows(table, 1, 100)}")
+    return ["SELECT zone, nodes FROM system.zones ORDER BY 1",
+            "SELECT table_name, leader_zone FROM system.tables WHERE leader_zone IS NOT NULL ORDER BY 1",
+            *(f"SELECT count(*), sum(id) FROM {table}" for table in tables)]
+
+
 def fill_history(node: Node) -> list[str]:
     """The time map of the feature history_reads. Its samples expire only while a node runs."""
     node.sql(f"CREATE TABLE kept ({COLUMNS}); {rows('kept', 1, 50)} CREATE TABLE gone AS SELECT * FROM kept;")
@@ -232,7 +242,7 @@ def format_of(folder):
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "shrunk", "ingested", "conflicts", "integrity"):
+    if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -248,7 +258,8 @@ def start(binary, folder, kind):
     if kind == "shrunk":
         return [Node(binary, folder, 1, 2, ["--port", str(ports[0]), "--certs-dir", "certs", "--join", f"127.0.0.1:{ports[0]}"])]
     common = ["--certs-dir", "certs", "--join", ",".join(f"127.0.0.1:{port}" for port in ports)]
-    return [Node(binary, folder, number, 1, ["--port", str(port), *common]) for number, port in enumerate(ports, 1)]
+    zones = [["--zone", zone] if kind == "zones" else [] for zone in ("a", "b", "c")]
+    return [Node(binary, folder, number, 1, ["--port", str(port), *common, *zones[number - 1]]) for number, port in enumerate(ports, 1)]
 
 
 def make(binary, kind):
@@ -264,6 +275,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks,
                        "conflicts": lambda _: fill_conflicts(nodes),
+                       "zones": fill_zones,
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
@@ -284,7 +296,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
