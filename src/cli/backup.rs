@@ -86,7 +86,7 @@ impl Backup {
             warn_of_damage(&made.damage);
             made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
             let skipped = if as_of_micros.is_some() { skipped_in_past } else { skipped };
-            made.skipped_tables.iter().for_each(|table| complain(&say("warning", &skipped(table))));
+            logical::skipped_tables(&made.folder)?.iter().for_each(|table| complain(&say("warning", &skipped(table))));
             show(&render_logical(&made, as_of_micros));
             return Ok(());
         }

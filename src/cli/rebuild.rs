@@ -14,7 +14,8 @@ directory from joining again. Each partition then continues from the survivor wi
 back in the background.
 
 With one of two Raft replicas left, no acknowledged write is lost. With one of three the latest writes may be, and a partition without \
-a survivor starts empty. Both need --accept-data-loss.
+a survivor starts empty. Both need --accept-data-loss. A transaction that was committing on such a partition may be rolled back in \
+all its tables, although its client saw it commit. `distdb status` lists each one.
 
 Most nodes of the cluster must be up. If they are lost, see `distdb recover`.";
 
@@ -29,6 +30,9 @@ pub struct Rebuild {
     /// Rebuild even if acknowledged writes, or all rows of a partition, are lost
     #[arg(long)]
     accept_data_loss: bool,
+    /// Rebuild nothing, but remove the rolled-back transactions from `distdb status`
+    #[arg(long, conflicts_with_all = ["partition", "dry_run", "accept_data_loss"])]
+    dismiss_rollbacks: bool,
     #[command(flatten)]
     door: Door,
 }
@@ -36,6 +40,11 @@ pub struct Rebuild {
 impl Rebuild {
     /// Sends the request, and prints a line for each partition.
     pub fn run(self) -> Result<()> {
+        if self.dismiss_rollbacks {
+            self.door.command("/cluster/rebuild", &[("dismiss_rollbacks", "true")])?;
+            show("the list of rolled-back transactions is empty now\n");
+            return Ok(());
+        }
         let (dry_run, accepts) = (self.dry_run.to_string(), self.accept_data_loss.to_string());
         let partition = self.partition.map(|number| number.to_string());
         let mut words = vec![("dry_run", dry_run.as_str()), ("accept_data_loss", accepts.as_str())];
@@ -70,7 +79,8 @@ fn render(partitions: &[Value], is_dry_run: bool) -> String {
         _ if is_dry_run => "nothing was changed\n",
         true => "`distdb status` shows the replicas that are being added\n",
         false => {
-            "indexes and foreign keys may not match the rows that are left: REINDEX the tables, and run `distdb verify`\n"
+            "indexes and foreign keys may not match the rows that are left: REINDEX the tables, and run `distdb verify`\n\
+             `distdb status` lists the transactions that were rolled back\n"
         }
     };
     table::render(&rows, true) + next

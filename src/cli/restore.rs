@@ -28,9 +28,9 @@ it and leaves nothing behind.
 Without it, a logical backup, which is what a cluster's backup is, goes into a running cluster or node of any size. All files are \
 verified first. The tables and roles appear together at the end; an interrupted restore shows none, and can be run again.
 
-With --table, one table of a logical backup goes into a cluster or node that is in use, with its indexes, constraints, triggers, \
+With --table, one table of either kind of backup goes into a cluster or node that is in use, with its indexes, constraints, triggers, \
 sequences, owner and grants. Types and functions that it needs are created if they are missing. Foreign keys to other tables come \
-back as NOT VALID. The command lists everything that differs from the backup.
+back as NOT VALID. The command lists everything that differs from the backup. A single node's files are first copied to $TMPDIR.
 
 A restore never overwrites data: the target must be empty, or the table's name free.";
 
@@ -94,15 +94,10 @@ impl Restore {
 /// Without a backup, it discards an interrupted restore.
 fn into_cluster(from: Option<&Path>, choice: Option<logical::TableChoice>, door: Door) -> Result<()> {
     let from = from.map(backup::choose).transpose()?;
-    if let Some(from) = from.as_ref().filter(|from| !logical::is_logical(from)) {
+    if let Some(from) = from.as_ref().filter(|from| choice.is_none() && !logical::is_logical(from)) {
         let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
-        let hint = match choice {
-            Some(_) => {
-                "For one table, restore it into a new data directory, start that node, and run `distdb backup --logical`."
-            }
-            None => "Restore it into a new data directory. That node can then grow into a cluster.",
-        };
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint));
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_hint("Restore it into a new data directory. That node can then grow into a cluster."));
     }
     let address = door.address()?;
     // Later requests wait for a node that does not answer.
@@ -112,8 +107,8 @@ fn into_cluster(from: Option<&Path>, choice: Option<logical::TableChoice>, door:
         return logical::discard(&post).map(|()| show("the cluster has no unfinished restore now\n"));
     };
     if let Some(choice) = choice {
-        let (done, loaded) = with_bar("restoring", |watch| logical::restore_table(&from, &choice, &post, watch))?;
-        show(&format!("restored {} from {}: {} rows\n", printable(&done.name), from.display(), loaded.rows));
+        let (done, rows) = with_bar("restoring", |watch| logical::restore_table(&from, &choice, &post, watch))?;
+        show(&format!("restored {} from {}: {rows} rows\n", printable(&done.name), from.display()));
         done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
         return Ok(());
     }

@@ -44,6 +44,10 @@ pub enum Change {
     Renew(Vec<(TabletId, Place)>),
     /// Lost tablets continue without their lost replicas. Needs the feature `tablet_recovery`.
     Rebuild(Vec<super::rebuild::Rebuild>),
+    /// A transaction joins [`Topology::rollbacks`]. Needs the same feature.
+    NoteRollback { transaction: crate::base::ids::TransactionId, participants: Vec<TabletId> },
+    /// An operator has dealt with those.
+    DismissRollbacks,
     /// The system tablet does without its replica on a dead node or in a crowded zone. Only the leader's own node asks for it.
     ShrinkSystem { node: NodeId },
     /// A replica goes to another core, of the same node or of another.
@@ -133,6 +137,8 @@ impl Topology {
             Change::Replace { name, until } => next.replace(name, *until, now)?,
             Change::Renew(replicas) => replicas.iter().for_each(|(tablet, place)| next.renew(*tablet, *place)),
             Change::Rebuild(all) => all.iter().try_for_each(|one| super::rebuild::apply(&mut next, one))?,
+            Change::NoteRollback { transaction, participants } => next.rollbacks.note(*transaction, participants),
+            Change::DismissRollbacks => next.rollbacks = Default::default(),
             Change::ShrinkSystem { node } => next.tablet(TabletId::FIRST_REPLICATED)?.give_up_replica_on(*node),
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,

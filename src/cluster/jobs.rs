@@ -123,6 +123,8 @@ impl Topology {
             Change::Replace { name, .. } => format!("{name} is replaced"),
             Change::Renew(replicas) => format!("{} replicas are rebuilt", replicas.len()),
             Change::Rebuild(tablets) => format!("{} lost partitions are rebuilt", tablets.len()),
+            Change::NoteRollback { transaction, .. } => format!("transaction {transaction} is rolled back"),
+            Change::DismissRollbacks => "the list of rolled-back transactions is emptied".into(),
             Change::ShrinkSystem { node } => format!("{} leaves the system partition", self.name_of(*node)),
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),

@@ -107,6 +107,8 @@ pub struct Topology {
     /// The names under which a node may join without a token, and until when; see `replace.rs`.
     #[serde(default, skip_serializing_if = "is_default")]
     replacements: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rollbacks: rebuild::Rollbacks,
 }
 
 /// Replicas that a tablet shall have in a cluster of so many nodes. Without a majority of the system tablet no table can be
@@ -389,6 +391,7 @@ impl Topology {
             spread: Spread::default(),
             features: Features::default(),
             replacements: BTreeMap::new(),
+            rollbacks: rebuild::Rollbacks::default(),
         };
         Topology { features: first.common_features(), ..first }
     }

@@ -10,13 +10,16 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{NodeId, TabletId},
+        ids::{NodeId, TabletId, TransactionId},
         modes::Failover,
         time::Timestamp,
     },
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
+
+/// The most transactions that [`Rollbacks`] lists, and the most participants of each.
+const LISTED_MAX: usize = 20;
 
 /// The order for a survivor to make itself the only voter of its Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +47,29 @@ pub struct Rebuild {
     pub source: Source,
     /// The time of the survey, if the source may lack acknowledged writes.
     pub incomplete_before: Option<Timestamp>,
+}
+
+/// In-doubt transactions that were rolled back, although a lost replica may have had the record that commits them. Their clients may
+/// have seen them commit, so `/health` lists them until an operator dismisses them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollbacks {
+    /// Each with its participants.
+    pub listed: Vec<(TransactionId, Vec<TabletId>)>,
+    /// Further ones are only in the logs.
+    pub has_more: bool,
+}
+
+impl Rollbacks {
+    /// Every participant may report the same transaction.
+    pub(super) fn note(&mut self, transaction: TransactionId, participants: &[TabletId]) {
+        if self.listed.iter().any(|(listed, _)| *listed == transaction) {
+            return;
+        }
+        match self.listed.len() < LISTED_MAX {
+            true => self.listed.push((transaction, participants.iter().copied().take(LISTED_MAX).collect())),
+            false => self.has_more = true,
+        }
+    }
 }
 
 /// Whether a node was declared lost.
@@ -136,6 +162,15 @@ mod tests {
         base::ids::ShardId,
         cluster::{Change, Member},
     };
+
+    #[test]
+    fn rollbacks_are_listed_once_and_within_a_bound() {
+        let (mut rollbacks, participants) = (Rollbacks::default(), Vec::from_iter((0..100).map(TabletId)));
+        (0..2 * LISTED_MAX as u64).for_each(|number| rollbacks.note(TransactionId(number / 2), &participants));
+        assert_eq!((rollbacks.listed.len(), rollbacks.listed[0].1.len(), rollbacks.has_more), (LISTED_MAX, LISTED_MAX, false));
+        rollbacks.note(TransactionId(1000), &participants);
+        assert_eq!((rollbacks.listed.len(), rollbacks.has_more), (LISTED_MAX, true));
+    }
 
     #[test]
     fn a_move_that_began_after_the_loss_does_not_hide_it() {

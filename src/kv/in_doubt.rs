@@ -10,7 +10,7 @@ use crate::{
         ids::{TabletId, TransactionId},
         join::join_all,
     },
-    cluster::Topology,
+    cluster::{Change, Topology},
     control::survivors,
     env::TaskClass,
     error::Result,
@@ -32,7 +32,10 @@ pub(super) async fn resolve(router: &Router, transaction: TransactionId, partici
     let decision = InDoubt::decision(&outcomes);
     tracing::info!(%transaction, ?decision, "decided a transaction in doubt");
     if decision == Decision::Abort && are_certain.contains(&false) {
-        tracing::warn!(%transaction, ?participants, "rolled back a transaction whose commit may have been lost with a partition");
+        // Recorded first, so that no such rollback goes unreported.
+        let change = Change::NoteRollback { transaction, participants: participants.to_vec() };
+        Box::pin(router.call(topology.system_tablet(), calls::ChangeTopology { change })).await?;
+        tracing::warn!(%transaction, ?participants, "rolling back a transaction whose commit may have been lost with a partition");
     }
     let serving = Vec::from_iter(participants.iter().copied().filter(|tablet| !topology.is_lost(*tablet)));
     call_all(router, &serving, || calls::Decide { transaction, decision, flush: true }).await?;

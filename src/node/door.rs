@@ -138,7 +138,11 @@ async fn add_health(facts: &mut Value, stage: &Stage, shard: &Shard, role: Optio
     let availability = Availability::with_pauses(shard, statuses, &replication.paused);
     let mut all = Vec::new();
     if shard.control().topology().is_replicated() && !stage.is_connecting() {
-        let remedy = "Start the nodes that are down, and resume those that are paused. See system.replicas.";
+        let topology = shard.control().topology();
+        let remedy = match availability.unavailable.iter().any(|tablet| topology.is_lost(*tablet)) {
+            true => "Too many replicas are lost. Run `distdb partition rebuild`, or drop these tables.",
+            false => "Start the nodes that are down, and resume those that are paused. See system.replicas.",
+        };
         let outage = availability.outage(&shard.catalog(), role);
         all.extend(outage.map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })));
         facts["availability"] = availability.to_json(&shard.catalog(), role);
@@ -147,6 +151,7 @@ async fn add_health(facts: &mut Value, stage: &Stage, shard: &Shard, role: Optio
         super::zone_health::add_health(facts, shard, &availability, role);
     }
     all.extend(manage::unreachable_nodes(shard, &availability));
+    all.extend(super::rebuild::rollbacks(shard, role));
     all.extend(troubles(shard, statuses));
     all.extend(replication.troubles(&shard.control().topology()));
     let is_well = all.is_empty() && statuses.iter().all(|status| status.ailing.is_empty());

@@ -7,6 +7,8 @@ use crate::{
         ids::{RoleId, TabletId},
         join::join_all,
         sqlstate::SqlState,
+        system_time,
+        time::Timestamp,
     },
     catalog::Catalog,
     cluster::{
@@ -29,6 +31,9 @@ const POLL: Duration = Duration::from_millis(100);
 /// Rebuilds one lost tablet or all, in one change of the topology, and describes each.
 pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value> {
     shard.router().require_feature(Feature::TabletRecovery)?;
+    if options.dismisses_rollbacks {
+        return dismiss_rollbacks(shard, options).await;
+    }
     let topology = match shard.control().topology() {
         // An empty change returns the current topology. This node may not have heard of a replacement yet.
         known if known.is_replicated() => shard.control().change_topology(Change::Rebuild(Vec::new())).await?,
@@ -44,10 +49,33 @@ pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value>
         }
         super::manage::change_visibly(shard, Change::Rebuild(rebuilds.clone())).await?;
         described.iter().for_each(|rebuild| tracing::warn!(%rebuild, "a lost tablet is rebuilt"));
-        let serving = join_all(rebuilds.iter().map(|it| Box::pin(await_leader(shard, it.tablet))).collect()).await;
+        let serving = join_all(rebuilds.iter().map(|it| Box::pin(await_serving(shard, it))).collect()).await;
         described.iter_mut().zip(serving).for_each(|(entry, is_serving)| entry["serving"] = is_serving.into());
     }
     Ok(json!({ "partitions": described }))
+}
+
+async fn dismiss_rollbacks(shard: &Shard, options: RebuildOptions) -> Result<Value> {
+    if options != (RebuildOptions { dismisses_rollbacks: true, ..RebuildOptions::default() }) {
+        let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, "dismiss_rollbacks takes no other parameter");
+        return Err(error.with_hint("Send it in a request of its own."));
+    }
+    super::manage::change_visibly(shard, Change::DismissRollbacks).await?;
+    Ok(json!({ "partitions": [] }))
+}
+
+/// Entries for the `troubles` of `/health`: the transactions that may have been lost with a partition.
+pub(crate) fn rollbacks(shard: &Shard, role: Option<RoleId>) -> Vec<Value> {
+    let (topology, catalog) = (shard.control().topology(), shard.catalog());
+    let remedy = "Look for its rows, and write them again. Then run `distdb partition rebuild --dismiss-rollbacks`.";
+    let listed = topology.rollbacks.listed.iter().map(|(transaction, participants)| {
+        let began = system_time::show(Timestamp(transaction.0).millis() as i64 * 1000);
+        let tables = table_names(&catalog, role, &tables_in(&catalog, &participants.iter().copied().collect()));
+        let tables = if tables.is_empty() { String::new() } else { format!("; it wrote to some of {}", tables.join(", ")) };
+        format!("transaction {transaction} of {began} was rolled back, but its client may have seen it commit{tables}")
+    });
+    let more = topology.rollbacks.has_more.then(|| "more transactions were rolled back: see the nodes' logs".to_owned());
+    listed.chain(more).map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })).collect()
 }
 
 async fn plan(shard: &Shard, topology: &Topology, only: Option<TabletId>) -> Result<Vec<Rebuild>> {
@@ -91,9 +119,17 @@ fn describe(topology: &Topology, catalog: &Catalog, rebuild: &Rebuild) -> Value 
     })
 }
 
-async fn await_leader(shard: &Shard, tablet: TabletId) -> bool {
+async fn await_serving(shard: &Shard, rebuild: &Rebuild) -> bool {
+    let (router, tablet) = (shard.router(), rebuild.tablet);
+    let serves = async || match rebuild.incomplete_before.filter(|_| !router.topology().is_multi(tablet)) {
+        None => router.call(tablet, calls::ReadBarrier).await.is_ok(),
+        rebuilt => router
+            .call(tablet, calls::GetOwnership)
+            .await
+            .is_ok_and(|(ownership, _)| ownership.is_some_and(|ownership| ownership.reconciled() >= rebuilt)),
+    };
     let waiting = async {
-        while shard.router().call(tablet, calls::ReadBarrier).await.is_err() {
+        while !serves().await {
             shard.env().sleep(POLL).await;
         }
     };

@@ -27,6 +27,8 @@ pub enum Broken {
     IgnoresSurvivors,
     /// A lost tablet is rebuilt from the survivor with the shortest log.
     RebuildsFromOldestLog,
+    /// A rebuilt tablet keeps its survivor's ownership row, although that has missed moves.
+    KeepsStaleOwnership,
     /// Such a prepare names no other participants.
     PreparesAlone,
     /// A core decides a transaction that has participants elsewhere too.

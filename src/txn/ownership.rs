@@ -15,7 +15,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, SQL_KEYSPACE, SYSTEM_STORAGE, control_rows},
+    catalog::{Catalog, Keyspace, SQL_KEYSPACE, SYSTEM_STORAGE, control_rows},
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,9 @@ pub struct Ownership {
     incoming: Vec<(MigrationToken, Span)>,
     /// The catalog version that the last change was based on. A storage that this version lacks was created after the change.
     catalog_version: u64,
+    /// The time of the last rebuild after which the row was made to agree with the catalog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reconciled: Option<Timestamp>,
     #[serde(skip)]
     committed_at: Timestamp,
 }
@@ -148,6 +151,38 @@ impl Ownership {
         if let Some(known) = catalog.keyspace(keyspace) {
             let first = || Period { from: Timestamp::MIN, owned: known.owned_by(tablet), strays: Intervals::default() };
             self.keyspaces.entry(keyspace).or_insert_with(|| vec![first()]);
+        }
+    }
+
+    /// The argument of the last [`Ownership::reconcile`].
+    pub fn reconciled(&self) -> Option<Timestamp> {
+        self.reconciled
+    }
+
+    /// Makes the row agree with the catalog, after a rebuild from a replica that may have missed moves. Copies start over, since it
+    /// may have missed their pages too. `may_have_had` selects the keyspaces of which the tablet may have rows.
+    pub fn reconcile(
+        &mut self,
+        tablet: TabletId,
+        catalog: &Catalog,
+        rebuilt: Timestamp,
+        may_have_had: impl Fn(&Keyspace) -> bool,
+    ) {
+        self.catalog_version = self.catalog_version.max(catalog.version());
+        (self.closed, self.incoming, self.reconciled) = (None, Vec::new(), Some(rebuilt));
+        for keyspace in crate::catalog::repartition::movable(catalog) {
+            let owned = keyspace.owned_by(tablet);
+            match self.current(keyspace.id).map(|now| now.owned == owned) {
+                Some(false) => self.begin_period(keyspace.id, |period| {
+                    period.strays = period.strays.union(&period.owned).without(&owned);
+                    period.owned = owned;
+                }),
+                None if !owned.is_empty() || may_have_had(keyspace) => {
+                    let strays = keyspace.positions(|_, _| true).without(&owned);
+                    self.keyspaces.insert(keyspace.id, vec![Period { from: Timestamp::MIN, owned, strays }]);
+                }
+                Some(true) | None => {}
+            }
         }
     }
 

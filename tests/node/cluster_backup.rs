@@ -44,7 +44,7 @@ const QUERIES: &[&str] = &[
     "SELECT has_function_privilege('ann', 'pg_sleep(float8)', 'EXECUTE')",
 ];
 
-fn rows(node: &Node, sql: &str) -> Vec<String> {
+pub fn rows(node: &Node, sql: &str) -> Vec<String> {
     let messages = ask(&mut node.connect(), |client| client.simple_query(sql));
     let row = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {

@@ -168,6 +168,11 @@ impl Export {
         Ok(Some(page))
     }
 
+    /// Leaves out the parts of all other tables, before the first page. Pages then count only the remaining parts.
+    pub fn keep_only(&mut self, table: TableId) {
+        self.parts.retain(|part| part.table == table);
+    }
+
     /// The names of the multi-leader tables that were read without enough replicas to be sure of every acknowledged write.
     pub fn incomplete_tables(&self) -> Vec<String> {
         self.incomplete.iter().cloned().collect()

@@ -118,6 +118,10 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if backup.tables().any(|table| table.needs_multi_leader_checks()) {
         kv.router().require_feature(Feature::MultiLeaderChecks)?;
     }
+    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
+    if backup.keyspaces_to_restore().any(|keyspace| keyspace.replication.leader_zone.is_some()) {
+        kv.router().require_feature(Feature::PlacementRules)?;
+    }
     if backup.has_secured_functions() || backup.header().has_several_slots() {
         kv.router().require_feature(Feature::ObjectLocks)?;
     }

@@ -88,8 +88,14 @@ async fn clean_tablets(core: Weak<Core>) {
     let mut turn = Turn::default();
     while let Some(core) = running(&core) {
         for tablet in core.shard.tablets().due(&mut turn) {
-            let Some(cached) = led_here(&core, tablet).and_then(|led| led.ownership_now()) else { continue };
-            if let Err(error) = cleanup::clean(TabletClient { core: &core, tablet }, &cached).await {
+            let Some(cached) = led_here(&core, tablet).map(|led| led.ownership_now()) else { continue };
+            let client = TabletClient { core: &core, tablet };
+            let cleaned = match (client.unreconciled_rebuild(cached.as_deref()), cached) {
+                (Some(rebuilt), _) => Box::pin(client.reconcile(rebuilt)).await,
+                (None, Some(cached)) => cleanup::clean(client, &cached).await,
+                (None, None) => continue,
+            };
+            if let Err(error) = cleaned {
                 tracing::debug!(%tablet, %error, "the remains of a partition move stay for now");
             }
         }

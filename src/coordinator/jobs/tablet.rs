@@ -13,7 +13,7 @@ use crate::{
         calls::{self, CommitResult},
     },
     tablet::Call,
-    txn::{Ownership, Span},
+    txn::{Broken, Ownership, Span},
 };
 
 /// One tablet, wherever it is led.
@@ -41,9 +41,33 @@ impl TabletClient<'_> {
     /// Reads the row, for a change that concerns a keyspace.
     pub async fn read_ownership(&self, keyspace: KeyspaceId) -> Result<OwnershipRow> {
         let mut row = self.read_row().await?;
+        if self.unreconciled_rebuild(Some(&row.ownership)).is_some() {
+            return Err(changed());
+        }
         let shard = &self.core.shard;
         row.ownership.prepare(self.tablet, keyspace, &shard.catalog(), shard.sequencer().shared().horizon());
         Ok(row)
+    }
+
+    /// The time of a rebuild that may have left the row behind the catalog. Multi-leader tablets have no such row.
+    pub fn unreconciled_rebuild(&self, ownership: Option<&Ownership>) -> Option<Timestamp> {
+        let (shard, topology) = (&self.core.shard, self.core.shard.control().topology());
+        let rebuilt = topology.tablets.get(&self.tablet)?.incomplete_before?;
+        let is_exempt = topology.is_multi(self.tablet) || shard.transactions().is_broken(Broken::KeepsStaleOwnership);
+        (!is_exempt && ownership.and_then(Ownership::reconciled) < Some(rebuilt)).then_some(rebuilt)
+    }
+
+    /// Makes the row agree with the catalog after such a rebuild.
+    pub async fn reconcile(&self, rebuilt: Timestamp) -> Result<()> {
+        // In this order, the catalog has every move that the row has, and a later move fails the commit.
+        let row = self.read_row().await?;
+        self.core.shard.control().refresh_catalog().await?;
+        let (catalog, topology) = (self.core.shard.catalog(), self.core.shard.control().topology());
+        let pool = topology.pool_of(self.tablet);
+        let reconcile = |ownership: &mut Ownership| {
+            ownership.reconcile(self.tablet, &catalog, rebuilt, |it| super::placement::pool_of(&topology, it) == pool);
+        };
+        self.commit(row, reconcile).await
     }
 
     async fn read_row(&self) -> Result<OwnershipRow> {

@@ -34,7 +34,10 @@ pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
     let time = PastTime { micros, snapshot };
     let pinned = pin(kv, time).await?;
     let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, snapshot).await).await?)?;
-    Ok((PastCatalog { time, catalog, unsealed }, pinned))
+    let topology = kv.router().topology();
+    let rebuilt = topology.tablets.iter().filter(|(_, tablet)| tablet.incomplete_before >= Some(snapshot));
+    let rebuilt = rebuilt.map(|(id, _)| *id).collect();
+    Ok((PastCatalog { time, catalog, unsealed, rebuilt }, pinned))
 }
 
 /// Opens the snapshot of a time that [`open`] has found, unless it has expired since.

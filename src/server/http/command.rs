@@ -13,6 +13,8 @@ pub struct RebuildOptions {
     pub partition: Option<u32>,
     pub is_dry_run: bool,
     pub accepts_data_loss: bool,
+    /// Rebuilds nothing, but empties the list of rolled-back transactions.
+    pub dismisses_rollbacks: bool,
 }
 
 /// A command. The listener parses it and the node carries it out.
@@ -30,7 +32,7 @@ pub enum Command {
     SplitPartition { partition: u32 },
     /// `POST /cluster/merge?partition=NUMBER&into=NUMBER`
     MergePartition { partition: u32, into: u32 },
-    /// `POST /cluster/rebuild[?partition=NUMBER&dry_run=BOOLEAN&accept_data_loss=BOOLEAN]`
+    /// `POST /cluster/rebuild[?partition=NUMBER&dry_run=BOOLEAN&accept_data_loss=BOOLEAN&dismiss_rollbacks=BOOLEAN]`
     RebuildPartitions(RebuildOptions),
     /// `POST /cluster/set?name=NAME&value=NUMBER`, `POST /cluster/reset?name=NAME`
     Set { name: String, value: Option<u64> },
@@ -87,6 +89,7 @@ impl Command {
                 partition: value("partition").map(|number| number.parse()).transpose().ok()?,
                 is_dry_run: flag("dry_run")?,
                 accepts_data_loss: flag("accept_data_loss")?,
+                dismisses_rollbacks: flag("dismiss_rollbacks")?,
             })),
             "/cluster/set" => Some(Command::Set { name: value("name")?, value: Some(value("value")?.parse().ok()?) }),
             "/cluster/reset" => Some(Command::Set { name: value("name")?, value: None }),

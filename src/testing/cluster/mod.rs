@@ -88,6 +88,8 @@ mod read_committed_tests;
 #[cfg(test)]
 mod read_tests;
 #[cfg(test)]
+mod rebuild_tests;
+#[cfg(test)]
 mod record_batch_tests;
 #[cfg(test)]
 mod recover_tests;
@@ -119,6 +121,8 @@ mod stale_catalog_tests;
 mod statement_tests;
 #[cfg(test)]
 mod storage_tests;
+#[cfg(test)]
+mod table_restore_tests;
 #[cfg(test)]
 mod temporary_tests;
 #[cfg(test)]

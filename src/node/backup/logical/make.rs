@@ -46,8 +46,6 @@ pub struct Made {
     pub damage: Vec<Error>,
     /// Multi-leader tables that may lack acknowledged writes, because replicas were down.
     pub incomplete_tables: Vec<String>,
-    /// Tables that were unavailable. The backup has only their definitions.
-    pub skipped_tables: Vec<String>,
 }
 
 /// Makes a backup in `place`, next to those that are there. With `keep`, only so many of them stay.
@@ -55,7 +53,8 @@ pub fn make(place: &Path, keep: Option<usize>, post: Post<'_>, watch: Watch) -> 
     make_with(place, keep, &ExportOptions::default(), post, watch)
 }
 
-/// The same with options. A backup that has skipped tables removes no older one, which may have the last copy of their rows.
+/// The same with options. A backup that has [skipped tables](super::skipped_tables) removes no older one, which may have the last
+/// copy of their rows.
 pub fn make_with(
     place: &Path,
     keep: Option<usize>,
@@ -69,23 +68,24 @@ pub fn make_with(
     }
     check_place(place)?;
     let (mut lock, mut attempts) = (None, 0);
-    let mut made = loop {
+    let (mut made, is_whole) = loop {
         // Before anything is created: the node may refuse.
         let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
         let end = format!("/backup/end?backup={}", begun.backup);
+        let is_whole = begun.skipped.as_ref().is_none_or(Vec::is_empty);
         let locked = if lock.is_some() { Ok(()) } else { create_place(place).map(|held| lock = Some(held)) };
         let copied =
             locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(place, begun, post, &mut watch));
         // If this is lost, the node releases the snapshot by itself.
         let _ =
-            post(&format!("{end}&stored={}", copied.as_ref().is_ok_and(|made| made.skipped_tables.is_empty())), &[]);
+            post(&format!("{end}&stored={}", copied.is_ok() && is_whole), &[]);
         attempts += 1;
         match copied {
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD && attempts < ATTEMPTS_MAX => {}
-            copied => break copied?,
+            copied => break (copied?, is_whole),
         }
     };
-    made.removed = remove_old(place, keep.filter(|_| made.skipped_tables.is_empty()))?;
+    made.removed = remove_old(place, keep.filter(|_| is_whole))?;
     Ok(made)
 }
 
@@ -175,7 +175,6 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
         removed: Vec::new(),
         damage: store.damage,
         incomplete_tables,
-        skipped_tables: manifest.skipped.into_iter().map(|part| part.name).collect(),
     })
 }
 

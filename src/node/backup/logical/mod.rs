@@ -16,12 +16,14 @@ mod make;
 mod manifest;
 mod restore;
 mod serve;
+mod table;
 
 pub use crate::coordinator::{ExportOptions, TableChoice};
 pub use make::{Made, make, make_with};
 pub(super) use restore::restore_to_folder;
-pub use restore::{Loaded, discard, restore, restore_table};
+pub use restore::{Loaded, discard, restore};
 pub use serve::Exports;
+pub use table::restore_table;
 
 use self::manifest::Manifest;
 use crate::{

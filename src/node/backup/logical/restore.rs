@@ -2,23 +2,19 @@
 
 use super::{Post, invalid_response, manifest::Manifest, retry};
 use crate::{
-    base::{
-        ids::{ShardId, StorageId},
-        sqlstate::SqlState,
-    },
+    base::ids::{ShardId, StorageId},
     config::NodeConfig,
-    coordinator::{RestoreStep, TableChoice, TableRestore, backup_rows},
+    coordinator::{RestoreStep, backup_rows},
     error::{Error, Result},
     node::{Node, Progress, Watch, backup::Restored},
 };
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::Path;
 
 /// About the bytes of rows in one request.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Takes a step of the restore on the target.
-type Target<'a> = &'a dyn Fn(RestoreStep, &[u8]) -> Result<Option<StorageId>>;
+pub(super) type Target<'a> = &'a dyn Fn(RestoreStep, &[u8]) -> Result<Option<StorageId>>;
 
 /// What was restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,48 +33,12 @@ pub fn restore(folder: &Path, post: Post<'_>, watch: Watch) -> Result<Loaded> {
     load(folder, &Manifest::read(folder)?, &target, watch)
 }
 
-/// Restores one table of a backup beside those of a running cluster or node. It appears whole or not at all.
-pub fn restore_table(
-    folder: &Path,
-    choice: &TableChoice,
-    post: Post<'_>,
-    watch: Watch,
-) -> Result<(TableRestore, Loaded)> {
-    let mut manifest = Manifest::read(folder)?;
-    let catalog = manifest.catalog.read(folder)?;
-    let parameter = |name: &str, value: &str| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
-    let mut names = parameter("only", &choice.name);
-    names.extend(choice.new_name.as_deref().map(|name| parameter("as", name)));
-    let take = |step: RestoreStep| -> Result<TableRestore> {
-        let path = format!("{}{names}", path_of(step));
-        serde_json::from_value(retry(|| post(&path, &catalog))?).map_err(invalid_response)
-    };
-    let target =
-        |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> { post(&path_of(step), rows).map(|_| None) };
-    let TableRestore { restore, table, notes, .. } = take(RestoreStep::Begin { timestamp: manifest.timestamp })?;
-    manifest.parts.retain(|stored| stored.part.table == table);
-    let sent = match manifest.parts.is_empty() {
-        true => Err(not_saved(&choice.name)),
-        false => send_rows(folder, &manifest, restore, &target, watch),
-    };
-    let done = sent.and_then(|()| take(RestoreStep::Finish { restore }));
-    let mut done = done.map_err(|error| discard_after(error, restore, &target))?;
-    done.notes = done.notes.or(notes);
-    Ok((done, Loaded { tables: 1, rows: manifest.rows(), bytes: manifest.bytes() }))
-}
-
-fn not_saved(table: &str) -> Error {
-    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("the backup has skipped the rows of \"{table}\""))
-        .with_detail("The table was unavailable when the backup was made.")
-        .with_hint("Name the directory of an earlier backup.")
-}
-
 /// Drops what an interrupted restore has left in a cluster.
 pub fn discard(post: Post<'_>) -> Result<()> {
     retry(|| post(&path_of(RestoreStep::Discard { restore: None }), &[])).map(drop)
 }
 
-fn path_of(step: RestoreStep) -> String {
+pub(super) fn path_of(step: RestoreStep) -> String {
     match step {
         RestoreStep::Begin { timestamp } => format!("/restore/begin?timestamp={}", timestamp.0),
         RestoreStep::Write { restore, table, index } => {
@@ -115,7 +75,7 @@ fn load(folder: &Path, manifest: &Manifest, target: Target<'_>, watch: Watch) ->
 }
 
 /// Drops the staged tables of a restore that has failed, or adds to its error that they are left.
-fn discard_after(error: Error, restore: StorageId, target: Target<'_>) -> Error {
+pub(super) fn discard_after(error: Error, restore: StorageId, target: Target<'_>) -> Error {
     if target(RestoreStep::Discard { restore: Some(restore) }, &[]).is_ok() {
         return error;
     }
@@ -125,7 +85,7 @@ fn discard_after(error: Error, restore: StorageId, target: Target<'_>) -> Error 
     error.with_hint(hint)
 }
 
-fn send_rows(
+pub(super) fn send_rows(
     folder: &Path,
     manifest: &Manifest,
     restore: StorageId,
@@ -135,26 +95,32 @@ fn send_rows(
     let mut progress = Progress { done_bytes: manifest.catalog.bytes, all_bytes: manifest.bytes() };
     for stored in &manifest.parts {
         let step = RestoreStep::Write { restore, table: stored.part.table, index: stored.part.index };
-        let mut send = |rows: &[u8]| -> Result<()> {
+        let chunks = stored.chunks.iter().map(|chunk| chunk.read(folder));
+        in_batches(chunks, |rows| {
             retry(|| target(step, rows))?;
             progress.done_bytes += rows.len() as u64;
             watch(progress)
-        };
-        let mut batch = Vec::new();
-        for chunk in &stored.chunks {
-            let rows = chunk.read(folder)?;
-            for row in backup_rows(&rows) {
-                let row = row?.encoded;
-                // A long row travels alone, so that the request stays within the limit of bodies.
-                if !batch.is_empty() && batch.len() + row.len() > BATCH_BYTES {
-                    send(&std::mem::take(&mut batch))?;
-                }
-                batch.extend_from_slice(row);
-            }
-        }
-        if !batch.is_empty() {
-            send(&batch)?;
-        }
+        })?;
     }
     Ok(())
+}
+
+/// Regroups rows into the bodies of requests.
+pub(super) fn in_batches(
+    chunks: impl IntoIterator<Item = Result<Vec<u8>>>,
+    mut send: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    let mut batch = Vec::new();
+    for chunk in chunks {
+        let rows = chunk?;
+        for row in backup_rows(&rows) {
+            let row = row?.encoded;
+            // A long row travels alone, so that the request stays within the limit of bodies.
+            if !batch.is_empty() && batch.len() + row.len() > BATCH_BYTES {
+                send(&std::mem::take(&mut batch))?;
+            }
+            batch.extend_from_slice(row);
+        }
+    }
+    if batch.is_empty() { Ok(()) } else { send(&batch) }
 }

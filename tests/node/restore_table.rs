@@ -1,0 +1,100 @@
+//! `distdb restore --table` on real processes: from both kinds of backup, into a single node and into another cluster.
+
+use crate::{
+    backup::text,
+    cluster::{Plan, start_all},
+    cluster_backup::rows,
+    harness::{Folder, Node},
+    membership::distdb,
+};
+use std::path::Path;
+
+const SETUP: &str = "
+    CREATE ROLE ann;
+    CREATE TYPE mood AS ENUM ('calm', 'cross');
+    CREATE TYPE pair AS (n int, m mood);
+    CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+    CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.note := upper(NEW.note); RETURN NEW; END $$;
+    CREATE TABLE customers (id int PRIMARY KEY);
+    CREATE TABLE orders (
+        id serial PRIMARY KEY, customer int REFERENCES customers, amount positive CHECK (amount < 1000), note text UNIQUE,
+        state mood DEFAULT 'cross', moods mood[], last pair, twice int GENERATED ALWAYS AS (amount * 2) STORED);
+    CREATE INDEX orders_lower ON orders (lower(note)) WHERE state = 'cross';
+    CREATE TRIGGER shout BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION shout();
+    CREATE VIEW totals AS SELECT sum(amount) FROM orders;
+    GRANT SELECT ON orders TO ann;
+    COMMENT ON TABLE orders IS 'all orders';
+    CREATE TABLE notes (note text);
+    INSERT INTO notes VALUES ('a'), ('b');
+    INSERT INTO customers VALUES (1);
+    INSERT INTO orders (customer, amount, note, moods, last)
+        SELECT 1, n, 'note ' || n, '{cross,calm}', ROW(n, 'calm')::pair FROM generate_series(1, 300) n";
+
+fn restore(node: &Node, place: &Path, words: &[&str]) -> Result<String, String> {
+    distdb(node, &[&["restore", text(place), "--table"], words].concat())
+}
+
+fn assert_says(said: &str, words: &[&str]) {
+    assert!(words.iter().all(|word| said.contains(word)), "{words:?}: {said}");
+}
+
+fn state_of(node: &Node, sql: &str) -> String {
+    node.connect().batch_execute(sql).expect_err(sql).code().expect("a SQLSTATE").code().to_owned()
+}
+
+/// A restored `orders` has the saved rows, and all its parts work.
+fn check_orders(node: &Node, table: &str, saved: &[String]) {
+    assert_eq!(rows(node, &format!("SELECT * FROM {table} ORDER BY id")), saved);
+    assert_eq!(rows(node, &format!("SELECT id FROM {table} WHERE lower(note) = 'note 7' AND state = 'cross'")), ["7"]);
+    assert_eq!(rows(node, &format!("SELECT obj_description('{table}'::regclass, 'pg_class')")), ["all orders"]);
+    let insert = |values: &str| format!("INSERT INTO {table} (amount, note) VALUES ({values})");
+    let returned = rows(node, &(insert("4, 'new'") + " RETURNING id > 300, note, state, twice"));
+    assert_eq!(returned, ["t|NEW|cross|8"]);
+    let states = ["0, 'x'", "1000, 'x'", "1, 'note 7'"].map(|values| state_of(node, &insert(values)));
+    assert_eq!(states, ["23514", "23514", "23505"]);
+    distdb(node, &["verify"]).unwrap();
+}
+
+#[test]
+fn a_table_comes_back_with_all_its_parts() {
+    let folder = Folder::new();
+    let (node, files, logical) = (folder.start(), folder.path().join("files"), folder.path().join("logical"));
+    rows(&node, SETUP);
+    let saved = rows(&node, "SELECT * FROM orders ORDER BY id");
+    distdb(&node, &["backup", text(&files)]).unwrap();
+    distdb(&node, &["backup", text(&logical), "--logical"]).unwrap();
+    rows(&node, "DELETE FROM orders WHERE id > 1");
+
+    let refusals: [(&[&str], &str); 4] = [
+        (&["orders"], "already exists"),
+        (&["order"], "has no table"),
+        (&["orders", "--as", "nowhere.orders"], "has no schema"),
+        (&["orders", "--as", "a.b.c.d"], "is not valid"),
+    ];
+    for (words, expected) in refusals {
+        assert_says(&restore(&node, &logical, words).unwrap_err(), &[expected]);
+    }
+    for (place, table) in [(&files, "from_files"), (&logical, "from_rows")] {
+        let said = restore(&node, place, &["orders", "--as", table]).unwrap();
+        assert_says(&said, &["300 rows", "VALIDATE CONSTRAINT orders_customer_fkey", "public.totals"]);
+        check_orders(&node, table, &saved);
+        assert_eq!(rows(&node, &format!("SELECT has_table_privilege('ann', '{table}', 'SELECT')")), ["t"]);
+        assert_eq!(state_of(&node, &format!("UPDATE {table} SET customer = 2")), "23503");
+        rows(&node, &format!("ALTER TABLE {table} VALIDATE CONSTRAINT orders_customer_fkey"));
+    }
+    assert_eq!(rows(&node, "SELECT count(*) FROM orders"), ["1"]);
+    node.kill();
+    assert_eq!(rows(&folder.start(), "SELECT count(*) FROM from_files"), ["301"]);
+
+    // This cluster has tables of its own, and none of the types, functions and roles.
+    let plan = Plan::new();
+    let nodes = start_all(&plan);
+    rows(&nodes[0], "CREATE TYPE mood AS ENUM ('cross')");
+    assert_says(&restore(&nodes[0], &logical, &["orders"]).unwrap_err(), &["public.mood, which is different"]);
+    rows(&nodes[0], "DROP TYPE mood");
+    let said = restore(&nodes[0], &files, &["orders"]).unwrap();
+    assert_says(&said, &["created type public.mood", "created function public.shout", "left out foreign key", "\"ann\""]);
+    check_orders(&nodes[1], "orders", &saved);
+    restore(&nodes[2], &logical, &["distdb.public.notes"]).unwrap();
+    assert_eq!(rows(&nodes[0], "INSERT INTO notes VALUES ('c'); SELECT count(*) FROM notes"), ["3"]);
+}
