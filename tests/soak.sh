@@ -64,6 +64,8 @@ case "${1:-30}" in
     writes $((now * 10000)) $((minutes * 3)) || status=1
     DISTDB_RECOVER_FIRST=$now DISTDB_RECOVER_SEEDS=$minutes DISTDB_RECOVER_POINTS=$((minutes * 30)) \
       cargo test --workspace --profile checked --lib -- recover_tests || status=1
+    DISTDB_REBUILD_FIRST=$now DISTDB_REBUILD_SEEDS=$minutes DISTDB_BACKUP_SEEDS=$minutes \
+      cargo test --workspace --profile checked --lib -- rebuild_tests table_restore_tests || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests || status=1
     cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
