@@ -234,6 +234,8 @@ fn a_snapshot_keeps_to_its_rate_and_goes_on_where_it_broke_off() {
     cluster.pass(SETTLED);
     assert_eq!(network.0.snapshots.get(), 0);
     network.0.cut.borrow_mut().clear();
+    // A lost message would make the leader send the snapshot once more.
+    network.0.healed.set(true);
     cluster.pass(Duration::from_secs(30));
     assert_eq!(network.0.snapshots.get(), 1);
     let files: Vec<u64> = tables().iter().map(|part| part.file).collect();
