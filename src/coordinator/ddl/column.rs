@@ -292,6 +292,7 @@ pub async fn check_nullability(
     if table.is_multi() {
         let mut new = Table::clone(table);
         new.columns[position].not_null = true;
+        check_writers_cope(&execution.connection.catalog(), &new)?;
         return replica_constraints::validate(execution.connection, &new).await;
     }
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
