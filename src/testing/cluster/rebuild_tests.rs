@@ -227,7 +227,7 @@ fn lost_tables_of_every_mode_are_skipped_and_then_dropped_or_rebuilt() {
     const TABLES: [(&str, &str); 4] = [
         ("twos", "WITH (replication_factor = 2)"),
         ("ones", "WITH (replication_factor = 1)"),
-        ("led", "WITH (replication = 'leader', replication_factor = 1)"),
+        ("led", "WITH (replication = 'leader', replication_factor = 1, partitions = 6)"),
         ("merged", "WITH (replication = 'multi', replication_factor = 1)"),
     ];
     for drops in [true, false] {
