@@ -157,7 +157,10 @@ pub fn refuse(catalog: &mut Catalog, id: TableId, error: &Error) {
     catalog.remove_table(id);
     let empty = Table::new(id, NO_SCHEMA, &old.name, SQL_KEYSPACE, catalog.next_storage());
     catalog.put_table(Table { version: old.version + 1, replaces: old.replaces.clone(), ..empty });
-    let (state, message) = (error.state().as_str().to_owned(), error.message().to_owned());
+    // The client knows no hidden table.
+    let table = old.replaces.as_ref().and_then(|change| catalog.table(change.table));
+    let message = error.message().replace(old.name.as_str(), table.map_or("", |table| table.name.as_str()));
+    let state = error.state().as_str().to_owned();
     let refusal = Refusal { state, message, hint: error.hint().map(String::from) };
     edit(catalog, id, |change| (change.refusal, change.checkpoint) = (Some(refusal), None));
 }

@@ -201,7 +201,7 @@ const REFUSED: [(&str, &str, &str); 17] = [
     ("counted SET (rf = 2)", "22023", "write_quorum"),
     ("carts SET (replication = 'leader')", "55000", "siblings"),
     ("carts SET (rf = 2, conflict = 'lww')", "0A000", "conflict"),
-    ("long SET (replication = 'raft')", "54000", ""),
+    ("long SET (replication = 'raft')", "54000", "\"long\""),
     ("viewed SET (replication = 'raft')", "2BP01", "_timestamp"),
     ("passing SET (rf = 2)", "0A000", "temporary"),
     ("kv.records SET (rf = 2)", "0A000", "built in"),
