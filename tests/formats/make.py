@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks] [replication]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -221,6 +221,30 @@ def fill_locks(node: Node) -> list[str]:
             *(f"SELECT has_function_privilege('{role}', 'pg_sleep(float8)', 'EXECUTE')" for role in ["allowed", "denied"])]
 
 
+def fill_replication(node: Node) -> list[str]:
+    """What the feature replication_changes stores. A lock keeps two jobs from ending, and rows change after their checkpoints."""
+    multi, raft = "(replication = 'multi')", "(replication = 'raft')"
+    for table, options in {"to_multi": raft, "to_raft": multi, "switched": multi, "refused": multi}.items():
+        node.sql(f"CREATE TABLE {table} ({COLUMNS}) WITH {options}; {rows(table, 1, 100)}")
+    node.sql(f"ALTER TABLE switched SET {raft}")
+    node.sql("UPDATE refused SET name = repeat('x', 40000) WHERE id = 1; CREATE INDEX ON refused (name);")
+    subprocess.run([*node.psql, "-c", f"ALTER TABLE refused SET {raft}"], stderr=subprocess.DEVNULL, check=False)
+    node.leave_open("LOCK to_multi, to_raft IN ACCESS SHARE MODE;")
+    for table, options in {"to_multi": multi, "to_raft": raft}.items():
+        statements = ["-c", "SET statement_timeout = '5s'", "-c", f"ALTER TABLE {table} SET {options}"]
+        subprocess.run([*node.psql, *statements], stderr=subprocess.DEVNULL, check=False)
+    for _ in range(600):
+        if node.sql("SELECT count(*) FROM system.jobs WHERE state LIKE '%an open transaction%'") == ["2"]:
+            break
+        time.sleep(0.1)
+    else:
+        sys.exit("the jobs have not reached their switches")
+    tables = ["to_multi", "to_raft", "switched", "refused"]
+    for table in tables:
+        node.sql(f"DELETE FROM {table} WHERE id % 9 = 0; UPDATE {table} SET name = 'x' WHERE id % 13 = 0;")
+    return [f"SELECT count(*), md5(string_agg(id || name, ',' ORDER BY id)) FROM {table}" for table in tables]
+
+
 def shrink(binary: str, folder: str, nodes: list[Node]) -> list[str]:
     """Takes a core from a cluster of one, until a tablet is surplus. The feature placement_rules stores that."""
     nodes[0].sql(f"CREATE TABLE loose ({COLUMNS}) WITH (replication = 'multi'); {rows('loose', 1, 100)}")
@@ -242,7 +266,7 @@ def format_of(folder):
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity"):
+    if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity", "replication"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -273,7 +297,7 @@ def make(binary, kind):
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
-                       "definitions": fill_definitions, "locks": fill_locks,
+                       "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "conflicts": lambda _: fill_conflicts(nodes),
                        "zones": fill_zones,
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
@@ -296,7 +320,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks", "replication"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

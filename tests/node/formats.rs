@@ -108,6 +108,10 @@ fn exercise(name: &str) {
     for is_restart in [false, true] {
         let nodes = start(folder.path(), &expected.nodes);
         let (first, last) = (&nodes[0], &nodes[nodes.len() - 1]);
+        if name.contains("replication") {
+            let modes = "SELECT replication FROM system.tables WHERE table_name LIKE 'to%' ORDER BY table_name";
+            crate::partitions::eventually("the end of the stored jobs", || rows(first, modes) == ["multi", "raft"]);
+        }
         if is_restart {
             assert_eq!(rows(first, "SELECT * FROM added; DROP TABLE added"), ["1"], "{name}");
         }
