@@ -35,8 +35,16 @@ impl Part {
     pub async fn check_ownership(&mut self, view: &ReadView, keyspace: &Keyspace, index: IndexId) -> Result<()> {
         let checked = self.tablet.transactions.check_scan(view, keyspace.id, &self.positions).await;
         let has_strays = checked.map_err(|failure| self.tablet.error(failure))? || self.has_strays;
-        self.has_strays = has_strays && !keyspace.partitioner().has_exact_ranges(index, &self.positions);
+        self.has_strays = (has_strays || self.may_have_missed_move())
+            && !keyspace.partitioner().has_exact_ranges(index, &self.positions);
         Ok(())
+    }
+
+    /// Whether the tablet was just rebuilt from a stale replica, whose ownership row may not know that rows have moved away.
+    fn may_have_missed_move(&self) -> bool {
+        let rebuilt = || self.tablet.fragments.router().topology().tablets.get(&self.tablet.id)?.incomplete_before;
+        let reconciled = || self.tablet.transactions.ownership_now()?.reconciled();
+        self.tablet.is_replicated() && rebuilt().is_some_and(|at| reconciled() < Some(at))
     }
 
     /// Whether an entry of its key ranges is at one of its positions.
