@@ -58,7 +58,13 @@ pub fn adjusted(
     let joined = || tablets.iter().filter(|(name, _)| !before.contains(name));
     for arc in arcs(partitioner, joined()) {
         let after = partitions.partition_point(|partition| partition.start <= arc.start);
-        let Some(cut) = partitions[..after].last().filter(|cut| cut.start != arc.start) else { continue };
+        let Some(cut) = partitions[..after].last_mut() else { continue };
+        if cut.start == arc.start {
+            // A replacement has the name, and so the tokens, of a node whose arcs are still being merged away.
+            cut.is_merging = false;
+            cut.move_to(arc.tablet);
+            continue;
+        }
         let mut upper = Partition::new(arc.start, cut.tablet);
         upper.move_to(arc.tablet);
         partitions.insert(after, upper);
@@ -89,6 +95,16 @@ mod tests {
     fn owners(keyspace: &Keyspace) -> Vec<TabletId> {
         let keys = (0..10_000u32).map(u32::to_be_bytes);
         keys.map(|key| keyspace.tablet_at(&keyspace.partitioner().position(&key))).collect()
+    }
+
+    #[test]
+    fn a_replacement_takes_over_the_arcs_that_are_not_merged_away_yet() {
+        let (three, rest) = (create(KeyspaceId(9), "ring".into(), Replication::default(), 64, &nodes(&[1, 2, 3])), nodes(&[1, 3]));
+        let leaving = adjusted(&three, &rest.keys().cloned().collect(), &rest, |it| it != TabletId(2));
+        assert!(leaving.partitions().iter().any(|partition| partition.is_merging));
+        let replaced = settled(&leaving, &[1, 2, 3]);
+        let arcs = replaced.partitions().iter().filter(|partition| partition.tablet == TabletId(2));
+        assert_eq!(arcs.count(), 64);
     }
 
     #[test]
