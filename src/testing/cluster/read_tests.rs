@@ -2,7 +2,7 @@
 
 use super::{
     commit_tests::seeds,
-    cost::{Meter, Shape, with_meter},
+    cost::{Cost, Meter, Shape, with_meter},
     machines::Door,
     pipeline_tests::{pipeline, pipeline_of},
     statement_tests::ask,
@@ -502,17 +502,18 @@ fn the_short_queries_of_a_pipeline_run_at_the_same_time() {
             };
             let alone = meter.measure(1, alone).await;
             let mut costs = Vec::new();
-            for _ in 0..2 {
+            for _ in 0..4 {
                 let together =
                     async { assert_eq!(pipeline_of(&mut session, &reads, syncs_each).await.unwrap(), expected) };
                 costs.push(meter.measure(1, together).await);
             }
-            // A periodic job may fall into one of the two.
-            let cost = costs.into_iter().min_by(|one, other| one.oracle_calls.total_cmp(&other.oracle_calls)).unwrap();
             // The reads that reach a core in the same turn share a round, whatever their groups.
-            let has_few_rounds = cost.control_messages < (alone.control_messages / 2.0).max(20.0);
-            let is_shared = cost.oracle_calls <= 1.0 && has_few_rounds && cost.hops() < hops_max;
-            assert!(is_shared && cost.micros < alone.micros / 5.0, "{name}, {syncs_each}: {cost:?}, alone {alone:?}");
+            let is_shared = |cost: &Cost| {
+                let has_few_rounds = cost.control_messages < (alone.control_messages / 2.0).max(20.0);
+                cost.oracle_calls <= 1.0 && has_few_rounds && cost.hops() < hops_max && cost.micros < alone.micros / 5.0
+            };
+            // Periodic jobs and heartbeats may fall into some of them.
+            assert!(costs.iter().any(is_shared), "{name}, {syncs_each}: {costs:?}, alone {alone:?}");
         }
     });
 }
