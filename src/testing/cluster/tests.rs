@@ -136,47 +136,38 @@ fn after_losing_the_only_quick_disk(seed: u64, adjust: Adjust) -> Vec<String> {
     let violations = Rc::new(Cell::new(Vec::new()));
     let kept = violations.clone();
     let (errands, restarts, sync_latency) = (Vec::new(), Vec::new(), Duration::ZERO);
-    with_machines_of(
-        Plan { adjust, clients: 12, errands, restarts, sync_latency, ..plan(seed) },
-        |scenario| async move {
-            let Scenario { env, machines, trace, .. } = &scenario;
-            machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
-            let workload = Rc::new(Workload::new(env, trace));
-            let clients = scenario.start_clients(&workload).await.expect("the tables are created");
-            env.sleep(Duration::from_millis(500)).await;
-            let stalled = &machines.all[1..];
-            stalled.iter().filter_map(Machine::node).for_each(|node| node.set_sync_latency(Duration::from_secs(10)));
-            env.sleep(Duration::from_millis(200)).await;
-            machines.all.iter().for_each(|machine| machines.stop(machine, true));
-            stalled.iter().for_each(|machine| machines.start(machine).expect("it starts"));
-            workload.stop();
-            let reading = async {
-                for client in clients {
-                    client.await;
-                }
-                let mut client = scenario.client(200);
-                client.only = Some(stalled[0].id);
-                scenario.read_all(&workload, &mut client).await;
-            };
-            match env.timeout(HEALED_MAX, reading).await {
-                Some(()) => workload.check(),
-                None => trace.violation("the two nodes do not answer the final reads"),
+    with_machines_of(Plan { adjust, clients: 12, errands, restarts, sync_latency, ..plan(seed) }, |scenario| async move {
+        let Scenario { env, machines, trace, .. } = &scenario;
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        let workload = Rc::new(Workload::new(env, trace));
+        let clients = scenario.start_clients(&workload).await.expect("the tables are created");
+        env.sleep(Duration::from_millis(500)).await;
+        let stalled = &machines.all[1..];
+        stalled.iter().filter_map(Machine::node).for_each(|node| node.set_sync_latency(Duration::from_secs(10)));
+        env.sleep(Duration::from_millis(200)).await;
+        machines.all.iter().for_each(|machine| machines.stop(machine, true));
+        stalled.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        workload.stop();
+        let reading = async {
+            for client in clients {
+                client.await;
             }
-            kept.set(trace.take().1);
-        },
-    );
+            let mut client = scenario.client(200);
+            client.only = Some(stalled[0].id);
+            scenario.read_all(&workload, &mut client).await;
+        };
+        match env.timeout(HEALED_MAX, reading).await {
+            Some(()) => workload.check(),
+            None => trace.violation("the two nodes do not answer the final reads"),
+        }
+        kept.set(trace.take().1);
+    });
     violations.take()
 }
 
 #[test]
 fn who_acknowledges_before_a_majority_has_synced_is_caught() {
-    let adjust: Adjust = |options| {
-        // The followers must elect one of themselves before the old leader, which has the entry, is started again.
-        adjust_raft(options, |raft| (raft.broken, raft.election_ticks) = (Some(Broken::AckBeforeDurable), 5));
-        if let Some(replication) = &mut options.replication {
-            replication.tick = Duration::from_millis(20);
-        }
-    };
+    let adjust: Adjust = |options| adjust_raft(options, |raft| raft.broken = Some(Broken::AckBeforeDurable));
     let is_lost = |violation: &String| LOST.iter().any(|words| violation.contains(words));
     let mut seen = Vec::new();
     let seed = (0..40).find(|seed| {
