@@ -8,6 +8,7 @@ use crate::{
         join::join_all,
         sqlstate::SqlState,
     },
+    catalog::repartition,
     cluster::{self, Change, Place, Seat, Topology},
     coordinator::NodeInfo,
     error::{Error, Result},
@@ -39,11 +40,20 @@ pub fn summary(shard: &Shard, statuses: &[Status], availability: &Availability) 
     json!({
         "nodes": NodeInfo::all(shard),
         "ailing_replicas": ailing(&topology, statuses),
-        "jobs": cluster::jobs(&topology),
+        "jobs": jobs(shard, &topology),
         "features": topology.features.names(),
         "clock_offset_ms": shard.tablets().multi().peer_clocks().offset_micros(shard.env()).map(|micros| micros / 1000),
         "tolerated_node_failures": availability.tolerated_failures.unwrap_or(0),
     })
+}
+
+/// The jobs of the topology, and one for all moves of rows: a cluster that has grown is at rest only after those.
+fn jobs(shard: &Shard, topology: &Topology) -> Vec<cluster::Job> {
+    let (mut jobs, moves) = (cluster::jobs(topology), repartition::pending_moves(&shard.catalog()).len());
+    if moves > 0 {
+        jobs.push(cluster::Job { job: "move rows between tablets".into(), state: format!("moves left: {moves}") });
+    }
+    jobs
 }
 
 /// The replicas on this node that count towards no majority.
