@@ -127,9 +127,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Ok(refusing) => refusing,
         Err(error) => return report_failure(&reports, error),
     };
-    options.sequencer.history().hold();
-    options.sequencer.newest_catalog().hold();
-    let shard = match orders.unless_stopped(Shard::open(env.clone(), options)).await {
+    let shard = match orders.unless_stopped(open_shard(env.clone(), options)).await {
         Some(Ok(shard)) => shard,
         Some(Err(error)) => return report_failure(&reports, error),
         None => return Ok(()),
@@ -177,6 +175,13 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     drop(reports);
     or(drain_before_removal(core.coordinator.clone(), pg.as_ref()), core.serve(&mut orders, answers)).await;
     core.close(pg, drivers, at_work).await
+}
+
+/// Opens a shard that collects no history: a starting node does not know yet how much of it to keep.
+fn open_shard(env: Env, options: shard::Options) -> impl Future<Output = Result<Shard>> {
+    options.sequencer.history().hold();
+    options.sequencer.newest_catalog().hold();
+    Shard::open(env, options)
 }
 
 /// Registers the metrics of a core's router and log, and returns those of its coordinator.
