@@ -30,6 +30,8 @@ pub async fn start(
     let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
     core.shard.router().require_feature(Feature::ReplicationChanges)?;
     concurrent::check_alone(execution, STATEMENT).map_err(|error| error.with_hint("Run it in autocommit."))?;
+    // First, since any ALTER TABLE of a temporary table counts as a change.
+    definition::check_movable(&catalog, table)?;
     if concurrent::has_changes(execution) {
         let message = format!("{STATEMENT} cannot follow other changes in one query");
         return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).with_hint("Send it by itself."));

@@ -35,7 +35,8 @@ pub(super) fn refused(state: SqlState, table: &Table, reason: &str) -> Error {
     Error::new(state, format!("cannot change the replication of table \"{}\": {reason}", table.name))
 }
 
-fn check_movable(catalog: &Catalog, table: &Table) -> Result<()> {
+/// Fails for a table that cannot change its replication, whatever the new options are.
+pub fn check_movable(catalog: &Catalog, table: &Table) -> Result<()> {
     let (state, reason, hint) = if table.id.is_temporary() {
         (SqlState::FEATURE_NOT_SUPPORTED, "it is temporary", "Use a permanent table.")
     } else if catalog.is_built_in(table) || table.has_record_limits() {
