@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks] [replication]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -260,13 +260,34 @@ def shrink(binary: str, folder: str, nodes: list[Node]) -> list[str]:
     sys.exit("no tablet was retired")
 
 
+def rebuild(binary: str, folder: str, nodes: list[Node]) -> list[str]:
+    """Tablets that the feature tablet_recovery has rebuilt, with and without losses, and a backup that skipped their tables."""
+
+    def distdb(*words: str) -> None:
+        subprocess.run([binary, *words, "--http-port", str(nodes[0].http)], cwd=folder, check=True)
+
+    for table, replicas in [("ones", 1), ("twos", 2), ("threes", 3)]:
+        nodes[0].sql(f"CREATE TABLE {table} ({COLUMNS}) WITH (rf = {replicas}); {rows(table, 1, 100)}")
+    nodes[2].process.kill()
+    nodes[2].process.wait()
+    subprocess.run(["rm", "-r", "data3"], cwd=folder, check=True)
+    distdb("node", "replace", "node3")
+    nodes[2] = Node(binary, folder, 3, 1, nodes[2].description["flags"])
+    distdb("backup", "backups", "--skip-unavailable")
+    distdb("partition", "rebuild", "--accept-data-loss")
+    nodes[2].wait()
+    while nodes[0].sql("SHOW JOBS"):
+        time.sleep(0.5)
+    return [f"SELECT count(*), sum(id) FROM {table}" for table in ["ones", "twos", "threes"]]
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
 
 
 def start(binary, folder, kind):
-    if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity", "replication"):
+    if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity", "replication", "rebuilt"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -299,7 +320,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "conflicts": lambda _: fill_conflicts(nodes),
-                       "zones": fill_zones,
+                       "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
@@ -320,7 +341,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks", "replication"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

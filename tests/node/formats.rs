@@ -206,6 +206,17 @@ fn an_upgrade_leaves_balancing_by_load_off_and_leader_tables_together() {
 }
 
 #[test]
+fn a_backup_with_skipped_tables_is_restored_with_warnings() {
+    let (folder, _) = unpack("2-rebuilt.tar.xz");
+    let (backups, data) = (folder.path().join("backups"), folder.path().join("restored"));
+    let output = distdb(&["restore", backups.to_str().unwrap()], &data);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains("distdb.public.twos is empty"), "{said}");
+    let node = Node::start(data, &[]).unwrap_or_else(|log| panic!("{log}"));
+    assert_eq!(rows(&node, "SELECT count(*) FROM twos; SELECT count(*) FROM threes"), ["0", "100"]);
+}
+
+#[test]
 fn a_refused_start_leaves_a_folder_in_its_format() {
     let (folder, _) = unpack("1-own-records.tar.xz");
     let data = folder.path().join("data");
