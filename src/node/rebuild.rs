@@ -27,6 +27,8 @@ use std::time::Duration;
 /// How long the reply waits for the rebuilt tablets to serve.
 const SERVING_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
+/// How many plans one command makes while the replicas change under it.
+const PLANS_MAX: usize = 20;
 
 /// Rebuilds one lost tablet or all, in one change of the topology, and describes each.
 pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value> {
@@ -34,24 +36,35 @@ pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value>
     if options.dismisses_rollbacks {
         return dismiss_rollbacks(shard, options).await;
     }
-    let topology = match shard.control().topology() {
-        // An empty change returns the current topology. This node may not have heard of a replacement yet.
-        known if known.is_replicated() => shard.control().change_topology(Change::Rebuild(Vec::new())).await?,
-        single => single,
-    };
-    shard.kv().catch_up().await?;
-    shard.control().refresh_catalog().await?;
-    let (catalog, rebuilds) = (shard.catalog(), plan(shard, &topology, options.partition.map(TabletId)).await?);
-    let mut described = Vec::from_iter(rebuilds.iter().map(|rebuild| describe(&topology, &catalog, rebuild)));
-    if !options.is_dry_run && !rebuilds.is_empty() {
+    let mut plans = 0;
+    let (rebuilds, mut described) = loop {
+        let topology = match shard.control().topology() {
+            // An empty change returns the current topology. This node may not have heard of a replacement yet.
+            known if known.is_replicated() => shard.control().change_topology(Change::Rebuild(Vec::new())).await?,
+            single => single,
+        };
+        shard.kv().catch_up().await?;
+        shard.control().refresh_catalog().await?;
+        let (catalog, rebuilds) = (shard.catalog(), plan(shard, &topology, options.partition.map(TabletId)).await?);
+        let described = Vec::from_iter(rebuilds.iter().map(|rebuild| describe(&topology, &catalog, rebuild)));
+        if options.is_dry_run || rebuilds.is_empty() {
+            return Ok(json!({ "partitions": described }));
+        }
         if !options.accepts_data_loss {
             check_lossless(&catalog, &rebuilds)?;
         }
-        super::manage::change_visibly(shard, Change::Rebuild(rebuilds.clone())).await?;
-        described.iter().for_each(|rebuild| tracing::warn!(%rebuild, "a lost tablet is rebuilt"));
-        let serving = join_all(rebuilds.iter().map(|it| Box::pin(await_serving(shard, it))).collect()).await;
-        described.iter_mut().zip(serving).for_each(|(entry, is_serving)| entry["serving"] = is_serving.into());
-    }
+        plans += 1;
+        match super::manage::change_visibly(shard, Change::Rebuild(rebuilds.clone())).await {
+            Ok(_) => break (rebuilds, described),
+            // The cluster rebuilds the tablets of a dropped table by itself, which outdates the plan.
+            Err(error) if error.state() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE && plans < PLANS_MAX => {}
+            Err(error) => return Err(error),
+        }
+        shard.env().sleep(POLL).await;
+    };
+    described.iter().for_each(|rebuild| tracing::warn!(%rebuild, "a lost tablet is rebuilt"));
+    let serving = join_all(rebuilds.iter().map(|it| Box::pin(await_serving(shard, it))).collect()).await;
+    described.iter_mut().zip(serving).for_each(|(entry, is_serving)| entry["serving"] = is_serving.into());
     Ok(json!({ "partitions": described }))
 }
 

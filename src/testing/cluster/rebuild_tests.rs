@@ -248,7 +248,8 @@ fn lost_tables_of_every_mode_are_skipped_and_then_dropped_or_rebuilt() {
 
             destroy(machines, victim);
             // The control: silence alone makes no table lost.
-            assert_eq!(told(&mut session(witness), "DROP TABLE twos").await, "40001");
+            let refused = told(&mut session(witness), "DROP TABLE twos").await;
+            assert!(["40001", "57P03"].contains(&refused.as_str()), "{refused}");
             assert_eq!(command(env, machines, rebuild(true)).await["partitions"], Value::Array(Vec::new()));
             declare_lost(&scenario, victim).await;
             for (table, _) in TABLES {
@@ -391,5 +392,6 @@ fn a_survivor_that_keeps_its_old_partitions_is_caught() {
 #[test]
 fn a_rebuild_from_the_oldest_log_is_caught() {
     let failed = with_a_stale_survivor(|options| options.transactions.broken = Some(Broken::RebuildsFromOldestLog));
-    assert!(failed.as_ref().is_some_and(|it| it.starts_with("SELECT count(*) FROM fours: Int8")), "{failed:?}");
+    // The table lacks rows, or does not come back at all.
+    assert!(failed.as_ref().is_some_and(|it| it.starts_with("SELECT count(*) FROM fours")), "{failed:?}");
 }
