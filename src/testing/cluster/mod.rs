@@ -241,7 +241,7 @@ struct Scenario {
 impl Scenario {
     async fn run(self) {
         // Multi-leader replicas would hold back the node's writes for those ten minutes.
-        if !self.plan.restarts.is_empty() && self.plan.multi_clients == 0 {
+        if !self.plan.restarts.is_empty() && self.plan.multi_clients == 0 && !self.plan.changes_replication {
             // Set back at the first restart: the cluster's time must go on from the timestamps, not from the wall clock.
             self.machines.all[0].set_clock(WallClock { ahead_micros: 600_000_000, gains_micros: 0 });
         }
