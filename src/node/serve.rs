@@ -177,7 +177,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     core.close(pg, drivers, at_work).await
 }
 
-/// Opens a shard that collects no history: a starting node does not know yet how much of it to keep.
+/// Opens a shard that keeps all row versions, until the node knows its history settings and checkpoints.
 fn open_shard(env: Env, options: shard::Options) -> impl Future<Output = Result<Shard>> {
     options.sequencer.history().hold();
     options.sequencer.newest_catalog().hold();
