@@ -21,8 +21,6 @@ pub struct PastCatalog {
     pub catalog: Catalog,
     /// Tablets that were out of reach then. Later commits of theirs may lie below the snapshot.
     pub unsealed: Vec<TabletId>,
-    /// Tablets that were rebuilt since, and may lack rows of that time.
-    pub rebuilt: Vec<TabletId>,
 }
 
 /// A table as it was defined and placed at a past time.
@@ -49,11 +47,6 @@ impl PastCatalog {
             let message = format!("table \"{name}\" has no history, because its replication was '{mode}'");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_hint("Only Raft tables can be read as of a past time. Restore this one from a backup."));
-        }
-        if keyspace.tablets().any(|(tablet, _)| self.rebuilt.contains(&tablet)) {
-            let message = format!("the history of table \"{}\" was lost with the replicas of a partition", table.name);
-            return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
-                .with_hint("Choose a time after the rebuild of the partition, or restore the table from a backup."));
         }
         if keyspace.tablets().any(|(tablet, _)| self.unsealed.contains(&tablet)) {
             let (name, time) = (&table.name, system_time::show(self.time.micros));

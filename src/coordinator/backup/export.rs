@@ -270,7 +270,7 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
 fn tables_without_history(past: &PastCatalog, topology: &Topology, options: &ExportOptions) -> Result<BTreeSet<TableId>> {
     let mut found = BTreeSet::new();
     for table in past.catalog.tables_to_back_up() {
-        match past.keyspace_of(table).and_then(|keyspace| history::check_kept(topology, table, keyspace)) {
+        match past.keyspace_of(table).and_then(|keyspace| history::check_kept(topology, past.time, table, keyspace)) {
             Ok(()) => {}
             Err(_) if options.skips_unavailable => found.extend([table.id]),
             Err(error) => return Err(error.with_hint("--skip-unavailable saves such tables without their rows.")),

@@ -82,7 +82,7 @@ impl PastFeed {
 async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     let (past, topology) = (&scan.past, core.shard.router().topology());
     let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
-    history::check_kept(&topology, &past.table, &past.keyspace)?;
+    history::check_kept(&topology, past.time, &past.table, &past.keyspace)?;
     // Both the coordinator and the fragments route by the old partition map.
     let (mut catalog, mut context) = (Catalog::default(), Context::clone(&parent.fragment_context));
     catalog.put_keyspace((*past.keyspace).clone());

@@ -34,10 +34,7 @@ pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
     let time = PastTime { micros, snapshot };
     let pinned = pin(kv, time).await?;
     let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, snapshot).await).await?)?;
-    let topology = kv.router().topology();
-    let rebuilt = topology.tablets.iter().filter(|(_, tablet)| tablet.incomplete_before >= Some(snapshot));
-    let rebuilt = rebuilt.map(|(id, _)| *id).collect();
-    Ok((PastCatalog { time, catalog, unsealed, rebuilt }, pinned))
+    Ok((PastCatalog { time, catalog, unsealed }, pinned))
 }
 
 /// Opens the snapshot of a time that [`open`] has found, unless it has expired since.
@@ -48,11 +45,23 @@ pub async fn pin(kv: &Kv, time: PastTime) -> Result<Snapshot> {
     }
 }
 
-/// Fails with 72000 if a tablet that had rows of a past table no longer exists.
-pub fn check_kept(topology: &Topology, table: &Table, keyspace: &Keyspace) -> Result<()> {
-    let Some((tablet, _)) = keyspace.tablets().find(|(tablet, _)| topology.is_removed(*tablet)) else { return Ok(()) };
-    let message = format!("the history of table \"{}\" was removed with tablet {tablet}", table.name);
-    Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message).with_hint("Restore the table from a backup."))
+/// Fails with 72000 if a tablet that had rows of a past table was removed or rebuilt since. A plan may be older than that, so this is
+/// checked for each scan.
+pub fn check_kept(topology: &Topology, time: PastTime, table: &Table, keyspace: &Keyspace) -> Result<()> {
+    let lost = |how: &str| {
+        let message = format!("the history of table \"{}\" was {how}", table.name);
+        Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
+            .with_hint("Choose a later time, or restore the table from a backup."))
+    };
+    for (tablet, _) in keyspace.tablets() {
+        if topology.is_removed(tablet) {
+            return lost(&format!("removed with tablet {tablet}"));
+        }
+        if topology.tablets.get(&tablet).is_some_and(|it| it.incomplete_before >= Some(time.snapshot)) {
+            return lost("lost with the replicas of a partition");
+        }
+    }
+    Ok(())
 }
 
 /// The rows of the catalog at a snapshot, which the caller keeps open.

@@ -267,6 +267,8 @@ fn lost_tables_of_every_mode_are_skipped_and_then_dropped_or_rebuilt() {
                 assert_eq!(answer(env, witness, &text).await, "", "{text}");
             }
 
+            let mut planned_early = session(witness);
+            done(&mut planned_early, &format!("PREPARE past AS SELECT count(*) FROM ones {then}")).await;
             if drops {
                 assert_eq!(answer(env, witness, "DROP TABLE twos, ones, led, merged").await, "");
             } else {
@@ -289,6 +291,7 @@ fn lost_tables_of_every_mode_are_skipped_and_then_dropped_or_rebuilt() {
             for (table, expected) in [("late", counted(ROWS)), ("twos", counted(ROWS)), ("ones", "72000".into())] {
                 assert_eq!(count(env, witness, &format!("{table} {then}")).await, expected, "{table}, {drops}");
             }
+            assert_eq!(told(&mut planned_early, "EXECUTE past").await, "72000", "{drops}");
             assert_eq!(skipped_by_backup(witness, false).await.unwrap(), Vec::<String>::new());
         });
     }
