@@ -158,6 +158,12 @@ impl Table {
             && self.conflict().is_some_and(|conflict| conflict == Conflict::Crdt || is_added())
     }
 
+    /// Whether a column is computed, or is the `_versions` of a table that has such columns.
+    pub fn shows_computed(&self, position: usize) -> bool {
+        let is_versions = self.columns.get(position).is_some_and(|it| it.hidden == Some(HiddenColumn::Versions));
+        self.is_computed(position) || is_versions && self.has_computed_columns()
+    }
+
     /// Whether its stored rows need [`RowRules::complete`].
     pub fn has_computed_columns(&self) -> bool {
         (0..self.columns.len()).any(|position| self.is_computed(position))

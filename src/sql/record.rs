@@ -83,8 +83,7 @@ impl RecordReader {
 
     /// Whether it shows a generated column that rows do not store.
     pub fn reads_computed(&self) -> bool {
-        self.positions.iter().any(|position| self.table.is_computed(*position))
-            || self.hidden.iter().any(|(_, it)| *it == HiddenColumn::Versions) && self.table.has_computed_columns()
+        self.positions.iter().any(|position| self.table.shows_computed(*position))
     }
 
     /// Whether it needs more of a record than the stored values of the visible row.

@@ -208,8 +208,18 @@ impl Lowering<'_> {
 
     fn scan(&mut self, scan: Scan, ids: Vec<Id>, rows: f64, wanted: &[Id]) -> Lowered {
         let Scan { table, columns, mut filter, with_key } = scan;
-        let (columns, ids) =
-            if with_key { (columns, ids) } else { kept(columns, &ids, &set_of(&with_read(wanted, &filter))) };
+        let (columns, ids) = if !with_key {
+            kept(columns, &ids, &set_of(&with_read(wanted, &filter)))
+        } else if table.has_computed_columns() {
+            // A change reads whole rows, but must also reach those whose generated columns cannot be computed.
+            let mut read = set_of(&with_read(wanted, &filter));
+            read.extend(columns.iter().zip(&ids).filter(|(at, _)| !table.shows_computed(**at)).map(|(_, id)| *id));
+            let (columns, mut own) = kept(columns, &ids, &read);
+            own.extend(ids.last().copied());
+            (columns, own)
+        } else {
+            (columns, ids)
+        };
         self.place(&ids, &mut filter);
         let scan = Lowered::leaf(Logical::Scan { table, columns, filter, with_key }, ids, rows);
         // Columns that only the filter reads end where the rows are.
