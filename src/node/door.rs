@@ -21,6 +21,7 @@ use crate::{
     rpc::Status,
     server::http::{Answers, LocalFuture},
     shard::Shard,
+    storage::reserve,
 };
 use serde_json::{Value, json};
 use std::{cell::RefCell, rc::Rc};
@@ -105,10 +106,10 @@ impl Stage {
     }
 }
 
-/// Whether there is room for writes.
+/// Whether there is room for writes. A node at its reserve stays ready, since an operator must reach it to drop a table.
 fn check_room(statuses: &[Status]) -> Result<(), String> {
     let mut troubles = statuses.iter().flat_map(|status| &status.troubles);
-    match troubles.find(|trouble| trouble.state() == SqlState::DISK_FULL) {
+    match troubles.find(|trouble| trouble.state() == SqlState::DISK_FULL && !reserve::is_refusal(trouble)) {
         Some(full) => Err(format!("writes are refused: {}", full.message())),
         None => Ok(()),
     }

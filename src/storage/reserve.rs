@@ -12,6 +12,9 @@ use std::{
     time::Duration,
 };
 
+/// How the message of a [`refusal`] ends.
+const REFUSAL_END: &str = "except for its reserve";
+
 /// How much of a disk's reserve is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReserveUse {
@@ -103,6 +106,11 @@ impl DiskReserve {
 
 /// The error for a write that the disks of these nodes have no room for.
 pub fn refusal(nodes: &str) -> Error {
-    Error::new(SqlState::DISK_FULL, format!("no space left on the disk of {nodes}, except for its reserve"))
+    Error::new(SqlState::DISK_FULL, format!("no space left on the disk of {nodes}, {REFUSAL_END}"))
         .with_hint("Free some disk space there, or DROP or TRUNCATE a table. Writes then go on by themselves.")
+}
+
+/// Whether an error is a [`refusal`], and not that of a disk without any space.
+pub fn is_refusal(error: &Error) -> bool {
+    error.state() == SqlState::DISK_FULL && error.message().ends_with(REFUSAL_END)
 }

@@ -155,6 +155,26 @@ fn truncate_and_drop_free_the_disk_of_a_node() {
 }
 
 #[test]
+fn a_node_at_its_reserve_is_ready_and_builds_no_index() {
+    let folder = Folder::new();
+    let node = Node::start(folder.path().join("data"), &[]).unwrap();
+    let mut client = node.connect();
+    let schema = "CREATE TABLE m (a int PRIMARY KEY, b int) WITH (replication = 'multi'); CREATE INDEX ON m (b)";
+    schema.split(';').for_each(|statement| client.batch_execute(statement).unwrap());
+    client.batch_execute("INSERT INTO m VALUES (1, 1)").unwrap();
+    set_reserve(&node, "1000000GiB");
+    let started = Instant::now();
+    while client.batch_execute("CREATE INDEX ON m (b, a)").map_err(|error| told_full(&error)).is_ok() {
+        assert!(started.elapsed() < PATIENCE, "the index is built in the reserve");
+        client.batch_execute("DROP INDEX m_b_a_idx").unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(node.http("GET", "/ready").0, "HTTP/1.1 200 OK");
+    client.batch_execute("TRUNCATE m").unwrap();
+    client.batch_execute("DROP TABLE m").unwrap();
+}
+
+#[test]
 fn truncate_and_drop_free_the_disk_of_a_cluster() {
     let plan = Plan::new();
     let Some(disk) = Disk::mount(plan.folder.path()) else { return eprintln!("{NO_DISK}") };

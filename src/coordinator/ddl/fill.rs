@@ -35,6 +35,7 @@ use crate::{
             expressions::{column, is_volatile},
         },
     },
+    storage::reserve::ReserveUse,
     txn::{Expected, ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
@@ -119,7 +120,11 @@ pub fn with_only_index(table: &Table, id: IndexId) -> Table {
 
 /// Fills indexes of a table (a description that already has them) from its rows.
 pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
-    // Each replica of a multi-leader table builds the index from its own rows.
+    // Each replica of a multi-leader table builds the index from its own rows, and cannot refuse that any more.
+    if table.is_multi() && !fresh.is_empty() {
+        let refusal = execution.connection.core.shard.tablets().reserve().own_refusal(ReserveUse::Reached);
+        refusal.map_or(Ok(()), Err)?;
+    }
     let fresh =
         fresh.iter().filter_map(|id| table.index(*id)).filter(|index| index.is_maintained() && !table.is_multi());
     for index in fresh {
