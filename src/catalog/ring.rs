@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_replacement_takes_over_the_arcs_that_are_not_merged_away_yet() {
-        let (three, rest) = (create(KeyspaceId(9), "ring".into(), Replication::default(), 64, &nodes(&[1, 2, 3])), nodes(&[1, 3]));
+        let (three, rest) =
+            (create(KeyspaceId(9), "ring".into(), Replication::default(), 64, &nodes(&[1, 2, 3])), nodes(&[1, 3]));
         let leaving = adjusted(&three, &rest.keys().cloned().collect(), &rest, |it| it != TabletId(2));
         assert!(leaving.partitions().iter().any(|partition| partition.is_merging));
         let replaced = settled(&leaving, &[1, 2, 3]);

@@ -119,9 +119,12 @@ fn skipped(table: &str) -> Error {
 }
 
 fn skipped_in_past(table: &str) -> Error {
-    Error::new(SqlState::WARNING, format!("skipped {}, whose rows of that time cannot be read", table::printable(table)))
-        .with_detail("The backup has its definition, but none of its rows.")
-        .with_hint("Only Raft tables have history. `distdb restore --table` gets the others from an ordinary backup.")
+    Error::new(
+        SqlState::WARNING,
+        format!("skipped {}, whose rows of that time cannot be read", table::printable(table)),
+    )
+    .with_detail("The backup has its definition, but none of its rows.")
+    .with_hint("Only Raft tables have history. `distdb restore --table` gets the others from an ordinary backup.")
 }
 
 fn render_logical(made: &logical::Made, as_of_micros: Option<i64>) -> String {

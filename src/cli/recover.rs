@@ -107,7 +107,9 @@ impl Recover {
         let report = report?;
         show_report(&report, &directories);
         if report.faults > 0 {
-            complain("warning: the recovered data has faults\nhint: `distdb verify --help` says how to repair each kind.\n");
+            complain(
+                "warning: the recovered data has faults\nhint: `distdb verify --help` says how to repair each kind.\n",
+            );
             return Ok(ExitCode::from(FAULTS));
         }
         Ok(if report.unchecked > 0 { ExitCode::from(INCOMPLETE) } else { ExitCode::SUCCESS })

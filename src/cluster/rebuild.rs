@@ -167,7 +167,10 @@ mod tests {
     fn rollbacks_are_listed_once_and_within_a_bound() {
         let (mut rollbacks, participants) = (Rollbacks::default(), Vec::from_iter((0..100).map(TabletId)));
         (0..2 * LISTED_MAX as u64).for_each(|number| rollbacks.note(TransactionId(number / 2), &participants));
-        assert_eq!((rollbacks.listed.len(), rollbacks.listed[0].1.len(), rollbacks.has_more), (LISTED_MAX, LISTED_MAX, false));
+        assert_eq!(
+            (rollbacks.listed.len(), rollbacks.listed[0].1.len(), rollbacks.has_more),
+            (LISTED_MAX, LISTED_MAX, false)
+        );
         rollbacks.note(TransactionId(1000), &participants);
         assert_eq!((rollbacks.listed.len(), rollbacks.has_more), (LISTED_MAX, true));
     }

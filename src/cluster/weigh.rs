@@ -237,7 +237,8 @@ impl<'a> Scale<'a> {
     /// All swaps that two cores can make, each beginning with what the first gives.
     fn swaps(&self, [from, to]: [Seat; 2]) -> Vec<Vec<Handover>> {
         let [given, taken] = [[from, to], [to, from]].map(|seats| {
-            let all = self.movable_at(seats[0]).into_iter().filter_map(|(id, _)| Handover::of(self.topology, id, seats));
+            let all =
+                self.movable_at(seats[0]).into_iter().filter_map(|(id, _)| Handover::of(self.topology, id, seats));
             let mut possible = Vec::from_iter(all.filter(|it| !it.copies_rows || self.has_room(it.to.node, it.tablet)));
             // A follower that only evens out the counts should be small.
             possible.sort_by_key(|it| self.bytes(it.tablet));

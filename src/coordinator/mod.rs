@@ -143,7 +143,10 @@ impl Coordinator {
     }
 
     /// Lists records of multi-leader tables in `system.divergent_ops`, and returns the number of rows.
-    pub(crate) async fn save_late_writes(&self, records: Vec<crate::replication::multi::proto::Entry>) -> Result<usize> {
+    pub(crate) async fn save_late_writes(
+        &self,
+        records: Vec<crate::replication::multi::proto::Entry>,
+    ) -> Result<usize> {
         Box::pin(lost_writes::save_records(&self.0, records)).await
     }
 

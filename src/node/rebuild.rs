@@ -84,10 +84,12 @@ pub(crate) fn rollbacks(shard: &Shard, role: Option<RoleId>) -> Vec<Value> {
     let listed = topology.rollbacks.listed.iter().map(|(transaction, participants)| {
         let began = system_time::show(Timestamp(transaction.0).millis() as i64 * 1000);
         let tables = table_names(&catalog, role, &tables_in(&catalog, &participants.iter().copied().collect()));
-        let tables = if tables.is_empty() { String::new() } else { format!("; it wrote to some of {}", tables.join(", ")) };
+        let tables =
+            if tables.is_empty() { String::new() } else { format!("; it wrote to some of {}", tables.join(", ")) };
         format!("transaction {transaction} of {began} was rolled back, but its client may have seen it commit{tables}")
     });
-    let more = topology.rollbacks.has_more.then(|| "more transactions were rolled back: see the nodes' logs".to_owned());
+    let more =
+        topology.rollbacks.has_more.then(|| "more transactions were rolled back: see the nodes' logs".to_owned());
     listed.chain(more).map(|problem| json!({ "core": null, "problem": problem, "remedy": remedy })).collect()
 }
 

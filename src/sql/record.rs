@@ -160,7 +160,8 @@ impl RecordReader {
     }
 
     fn version(&self, version: &Version<'_>, has_siblings: bool) -> Result<Json> {
-        let is_used = |_: usize| self.used().iter().any(|at| self.table.columns[*at].hidden == Some(HiddenColumn::Versions));
+        let is_used =
+            |_: usize| self.used().iter().any(|at| self.table.columns[*at].hidden == Some(HiddenColumn::Versions));
         let completed = self.rules.as_ref().map(|rules| rules.complete(version.row, &is_used)).transpose()?;
         let row = completed.as_deref().unwrap_or(version.row);
         if self.table.has_enums() {

@@ -201,7 +201,8 @@ fn an_upgrade_leaves_balancing_by_load_off_and_leader_tables_together() {
     for name in ["new_a", "new_b"] {
         rows(&nodes[0], &format!("CREATE TABLE {name} (id int PRIMARY KEY) WITH (replication = 'leader')"));
     }
-    let tablets = "SELECT count(*), count(DISTINCT tablet) FROM system.partitions WHERE table_name IN ('new_a', 'new_b')";
+    let tablets =
+        "SELECT count(*), count(DISTINCT tablet) FROM system.partitions WHERE table_name IN ('new_a', 'new_b')";
     assert_eq!(rows(&nodes[0], tablets), ["2|1"]);
 }
 

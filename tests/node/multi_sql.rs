@@ -163,8 +163,12 @@ fn write_concurrently(nodes: &[Node]) {
     first.batch_execute(RULED).unwrap();
     await_rows(&mut first, "SELECT count(*) FROM system.replicas WHERE role = 'peer' AND state <> 'ok'", &["0"]);
     first.batch_execute("SET distdb.write_quorum = 'all'").unwrap();
-    assert_eq!(copy(&mut first, "COPY orders FROM STDIN", "3\topen\t0\t2\t0\n").unwrap_err().code().unwrap().code(), "23514");
-    let fill = "INSERT INTO orders VALUES (1, 'open', 60, 4, 0), (2, 'open', 60, 2, 0); INSERT INTO seats VALUES (1, 'ann')";
+    assert_eq!(
+        copy(&mut first, "COPY orders FROM STDIN", "3\topen\t0\t2\t0\n").unwrap_err().code().unwrap().code(),
+        "23514"
+    );
+    let fill =
+        "INSERT INTO orders VALUES (1, 'open', 60, 4, 0), (2, 'open', 60, 2, 0); INSERT INTO seats VALUES (1, 'ann')";
     first.batch_execute(fill).unwrap();
     pause(true);
     let own = "UPDATE orders SET amount = 90, returned = returned + 1; UPDATE seats SET guest = 'bob'";
@@ -201,7 +205,10 @@ fn conflicts_are_logged_and_generated_columns_follow_merges() {
     // The merge has made the divisor of the second order zero. A backup keeps that row, and a dump could not restore it.
     let verified = distdb(&["verify", "--http-port", &port]);
     let report = String::from_utf8_lossy(&verified.stdout);
-    assert!(!verified.status.success() && report.contains("(id)=(2)") && report.contains("division by zero"), "{report}");
+    assert!(
+        !verified.status.success() && report.contains("(id)=(2)") && report.contains("division by zero"),
+        "{report}"
+    );
     assert!(refused(&["dump", &url(&nodes[1])]).contains("cannot be computed"));
     let said = done(&["backup", text(&folder.path().join("backups")), "--http-port", &port]);
     let backup = said.split_once("are saved in ").unwrap().1.split_whitespace().next().unwrap();

@@ -40,7 +40,8 @@ fn tables_whose_replicas_are_lost_are_skipped_dropped_rebuilt_and_restored() {
     distdb(&nodes[0], &["node", "replace", "node2"]).unwrap();
     nodes.push(plan.start(2).join().expect("the replacement joins"));
     let node = &nodes[0];
-    let names_remedy = |health: &serde_json::Value| health["troubles"][0].to_string().contains("distdb partition rebuild");
+    let names_remedy =
+        |health: &serde_json::Value| health["troubles"][0].to_string().contains("distdb partition rebuild");
     wait_until(node, "the report", names_remedy);
     let error = node.connect().simple_query("SELECT count(*) FROM twos").unwrap_err();
     let error = error.as_db_error().expect("the server's error");

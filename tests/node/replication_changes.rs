@@ -166,7 +166,8 @@ fn enums_checks_and_computed_columns_carry_over() {
     // No record has this column, and the index has what replicas compute.
     rows(client, "ALTER TABLE t ADD next int GENERATED ALWAYS AS (n + 1) STORED");
     rows(client, "CREATE INDEX ON t (next)");
-    let steps = ["rf = 2", "replication = 'raft'", "replication = 'multi', conflict = 'crdt'", "replication = 'leader'"];
+    let steps =
+        ["rf = 2", "replication = 'raft'", "replication = 'multi', conflict = 'crdt'", "replication = 'leader'"];
     for (n, options) in (2..).zip(steps) {
         rows(client, &format!("UPDATE t SET n = {n} WHERE k = 1"));
         rows(client, &format!("ALTER TABLE t SET ({options})"));

@@ -93,7 +93,10 @@ fn a_table_comes_back_with_all_its_parts() {
     assert_says(&restore(&nodes[0], &logical, &["orders"]).unwrap_err(), &["public.mood, which is different"]);
     rows(&nodes[0], "DROP TYPE mood");
     let said = restore(&nodes[0], &files, &["orders"]).unwrap();
-    assert_says(&said, &["created type public.mood", "created function public.shout", "left out foreign key", "\"ann\""]);
+    assert_says(
+        &said,
+        &["created type public.mood", "created function public.shout", "left out foreign key", "\"ann\""],
+    );
     check_orders(&nodes[1], "orders", &saved);
     restore(&nodes[2], &logical, &["distdb.public.notes"]).unwrap();
     assert_eq!(rows(&nodes[0], "INSERT INTO notes VALUES ('c'); SELECT count(*) FROM notes"), ["3"]);

@@ -25,7 +25,10 @@ fn no_core_serves_much_more_than_its_share_after_growth_to_five_nodes() {
         rows(&mut single.connect(), &format!("INSERT INTO {name} SELECT -k FROM generate_series(1, 100) k"));
     }
     for number in 0..5 {
-        rows(&mut single.connect(), &format!("CREATE TABLE single{number} (k int PRIMARY KEY) WITH (replication = 'leader')"));
+        rows(
+            &mut single.connect(),
+            &format!("CREATE TABLE single{number} (k int PRIMARY KEY) WITH (replication = 'leader')"),
+        );
     }
     single.kill();
     let first = start_member(&plan, 1, &["--cores", "1", "--join", &format!("127.0.0.1:{}", plan.ports[1])]).unwrap();

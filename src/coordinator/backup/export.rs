@@ -267,7 +267,11 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
 }
 
 /// The tables whose rows of a past time are unknown. Fails for the first of them, unless they may be skipped.
-fn tables_without_history(past: &PastCatalog, topology: &Topology, options: &ExportOptions) -> Result<BTreeSet<TableId>> {
+fn tables_without_history(
+    past: &PastCatalog,
+    topology: &Topology,
+    options: &ExportOptions,
+) -> Result<BTreeSet<TableId>> {
     let mut found = BTreeSet::new();
     for table in past.catalog.tables_to_back_up() {
         match past.keyspace_of(table).and_then(|keyspace| history::check_kept(topology, past.time, table, keyspace)) {

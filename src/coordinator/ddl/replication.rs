@@ -8,7 +8,10 @@ use crate::{
         SQL_PARTITIONS_PER_SHARD, Table, replacement,
     },
     cluster::Topology,
-    coordinator::{execution::Execution, jobs::{replication::definition, spread::follows_cores}},
+    coordinator::{
+        execution::Execution,
+        jobs::{replication::definition, spread::follows_cores},
+    },
     error::{Effect, Error, Result},
 };
 use std::time::Duration;

@@ -164,7 +164,10 @@ async fn check_tables(recovery: &Recovery<'_>, coordinator: &Coordinator, notes:
                 faults => format!("faults found: {faults}"),
             };
             let tables = step.tables;
-            notes.add("verify", format!("checked {tables} tables with {rows} rows and {entries} index entries; {result}"));
+            notes.add(
+                "verify",
+                format!("checked {tables} tables with {rows} rows and {entries} index entries; {result}"),
+            );
             return Ok(found);
         }
     }

@@ -5,7 +5,11 @@
 //!
 //! A damaged replica still gives the end of its log to an undamaged one. Without such a one, it gives the blocks that can be read.
 
-use super::{Recovery, report::{Notes, is_damage}, survivor::Survivor};
+use super::{
+    Recovery,
+    report::{Notes, is_damage},
+    survivor::Survivor,
+};
 use crate::{
     base::{
         ids::{ShardId, TabletId},
@@ -24,7 +28,11 @@ use crate::{
     },
     txn::{Broken, OfflineReplica, Sequencer},
 };
-use std::{collections::BTreeMap, path::{Path, PathBuf}, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 /// The block cache and the read-ahead of each tree. All trees are scanned at once, and once.
 const CACHE_BYTES: usize = 512 << 10;
@@ -60,7 +68,8 @@ impl Source {
     fn replay(&mut self, log: &raft::Stored, flushed: LogPosition, broken: Option<Broken>) -> Result<()> {
         for entry in &log.entries {
             let is_unconfirmed = entry.id.index > log.hard_state.commit;
-            if entry.id.index <= self.last.index || is_unconfirmed && Broken::RecoversWithoutLogTail.is_selected(broken) {
+            if entry.id.index <= self.last.index || is_unconfirmed && Broken::RecoversWithoutLogTail.is_selected(broken)
+            {
                 continue;
             }
             self.last = entry.id;

@@ -1,6 +1,11 @@
 //! Merges the rows of all sources, in key order, into the trees of a new single node.
 
-use super::{Recovery, claims::{Candidate, Merged}, plan::Plan, report::Notes};
+use super::{
+    Recovery,
+    claims::{Candidate, Merged},
+    plan::Plan,
+    report::Notes,
+};
 use crate::{
     base::{
         ids::{IndexId, StorageId, TableId},
@@ -110,7 +115,10 @@ pub(super) async fn copy(
     }
     if writer.late.left_out > 0 {
         let count = writer.late.left_out;
-        notes.add("lost", format!("{count} late multi-leader writes, whose table is gone or which are too many to list"));
+        notes.add(
+            "lost",
+            format!("{count} late multi-leader writes, whose table is gone or which are too many to list"),
+        );
     }
     for (tree, _) in writer.trees {
         flush_and_close(tree).await?;

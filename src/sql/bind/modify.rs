@@ -119,7 +119,9 @@ impl Modification {
         let returned = returning.iter().filter(|_| assignments.is_none()).flat_map(|it| &it.expressions);
         let returned = Vec::from_iter(returned.filter(|_| table.is_multi()).flat_map(columns_of));
         for (place, (position, column)) in table.readable_columns().enumerate() {
-            if (column.hidden == Some(HiddenColumn::Versions) || table.is_computed(position)) && !returned.contains(&place) {
+            if (column.hidden == Some(HiddenColumn::Versions) || table.is_computed(position))
+                && !returned.contains(&place)
+            {
                 expressions[place] = Expr::Literal { value: Value::Null, data_type: column.data_type };
             }
         }

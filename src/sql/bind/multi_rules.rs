@@ -218,10 +218,13 @@ impl BoundRules {
             return cause;
         }
         let (table, column) = (&self.table.name, &self.table.columns[position].name);
-        let message = format!("generated column \"{column}\" of table \"{table}\" cannot be computed: {}", cause.message());
+        let message =
+            format!("generated column \"{column}\" of table \"{table}\" cannot be computed: {}", cause.message());
         Error::new(cause.state(), message)
             .with_detail("A row was merged from concurrent writes, or was written without knowledge of the column.")
-            .with_hint("`distdb verify` lists such rows. Update the columns that it is computed from, or delete the rows.")
+            .with_hint(
+                "`distdb verify` lists such rows. Update the columns that it is computed from, or delete the rows.",
+            )
             .with_table(&self.schema, table)
             .with_column(column)
     }

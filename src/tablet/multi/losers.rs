@@ -110,7 +110,8 @@ pub(super) fn of_conflict(batch: &Batch<'_>, key: &[u8], loser: &[u8], winner: &
 
 /// The same for a stored record that is being replaced, if it is for this replica to count.
 pub(super) fn of_replaced(batch: &Batch<'_>, key: &[u8], stored: &[u8], winner: &[u8]) -> Option<LostWrite> {
-    let (origin, replica, places) = (merge::header(stored).ok()?.stamp.node(), batch.replica, &batch.layout.established);
+    let (origin, replica, places) =
+        (merge::header(stored).ok()?.stamp.node(), batch.replica, &batch.layout.established);
     let counter = places.iter().find(|place| place.seat.node == NodeId(origin)).or(places.first())?;
     if counter.id() != replica.name {
         return None;

@@ -49,7 +49,13 @@ impl RuleCache {
     }
 
     /// See [`RowRules::complete`].
-    pub fn complete<'r>(&self, catalog: &Catalog, table: &Table, row: &'r [u8], are_used: bool) -> Result<Cow<'r, [u8]>> {
+    pub fn complete<'r>(
+        &self,
+        catalog: &Catalog,
+        table: &Table,
+        row: &'r [u8],
+        are_used: bool,
+    ) -> Result<Cow<'r, [u8]>> {
         let rules = if table.has_computed_columns() { self.get(catalog, table)? } else { None };
         rules.map_or(Ok(Cow::Borrowed(row)), |rules| rules.complete(row, &|_| are_used).map(Cow::Owned))
     }

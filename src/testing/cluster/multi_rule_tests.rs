@@ -65,7 +65,8 @@ fn a_generated_column_that_fails_after_a_merge_is_an_error_until_its_row_is_repa
         );
         let fill = "INSERT INTO t SELECT k, 9, 0 FROM generate_series(1, 5) k";
         run_on(&all[0], &[&create, "CREATE INDEX ON t (g)", fill]).await;
-        write_apart(&scenario, ["UPDATE t SET a = 5", "UPDATE t SET b = CASE k WHEN 1 THEN 2 ELSE 5 END", "SELECT 1"]).await;
+        write_apart(&scenario, ["UPDATE t SET a = 5", "UPDATE t SET b = CASE k WHEN 1 THEN 2 ELSE 5 END", "SELECT 1"])
+            .await;
         for machine in all {
             assert_eq!(text(machine, "SELECT string_agg(k || '=' || g, ' ') FROM t WHERE g = 20").await, "1=20");
             assert_eq!(text(machine, "SELECT sum(a + b)::text FROM t").await, "47");
@@ -80,7 +81,10 @@ fn a_generated_column_that_fails_after_a_merge_is_an_error_until_its_row_is_repa
             "ALTER TABLE t SET (replication = 'raft')",
         ] {
             let error = ask(&mut session(&all[2]), failing).await.expect_err(failing);
-            assert!(error.state().as_str() == "22012" && error.message().contains("column \"g\""), "{failing}: {error:?}");
+            assert!(
+                error.state().as_str() == "22012" && error.message().contains("column \"g\""),
+                "{failing}: {error:?}"
+            );
         }
         let faults = async || verify::run(all[0].door(0).unwrap(), VerifyScope::default()).await.unwrap().0;
         let found = faults().await;
@@ -171,7 +175,8 @@ async fn have_histories(machine: &Machine) -> Vec<bool> {
     let catalog = shard.catalog();
     let table = catalog.tables().find(|table| table.name == "t").unwrap();
     let consistency = Consistency { read: Some(Quorum::All), write: None, sloppy: Some(false) };
-    let (quorums, keys) = (Quorums { kv: shard.kv(), table, consistency, session: &session }, records_of(table.storage));
+    let (quorums, keys) =
+        (Quorums { kv: shard.kv(), table, consistency, session: &session }, records_of(table.storage));
     let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
     let (page, _) = quorums.scan_page(tablet, keys.start.to_vec()..keys.end.to_vec(), 100).await.unwrap();
     let has_history = |record: &Vec<u8>| {
@@ -363,7 +368,11 @@ fn run_under_faults(plan: Plan) -> (Vec<String>, Vec<String>) {
         isolate_all(machines);
         for machine in &machines.all {
             let last = CONTESTED - 1;
-            run_on(machine, &[&format!("INSERT INTO claims SELECT k, {} FROM generate_series(0, {last}) k", machine.id.0)]).await;
+            run_on(
+                machine,
+                &[&format!("INSERT INTO claims SELECT k, {} FROM generate_series(0, {last}) k", machine.id.0)],
+            )
+            .await;
         }
         machines.simulation.mend_all();
         let clients = Clients { trace, is_over: Cell::new(false), next: Cell::new(1000) };

@@ -120,7 +120,8 @@ async fn lose_a_node_under_faults(scenario: Scenario) {
     assert!(scenario.within(START_MAX, &tables, "the tables").await, "{:#?}", trace.take().1);
     let (workload, acknowledged) = (Rc::new(Workload::new(env, trace)), Rc::<RefCell<BTreeSet<i64>>>::default());
     let clients = scenario.start_clients(&workload).await.expect("the cluster starts");
-    let write = |number: u64| write_pairs(scenario.client(700 + number), number as i64 * 1_000_000, acknowledged.clone());
+    let write =
+        |number: u64| write_pairs(scenario.client(700 + number), number as i64 * 1_000_000, acknowledged.clone());
     let writers = [0, 1].map(|number| env.spawn(TaskClass::Query, write(number)));
     scenario.strike().await;
     assert!(scenario.serves_again().await, "{:#?}", trace.take().1);
@@ -150,7 +151,8 @@ async fn lose_a_node_under_faults(scenario: Scenario) {
         writer.cancel().await;
     }
     let mut client = scenario.client(200);
-    let rows = read(&mut client, "SELECT k, count(*) FROM (TABLE twos UNION ALL TABLE threes) both_tables GROUP BY k").await;
+    let rows =
+        read(&mut client, "SELECT k, count(*) FROM (TABLE twos UNION ALL TABLE threes) both_tables GROUP BY k").await;
     let whole = BTreeSet::from_iter(rows.iter().filter(|row| number(row, 1) == 2).map(|row| number(row, 0)));
     assert_eq!(whole.len(), rows.len(), "seed {}: a transaction is there in part", plan.seed);
     assert_eq!(&*acknowledged.borrow() - &whole, BTreeSet::new(), "seed {}: {rebuilt}", plan.seed);

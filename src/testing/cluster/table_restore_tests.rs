@@ -105,7 +105,9 @@ fn problems(seed: u64, faults: u64, loses_batch: bool) -> Vec<String> {
         for mode in MODES {
             let quorum = if mode == "multi" { ", write_quorum = 3" } else { "" };
             let setup = [
-                format!("CREATE TABLE IF NOT EXISTS of_{mode} (k INT PRIMARY KEY, v INT) WITH (replication = '{mode}'{quorum})"),
+                format!(
+                    "CREATE TABLE IF NOT EXISTS of_{mode} (k INT PRIMARY KEY, v INT) WITH (replication = '{mode}'{quorum})"
+                ),
                 format!("CREATE INDEX IF NOT EXISTS of_{mode}_v ON of_{mode} (v)"),
                 format!("INSERT INTO of_{mode} SELECT k, k FROM generate_series(1, {ROWS}) k ON CONFLICT DO NOTHING"),
             ];
@@ -121,7 +123,8 @@ fn problems(seed: u64, faults: u64, loses_batch: bool) -> Vec<String> {
         let restoring = |mode| restore(scenario.client(701), backup.clone(), mode, loses_batch);
         let restores = MODES.map(|mode| env.spawn(TaskClass::Query, restoring(mode)));
         let watching = env.spawn(TaskClass::Query, watch(scenario.client(702), problems.clone()));
-        let reshaping = env.spawn(TaskClass::Query, faults::reshape(env.clone(), machines.clone(), Random::new(seed, 3)));
+        let reshaping =
+            env.spawn(TaskClass::Query, faults::reshape(env.clone(), machines.clone(), Random::new(seed, 3)));
         scenario.strike().await;
         reshaping.cancel().await;
         for restore in restores {
@@ -156,7 +159,9 @@ fn tables_restored_under_faults_appear_whole_or_not_at_all() {
 #[test]
 fn a_table_that_is_published_without_some_rows_is_caught() {
     let problems = problems(0, 0, true);
-    for expected in MODES.iter().flat_map(|mode| [format!("old_{mode} shows 50"), format!("old_{mode} WHERE v = k has 50")]) {
+    for expected in
+        MODES.iter().flat_map(|mode| [format!("old_{mode} shows 50"), format!("old_{mode} WHERE v = k has 50")])
+    {
         assert!(problems.iter().any(|it| it.starts_with(&expected)), "{expected}: {problems:?}");
     }
 }

@@ -136,32 +136,35 @@ fn after_losing_the_only_quick_disk(seed: u64, adjust: Adjust) -> Vec<String> {
     let violations = Rc::new(Cell::new(Vec::new()));
     let kept = violations.clone();
     let (errands, restarts, sync_latency) = (Vec::new(), Vec::new(), Duration::ZERO);
-    with_machines_of(Plan { adjust, clients: 12, errands, restarts, sync_latency, ..plan(seed) }, |scenario| async move {
-        let Scenario { env, machines, trace, .. } = &scenario;
-        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
-        let workload = Rc::new(Workload::new(env, trace));
-        let clients = scenario.start_clients(&workload).await.expect("the tables are created");
-        env.sleep(Duration::from_millis(500)).await;
-        let stalled = &machines.all[1..];
-        stalled.iter().filter_map(Machine::node).for_each(|node| node.set_sync_latency(Duration::from_secs(10)));
-        env.sleep(Duration::from_millis(200)).await;
-        machines.all.iter().for_each(|machine| machines.stop(machine, true));
-        stalled.iter().for_each(|machine| machines.start(machine).expect("it starts"));
-        workload.stop();
-        let reading = async {
-            for client in clients {
-                client.await;
+    with_machines_of(
+        Plan { adjust, clients: 12, errands, restarts, sync_latency, ..plan(seed) },
+        |scenario| async move {
+            let Scenario { env, machines, trace, .. } = &scenario;
+            machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+            let workload = Rc::new(Workload::new(env, trace));
+            let clients = scenario.start_clients(&workload).await.expect("the tables are created");
+            env.sleep(Duration::from_millis(500)).await;
+            let stalled = &machines.all[1..];
+            stalled.iter().filter_map(Machine::node).for_each(|node| node.set_sync_latency(Duration::from_secs(10)));
+            env.sleep(Duration::from_millis(200)).await;
+            machines.all.iter().for_each(|machine| machines.stop(machine, true));
+            stalled.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+            workload.stop();
+            let reading = async {
+                for client in clients {
+                    client.await;
+                }
+                let mut client = scenario.client(200);
+                client.only = Some(stalled[0].id);
+                scenario.read_all(&workload, &mut client).await;
+            };
+            match env.timeout(HEALED_MAX, reading).await {
+                Some(()) => workload.check(),
+                None => trace.violation("the two nodes do not answer the final reads"),
             }
-            let mut client = scenario.client(200);
-            client.only = Some(stalled[0].id);
-            scenario.read_all(&workload, &mut client).await;
-        };
-        match env.timeout(HEALED_MAX, reading).await {
-            Some(()) => workload.check(),
-            None => trace.violation("the two nodes do not answer the final reads"),
-        }
-        kept.set(trace.take().1);
-    });
+            kept.set(trace.take().1);
+        },
+    );
     violations.take()
 }
 

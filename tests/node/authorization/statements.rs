@@ -4,7 +4,10 @@
 //! is listed, and then fails the test until it has a case.
 
 use super::roles::{log_in, require_passwords, state_of};
-use crate::{harness::Folder, system_time::{readable_time, set_retention}};
+use crate::{
+    harness::Folder,
+    system_time::{readable_time, set_retention},
+};
 use distdb::{
     catalog::Catalog,
     sql::{

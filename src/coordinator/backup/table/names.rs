@@ -2,7 +2,10 @@
 
 use crate::{
     base::{ids::SchemaId, limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState},
-    catalog::{Catalog, Schema, Table, TableKind, key_text::{name_path as path, qualified_name}},
+    catalog::{
+        Catalog, Schema, Table, TableKind,
+        key_text::{name_path as path, qualified_name},
+    },
     error::{Error, Result},
     sql::names::quote,
 };

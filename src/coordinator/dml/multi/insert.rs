@@ -127,7 +127,13 @@ impl Inserter {
     }
 
     /// The readable columns of the row that a key has for the transaction, given the record that the replicas have.
-    fn existing_row(&self, shard: &Shard, key: &[u8], record: Option<Vec<u8>>, update: Option<&ConflictUpdate>) -> Result<Option<Batch>> {
+    fn existing_row(
+        &self,
+        shard: &Shard,
+        key: &[u8],
+        record: Option<Vec<u8>>,
+        update: Option<&ConflictUpdate>,
+    ) -> Result<Option<Batch>> {
         let Writer { table, access, .. } = &self.writer;
         if record.is_none() && access.own.is_empty() {
             return Ok(None);

@@ -225,7 +225,8 @@ impl Writer {
             return Ok(());
         }
         let positions = self.table.readable_columns().map(|(position, _)| position).collect();
-        let reader = records::reader(core.shard.router(), &self.table, positions)?.using(Some(self.returned_positions()));
+        let reader =
+            records::reader(core.shard.router(), &self.table, positions)?.using(Some(self.returned_positions()));
         let mut merged = reader.empty_columns();
         for (row, (key, receipt)) in keys.iter().zip(receipts).enumerate() {
             let is_read = receipt.record.map_or(Ok(false), |record| reader.push(key, &record, &mut merged))?;

@@ -13,9 +13,15 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{Catalog, replacement::{self, Checkpoint}},
+    catalog::{
+        Catalog,
+        replacement::{self, Checkpoint},
+    },
     cluster::JobId,
-    coordinator::{jobs::{catalog_transaction::CatalogTransaction, change_catalog}, state::shared::Core},
+    coordinator::{
+        jobs::{catalog_transaction::CatalogTransaction, change_catalog},
+        state::shared::Core,
+    },
     error::{Error, Result},
     tablet::transfers::Meter,
     txn::Snapshot,

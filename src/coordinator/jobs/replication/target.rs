@@ -31,7 +31,11 @@ use crate::{
     sql::modify::Layout,
     txn::{ReadView, TableUse},
 };
-use std::{cell::{Cell, RefCell}, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    sync::Arc,
+};
 
 /// The stamps that a runner reserves: those of so many milliseconds, which are enough for a million pages.
 const RESERVED_MILLIS: u64 = 250;
@@ -242,7 +246,10 @@ fn row_of(core: &Core, table: &Table, record: &[u8]) -> Result<Option<Vec<u8>>> 
         refused(state, table, reason).with_hint("Update or delete the rows that `distdb verify` lists.")
     };
     if let Some(column) = table.forbidden_null(&row)? {
-        return Err(violates(SqlState::NOT_NULL_VIOLATION, &format!("column \"{}\" contains null values", column.name)));
+        return Err(violates(
+            SqlState::NOT_NULL_VIOLATION,
+            &format!("column \"{}\" contains null values", column.name),
+        ));
     }
     if let Some(rules) = multi.rules(&catalog, table)? {
         rules.check_stored(&row).map_err(|error| violates(error.state(), error.message()))?;

@@ -77,8 +77,7 @@ pub fn make_with(
         let copied =
             locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(place, begun, post, &mut watch));
         // If this is lost, the node releases the snapshot by itself.
-        let _ =
-            post(&format!("{end}&stored={}", copied.is_ok() && is_whole), &[]);
+        let _ = post(&format!("{end}&stored={}", copied.is_ok() && is_whole), &[]);
         attempts += 1;
         match copied {
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD && attempts < ATTEMPTS_MAX => {}

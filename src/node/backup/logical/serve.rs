@@ -96,7 +96,8 @@ impl Exports {
         let backup = format!("{:016x}", env.random_u64());
         let taken_at = u64::try_from(past.unwrap_or_else(|| env.wall_micros()) / 1_000_000).unwrap_or(0);
         let (present, until) = (past.is_none().then_some(taken_at), env.now() + IDLE_MAX);
-        let session = Session { export: Some(export), taken_at: present, next_page: 0, last_page: Page::default(), until };
+        let session =
+            Session { export: Some(export), taken_at: present, next_page: 0, last_page: Page::default(), until };
         self.sessions.borrow_mut().insert(backup.clone(), session);
         let (sessions, name) = (self.sessions.clone(), backup.clone());
         let expire = async move {

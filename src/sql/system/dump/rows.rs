@@ -32,7 +32,8 @@ pub fn of_table(dump: &mut Dump<'_>, table: &Table, name: &str) {
         // The restore would refuse a row for which one cannot be computed. Reading them makes the dump fail instead.
         let computed = table.live_columns().filter(|(position, _)| table.is_computed(*position));
         let reads = computed.map(|(_, column)| format!("pg_catalog.num_nulls({}) >= 0", quote(&column.name)));
-        let query = format!("COPY (SELECT {columns} FROM {name} WHERE {}) TO STDOUT", Vec::from_iter(reads).join(" AND "));
+        let query =
+            format!("COPY (SELECT {columns} FROM {name} WHERE {}) TO STDOUT", Vec::from_iter(reads).join(" AND "));
         vec![Step { action: Action::Copy, statement, query }]
     } else {
         vec![Step { action: Action::Copy, statement, query: format!("COPY {target} TO STDOUT") }]
