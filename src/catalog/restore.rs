@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{KeyspaceId, RoleId, StorageId, TableId},
+        ids::{IndexId, KeyspaceId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -153,6 +153,10 @@ impl Catalog {
             .columns
             .iter_mut()
             .for_each(|it| (it.default, it.identity, it.generated, it.domain) = Default::default());
+        if table.has_computed_columns() {
+            // Without the expressions, replicas would index these columns as NULL. They build the indexes of the published table.
+            (staged.indexes, staged.next_index) = (Vec::new(), IndexId(1));
+        }
         staged.indexes.iter_mut().for_each(|index| index.zone_rules = None);
         staged.multi.iter_mut().for_each(|options| options.salting = None);
         self.put_table(staged);

@@ -101,3 +101,19 @@ fn a_table_comes_back_with_all_its_parts() {
     restore(&nodes[2], &logical, &["distdb.public.notes"]).unwrap();
     assert_eq!(rows(&nodes[0], "INSERT INTO notes VALUES ('c'); SELECT count(*) FROM notes"), ["3"]);
 }
+
+#[test]
+fn an_index_on_a_column_that_replicas_compute_is_whole() {
+    let (plan, folder) = (Plan::new(), Folder::new());
+    let (nodes, single) = (start_all(&plan), folder.start());
+    for (node, place) in [(&nodes[0], folder.path().join("cluster")), (&single, folder.path().join("single"))] {
+        let columns = "id int PRIMARY KEY, a int, twice int GENERATED ALWAYS AS (a * 2) STORED";
+        rows(node, &format!("CREATE TABLE m ({columns}) WITH (replication = 'multi', conflict = 'crdt')"));
+        rows(node, "CREATE INDEX ON m (twice)");
+        rows(node, "INSERT INTO m (id, a) SELECT n, n FROM generate_series(1, 50) n");
+        distdb(node, &["backup", text(&place), "--logical"]).unwrap();
+        restore(node, &place, &["m", "--as", "again"]).unwrap();
+        assert_eq!(rows(node, "SELECT id FROM again WHERE twice = 6"), ["3"]);
+        distdb(node, &["verify"]).unwrap();
+    }
+}
