@@ -34,10 +34,6 @@ pub fn follows_cores(keyspace: &Keyspace) -> bool {
 
 /// A keyspace of a backup on the tablets of its pool, which is claimed first.
 pub async fn place(core: &Core, keyspace: &Keyspace) -> Result<Keyspace> {
-    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
-    if keyspace.replication.leader_zone.is_some() {
-        core.shard.router().require_feature(cluster::Feature::PlacementRules)?;
-    }
     let topology = claim_pool(core, pool_of(&core.shard.control().topology(), keyspace)).await?;
     placed(&core.shard.catalog(), &topology, keyspace)
 }
