@@ -88,7 +88,7 @@ fn without_a_reserve_the_drop_fails() {
         let result = has_failed.clone();
         with_table_of(Plan { seed, ..plan_with(0, 0) }, |scenario| async move {
             let outcome = fill_and_free(&scenario, "raft", "DROP TABLE").await;
-            result.set(outcome.is_err_and(|failure| failure.starts_with("DROP TABLE t_raft: ")));
+            result.set(outcome.is_err_and(|failure| failure.starts_with("DROP TABLE t_raft: no ")));
         });
         has_failed.get()
     };
