@@ -72,6 +72,18 @@ features! {
     ReplicationChanges = 16, "replication_changes";
     /// Multi-leader tables have checks, enums, generated columns and a conflict log.
     MultiLeaderChecks = 17, "multi_leader_checks";
+    /// Databases have PostgreSQL's defaults and a locale, sequences can be ordered, and index keys follow their collation.
+    PostgresDefaults = 18, "postgres_defaults";
+    /// Plan operators and scan bounds that keep more queries from reading whole tables.
+    IndexPlans = 19, "index_plans";
+    /// GIN indexes have entries.
+    InvertedIndexes = 20, "inverted_indexes";
+    /// The types and functions of full-text search.
+    TextSearch = 21, "text_search";
+    /// Row-level security and column privileges.
+    RowSecurity = 22, "row_security";
+    /// Exclusion constraints, statistics objects, and the SQL of PostgreSQL 16 to 18.
+    RecentSql = 23, "recent_sql";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
