@@ -59,6 +59,8 @@ pub(super) fn metrics(shard: &Shard, of_clients: Option<CoreMetrics>) -> Result<
         ("aborts", transactions.aborted),
         ("conflicts", transactions.conflicts),
         ("lock_waits", transactions.lock_waits),
+        ("log_position", shard.log().durable_end().0),
+        ("log_records", status.log.records),
         ("log_syncs", status.log.writes),
         ("log_written_bytes", status.log.written_bytes),
         ("flushes", lsm.flushes),

@@ -4,15 +4,17 @@ use super::conflicts::Nesting;
 use crate::{
     base::{features::Feature, ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
-    coordinator::dml::check_no_pending_events,
-    coordinator::execution::{
-        Execution, nested,
-        plan::{bind_with_history, catalog_keeps_changing},
+    coordinator::{
+        dml::check_no_pending_events,
+        execution::{
+            Execution, nested,
+            plan::{bind_with_history, catalog_keeps_changing},
+        },
     },
     error::{Error, Result},
     sql::{
         edit::{CatalogEdit, Editor, Effects},
-        settings::needs_upgraded_nodes,
+        settings::{FOR_TOOLS, needs_upgraded_nodes},
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -69,6 +71,9 @@ async fn edit_and_fill<T>(
         let value = outcome?;
         if after.roles().settings().any(|setting| needs_upgraded_nodes(&setting.name)) {
             execution.connection.core.shard.router().require_feature(Feature::IntegrityChecks)?;
+        }
+        if after.roles().settings().any(|setting| FOR_TOOLS.iter().any(|it| it.name == setting.name)) {
+            execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
         }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {

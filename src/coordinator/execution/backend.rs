@@ -2,6 +2,7 @@
 
 use super::{
     Execution,
+    server_views::node_totals,
     statistics_views::{Counters, timestamp},
 };
 use crate::{
@@ -63,6 +64,7 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             )
             .await
         }
+        BackendCall::LogPosition => Ok(Value::bytea(node_totals(core, ["log_position"]).await?[0].to_be_bytes())),
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),
         BackendCall::ClientAddress => client().map_or(Ok(Value::Null), |address| {
             text::parse(&address.ip().to_canonical().to_string(), DataType::of(TypeKind::Inet))

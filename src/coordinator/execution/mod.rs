@@ -34,6 +34,7 @@ pub mod read_ahead;
 pub mod sample;
 pub(crate) mod sequence_changes;
 pub(crate) mod sequences;
+mod server_views;
 pub(crate) mod short;
 pub(crate) mod stages;
 pub mod stamp;

@@ -371,6 +371,10 @@ impl Statistics for Known<'_> {
         self.connection.core.shard.router().is_enabled(Feature::BoundDefinitions)
     }
 
+    fn require_recent_sql(&self) -> Result<()> {
+        self.connection.core.shard.router().require_feature(Feature::RecentSql)
+    }
+
     fn is_followed(&self, table: &Table) -> bool {
         is_followed(self.connection, table.id)
     }

@@ -79,7 +79,7 @@ pub async fn rows(core: &Core, relation: &Relation, wanted: &[usize], context: &
             let rows = if relation.name == "pg_cursors" { &own.cursors } else { &own.prepared_statements };
             rows.iter().cloned().map(Row::of).collect()
         }
-        _ => return Ok(None),
+        name => return Ok(super::server_views::only_row(core, name).await?.map(|row| vec![row])),
     }))
 }
 

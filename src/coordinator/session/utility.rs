@@ -26,11 +26,12 @@ use crate::{
         self,
         expr::cast::{CastContext, cast_context},
         plan::Body,
+        settings::FOR_TOOLS,
         syntax::utility::{Enclosing, Isolation, TransactionModes},
         utility::{Listing, Utility},
     },
 };
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 /// Runs a utility statement. Only BEGIN and COMMIT are frequent enough to have room in the future of every statement.
 pub(super) async fn run_utility(
@@ -272,13 +273,14 @@ async fn discard(session: &mut Session) -> Result<()> {
     Ok(())
 }
 
+fn with_settings_for_tools(own: Vec<(String, String)>) -> BTreeMap<String, String> {
+    FOR_TOOLS.iter().map(|it| (it.name.to_owned(), it.default_value().to_owned())).chain(own).collect()
+}
+
 fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Result<Started> {
     session.connection.show_superuser();
     let rows: Vec<Vec<String>> = match name {
-        None => session
-            .connection
-            .settings
-            .all()
+        None => with_settings_for_tools(session.connection.settings.all())
             .into_iter()
             .map(|(name, value)| vec![name, value, String::new()])
             .collect(),

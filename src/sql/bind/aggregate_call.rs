@@ -88,6 +88,9 @@ impl Binder<'_> {
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
         let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
         self.context.need_built_in(name, resolved.declared);
+        if let aggregate::AggregateFunction::Registered(registered) = resolved.function {
+            self.context.require_known(registered.0)?;
+        }
         let mut is_argument: Vec<bool> =
             keys.iter().map(|key| bound.iter().any(|one| one.is_same(&key.expression))).collect();
         let mut arguments = Vec::with_capacity(bound.len());

@@ -41,6 +41,7 @@ impl Binder<'_> {
             // An empty array must get a type here, if not before.
             return if to.array { self.settle(expr, span) } else { Ok(expr) };
         }
+        self.row_identity.note_use(&[from, to]);
         match expr {
             Expr::Literal { value: Value::Null, .. } => Ok(Expr::Literal { value: Value::Null, data_type: to }),
             Expr::Literal { value: Value::Text(written), .. } if is_unknown(from) => {
@@ -96,6 +97,7 @@ impl Binder<'_> {
     /// A literal of a type from what was written between the quotes.
     fn literal_of(&mut self, written: &str, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         fiber::charge(READ_UNITS * written.len());
+        self.row_identity.note_literal(written, to);
         if self.context.fixes_clock && may_read_clock(to.kind) {
             self.context.state.is_private.set(true);
         }

@@ -44,7 +44,7 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         match (left, right) {
             ((Expr::Row(lefts), _), (Expr::Row(rights), _)) => self.compare_rows(comparison, lefts, rights, span),
-            (left, right) => self.compare_values(comparison, left, right, span),
+            (left, right) => super::row_identity::with_key_bounds(self.compare_values(comparison, left, right, span)?),
         }
     }
 

@@ -42,6 +42,11 @@ impl<'a> BindContext<'a> {
         Scope { actor: self.actor, database: self.database, search_path: self.search_path, style: self.style }
     }
 
+    /// Fails for a function that some node of the cluster lacks.
+    pub(super) fn require_known(&self, entry: &registry::Entry) -> Result<()> {
+        if entry.is_recent { self.statistics.require_recent_sql() } else { Ok(()) }
+    }
+
     /// Records that the statement calls an overload of a built-in function.
     pub(super) fn need_built_in(&self, name: &str, declared: &'static [Slot]) {
         if let Some(function) = self.catalog.secured_function(self.database, || registry::key(name, declared)) {

@@ -264,6 +264,7 @@ impl Binder<'_> {
                 return Err(self.at(error, span));
             }
         };
+        self.context.require_known(resolved.function.implementation())?;
         let mut arguments = Vec::with_capacity(operands.len());
         for ((operand, tree), &to) in operands.into_iter().zip(&resolved.arguments) {
             arguments.push(self.argument(operand, to, tree)?);

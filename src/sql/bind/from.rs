@@ -139,12 +139,9 @@ impl Binder<'_> {
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
         let namespace = namespace.with_oid(oid);
         match table {
-            Some(table) => with_row_identity(
-                self.source,
-                &self.lookup,
-                (plan, namespace.with_hidden(&table).with_unlisted(whole_row)),
-                &table,
-            ),
+            Some(table) => {
+                with_row_identity(self, (plan, namespace.with_hidden(&table).with_unlisted(whole_row)), &table)
+            }
             None => Ok((plan, namespace.with_unlisted(whole_row))),
         }
     }

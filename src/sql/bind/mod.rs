@@ -217,13 +217,16 @@ pub fn statement(
     }
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
-    let mut binder =
-        Binder::with_lookup(context, &parsed.source, lookup::Lookup::of(&parsed.source.variables.resolution));
-    binder.parameters = parameter_types.to_vec();
-    let state = context.state;
-    let (bound, needs) =
-        state.with_needs(|| state.nested(|| parsed.with_stack(|| bind_tree(&mut binder, parsed.tree()))))?;
-    binder.finish(bound, needs)
+    let bind = |row_identity| {
+        let lookup = lookup::Lookup::of(&parsed.source.variables.resolution);
+        let mut binder = Binder::with_lookup(context, &parsed.source, lookup);
+        (binder.parameters, binder.row_identity) = (parameter_types.to_vec(), row_identity);
+        let state = context.state;
+        let bound = state.with_needs(|| state.nested(|| parsed.with_stack(|| bind_tree(&mut binder, parsed.tree()))));
+        let found = std::mem::take(&mut binder.row_identity);
+        (bound.and_then(|(bound, needs)| binder.finish(bound, needs)), found)
+    };
+    if parsed.source.names_row_identity() { row_identity::bind_either_way(bind) } else { bind(Default::default()).0 }
 }
 
 /// The state of binding the queries and expressions in one text of a statement.
@@ -242,6 +245,7 @@ pub(in crate::sql) struct Binder<'a> {
     select: select_state::SelectState,
     modifying_with: write::ModifyingWith,
     lookup: lookup::Lookup,
+    row_identity: row_identity::RowIdentity,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
     /// Columns read outside aggregate calls in the SELECT that is being bound: where, and by what name.
@@ -268,6 +272,7 @@ impl<'a> Binder<'a> {
             select: select_state::SelectState::default(),
             modifying_with: write::ModifyingWith::default(),
             lookup: lookup::Lookup::default(),
+            row_identity: row_identity::RowIdentity::default(),
             aggregates: None,
             read: BTreeMap::new(),
             relations: 0,

@@ -236,11 +236,8 @@ impl Binder<'_> {
 
     /// The target's rows with those of other tables beside them.
     fn beside(&mut self, target: &Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Source> {
-        let rows = if target.is_view() {
-            target.rows()
-        } else {
-            with_row_identity(self.source, &self.lookup, target.rows(), &target.table)?
-        };
+        let rows =
+            if target.is_view() { target.rows() } else { with_row_identity(self, target.rows(), &target.table)? };
         if tables.is_empty() {
             return Ok(rows);
         }

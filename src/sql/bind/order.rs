@@ -20,7 +20,7 @@ use crate::{
     },
     error::Result,
     sql::{
-        expr::{Comparison, Expr, function::Function},
+        expr::{Comparison, Expr, function::Function, resolve::is_unknown},
         names,
         plan::{
             Field, SortKey,
@@ -71,6 +71,25 @@ impl Arrangement {
         !self.distinct_on.is_empty()
             && !self.order.is_empty()
             && !self.order.iter().chain(&self.distinct_on).any(returns_set)
+    }
+
+    /// Takes the outputs without a type that no clause compares, and leaves NULLs in their places.
+    pub fn take_untyped(&self, outputs: &mut [Output]) -> Vec<(usize, Expr)> {
+        let is_key = |place| {
+            self.order
+                .iter()
+                .chain(&self.distinct_on)
+                .any(|item| matches!(item.by, SortBy::Output(key) if key == place))
+        };
+        let mut taken = Vec::new();
+        for (place, Output { expression, .. }) in outputs.iter_mut().enumerate() {
+            let is_constant = matches!(expression, Expr::Literal { .. } | Expr::Parameter { .. });
+            if is_constant && is_unknown(expression.data_type()) && !self.is_distinct && !is_key(place) {
+                let null = Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Text) };
+                taken.push((place, std::mem::replace(expression, null)));
+            }
+        }
+        taken
     }
 
     /// The expressions of a select list, and the keys that are not in it.

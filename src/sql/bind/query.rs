@@ -4,6 +4,7 @@ use super::{
     Binder, Query,
     clauses::{QueryClauses, Tail, query_clauses},
     scope::{Clause, Namespace, Scope},
+    select::Untyped,
     size::{check_depth, check_output_width},
 };
 use crate::{
@@ -35,12 +36,16 @@ pub(super) fn subquery_columns(query: &Query) -> &[Field] {
 impl Binder<'_> {
     /// Binds a query; literals without a type become text.
     pub(super) fn query(&mut self, query: &ast::Query) -> Result<Query> {
-        let bound = self.open_query(query)?;
+        let bound = self.any_query(query, Untyped::Text)?;
         self.settle_query(bound)
     }
 
     /// Binds a query; literals without a type stay so in the output, for INSERT and UNION to decide.
     pub(super) fn open_query(&mut self, query: &ast::Query) -> Result<Query> {
+        self.any_query(query, Untyped::Open)
+    }
+
+    fn any_query(&mut self, query: &ast::Query, untyped: Untyped) -> Result<Query> {
         let QueryClauses { mut with, mut body, tail } = query_clauses(self.source, query)?;
         // Clauses outside of parentheses belong to the query inside, if it has none of its own.
         while let SetExpr::Query(inner) = body {
@@ -56,7 +61,7 @@ impl Binder<'_> {
         }
         let bound = self.apart(|binder| {
             binder.with_clause(with, |binder| match body {
-                SetExpr::Select(select) => binder.select(select, tail),
+                SetExpr::Select(select) => binder.select(select, tail, untyped),
                 body => binder.set_expression(body).and_then(|bound| binder.with_tail(bound, tail)),
             })
         })?;
@@ -77,7 +82,7 @@ impl Binder<'_> {
 
     pub(super) fn set_expression(&mut self, body: &SetExpr) -> Result<Query> {
         self.apart(|binder| match body {
-            SetExpr::Select(select) => binder.select(select, Tail::default()),
+            SetExpr::Select(select) => binder.select(select, Tail::default(), Untyped::Open),
             SetExpr::Query(query) => binder.open_query(query),
             SetExpr::Values(values) => binder.values(values),
             SetExpr::SetOperation { left: _, op: _, set_quantifier: _, right: _ } => binder.set_operation(body),

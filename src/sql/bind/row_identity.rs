@@ -1,11 +1,13 @@
-//! The hidden column `ctid`, with which a statement tells rows apart: to delete duplicates, or to change the rows of a subquery.
+//! The hidden column `ctid`, with which a statement tells rows apart or divides a table.
 //!
-//! Rows have no physical place here. A primary key of one column stands for it, so that such statements look rows up by their key.
-//! For other tables it is the row's stored key as text.
+//! Rows have no physical place here, so the `tid` is [computed](crate::sql::expr::functions::row_identity) from the key. It has only
+//! 48 bits, and no index finds a hash. So a statement that only compares one `ctid` with another, as one that deletes duplicates
+//! does, is bound a second time with the key itself in its place: the primary key if that has one column, else the stored key as text.
 
 use super::{
+    Binder, Bound, BoundStatement,
     from::Source,
-    lookup::{Lookup, Mode},
+    lookup::Mode,
     scope::{ScopeColumn, plain},
 };
 use crate::{
@@ -13,31 +15,104 @@ use crate::{
     catalog::Table,
     error::Result,
     sql::{
-        expr::{Expr, functions::row_identity::ROW_IDENTITY, registry::find_internal},
+        expr::{
+            Comparison, Expr,
+            functions::row_identity::{INTEGER_BOUNDS, ROW_IDENTITY, TID_OF_INTEGER, TID_OF_STORED_KEY},
+            registry::find_internal,
+        },
         parse::SourceText,
-        plan::{expressions::columns, logical::Logical},
+        plan::{
+            Field,
+            expressions::{columns, is_free_of_columns, is_volatile},
+            logical::Logical,
+        },
     },
 };
+use std::cell::Cell;
 
-/// Adds `ctid` to the scan of a table, if the text names it. Stored SQL cannot, since its type follows the primary key.
+const TID: DataType = DataType::of(TypeKind::Tid);
+
+/// How one binding of a text treats `ctid`, and what it has found.
+#[derive(Default)]
+pub(super) struct RowIdentity {
+    /// The key stands for it.
+    is_key: bool,
+    /// A `tid` is converted, or passed to a function.
+    is_exposed: Cell<bool>,
+    /// A literal is meant to be a `tid`.
+    has_literal: Cell<bool>,
+}
+
+impl RowIdentity {
+    /// Is shown the types of a conversion or of a call's arguments.
+    pub fn note_use(&self, types: &[DataType]) {
+        if types.iter().any(|data_type| data_type.kind == TypeKind::Tid) {
+            self.is_exposed.set(true);
+        }
+    }
+
+    pub fn note_literal(&self, written: &str, to: DataType) {
+        if to.kind == TypeKind::Tid && written.contains('(') {
+            self.has_literal.set(true);
+        }
+    }
+}
+
+/// Binds a text that names `ctid`. Programs for earlier releases compare it with keys, which binds only the second way.
+pub(super) fn bind_either_way(
+    bind: impl Fn(RowIdentity) -> (Result<BoundStatement>, RowIdentity),
+) -> Result<BoundStatement> {
+    let by_key = || bind(RowIdentity { is_key: true, ..RowIdentity::default() }).0;
+    match bind(RowIdentity::default()) {
+        (Err(error), found) if found.has_literal.get() => Err(error),
+        (Err(error), _) => by_key().map_err(|_| error),
+        (Ok(statement), found) if found.is_exposed.get() => Ok(statement),
+        (Ok(statement), _) => {
+            let types = |it: &BoundStatement| Some(Vec::from_iter(fields(&it.bound)?.iter().map(|it| it.data_type)));
+            let shown = types(&statement);
+            Ok(by_key().ok().filter(|other| shown.is_some() && types(other) == shown).unwrap_or(statement))
+        }
+    }
+}
+
+/// The output of a query or a change.
+fn fields(bound: &Bound) -> Option<&[Field]> {
+    match bound {
+        Bound::Query(query) | Bound::CopyQuery(query, _) => Some(&query.fields),
+        Bound::Insert { returning, .. }
+        | Bound::Update { returning, .. }
+        | Bound::Delete { returning, .. }
+        | Bound::ChangeFound { returning, .. } => Some(returning.as_ref().map_or(&[], |it| it.fields.as_slice())),
+        Bound::Write(write) => Some(&write.fields),
+        Bound::Explain { statement, .. } => fields(statement),
+        Bound::Define(_) | Bound::Utility(_) => None,
+    }
+}
+
+/// Adds `ctid` to the scan of a table, if the text names it. Stored SQL cannot, since its meaning follows the primary key.
 pub(super) fn with_row_identity(
-    source: &SourceText,
-    lookup: &Lookup,
+    binder: &Binder<'_>,
     (mut plan, mut namespace): Source,
     table: &Table,
 ) -> Result<Source> {
-    let is_wanted = source.names_row_identity() && matches!(lookup.mode, Mode::Searching);
+    let is_wanted = binder.source.names_row_identity() && matches!(binder.lookup.mode, Mode::Searching);
     if !is_wanted || table.is_multi() {
         return Ok((plan, namespace));
     }
+    let is_key = binder.row_identity.is_key || binder.context.statistics.require_recent_sql().is_err();
     let column = match key_column(table) {
-        Some(column) => column,
-        None => {
+        Some(column) if is_key => column,
+        Some(column) if is_integer(&column.expression) => {
+            ScopeColumn { expression: call(TID_OF_INTEGER, column.expression, TID)?, ..column }
+        }
+        _ => {
             let Logical::Scan { with_key, .. } = &mut plan else { return Ok((plan, namespace)) };
             *with_key = true;
-            let (mut expressions, data_type) = (columns(plan.types()), DataType::of(TypeKind::Text));
-            let (position, arguments) = (expressions.len(), Vec::from_iter(expressions.last().cloned()));
-            expressions.push(Expr::Call { function: find_internal(ROW_IDENTITY)?, arguments, data_type });
+            let (name, data_type) =
+                if is_key { (ROW_IDENTITY, DataType::of(TypeKind::Text)) } else { (TID_OF_STORED_KEY, TID) };
+            let mut expressions = columns(plan.types());
+            let position = expressions.len();
+            expressions.push(call(name, expressions[position - 1].clone(), data_type)?);
             plan = plan.projected(expressions);
             plain(SourceText::ROW_IDENTITY, position, data_type, None)
         }
@@ -48,9 +123,33 @@ pub(super) fn with_row_identity(
     Ok((plan, namespace))
 }
 
+fn is_integer(key: &Expr) -> bool {
+    key.data_type().kind.is_integer() && !key.data_type().array
+}
+
+fn call(name: &str, argument: Expr, data_type: DataType) -> Result<Expr> {
+    Ok(Expr::Call { function: find_internal(name)?, arguments: vec![argument], data_type })
+}
+
 /// The primary key under the name `ctid`, if it has one column.
 fn key_column(table: &Table) -> Option<ScopeColumn> {
     let key = table.key_positions().next().filter(|_| table.key_positions().count() == 1)?;
     let (place, (_, column)) = table.readable_columns().enumerate().find(|(_, (position, _))| *position == key)?;
     Some(plain(SourceText::ROW_IDENTITY, place, column.data_type, None))
+}
+
+/// Adds to `ctid = value` the bounds that follow for an integer key, so that the row is looked up.
+pub(super) fn with_key_bounds(comparison: Expr) -> Result<Expr> {
+    let Expr::Compare { operator: Comparison::Equal, left, right } = &comparison else { return Ok(comparison) };
+    let Expr::Call { function, arguments, data_type: TID } = &**left else { return Ok(comparison) };
+    if *function != find_internal(TID_OF_INTEGER)? || !is_free_of_columns(right) || is_volatile(right) {
+        return Ok(comparison);
+    }
+    let mut parts = Vec::new();
+    for (name, operator) in INTEGER_BOUNDS.into_iter().zip([Comparison::GreaterOrEqual, Comparison::LessOrEqual]) {
+        let bound = call(name, (**right).clone(), arguments[0].data_type())?;
+        parts.push(Expr::Compare { operator, left: Box::new(arguments[0].clone()), right: Box::new(bound) });
+    }
+    parts.push(comparison);
+    Ok(Expr::And(parts))
 }

@@ -25,9 +25,17 @@ use sqlparser::{
     tokenizer::Span,
 };
 
+/// What the caller of a query does with the literals and parameters without a type in its output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Untyped {
+    Text,
+    /// It decides their types, so they must be in the plan's last projection.
+    Open,
+}
+
 impl Binder<'_> {
     /// Binds a SELECT with the ORDER BY and LIMIT of its query. Literals without a type stay so in the output.
-    pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>) -> Result<Query> {
+    pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>, untyped: Untyped) -> Result<Query> {
         let select = select_clauses(self.source, select)?;
         let (mut plan, namespace) = self.from(select.from)?;
         self.read.clear();
@@ -76,8 +84,11 @@ impl Binder<'_> {
         if !arrangement.precedes_set_calls(&outputs) {
             plan = self.select.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
         }
+        let is_covered = !tail.order_by.is_empty() || !tail.locks.is_empty() || !select.distinct_on.is_empty();
+        let open =
+            if is_covered && untyped == Untyped::Open { arrangement.take_untyped(&mut outputs) } else { Vec::new() };
         let arranged = self.arranged(plan, outputs, arrangement)?;
-        self.with_row_locks(arranged, tail.locks, select.from, &namespace)
+        self.with_row_locks(arranged, tail.locks, select.from, &namespace).map(|query| with_untyped(query, open))
     }
 
     /// The select list, with `*` spelled out. Also RETURNING.
@@ -199,4 +210,17 @@ impl Binder<'_> {
 fn ends_in_star(tree: &ast::Expr) -> bool {
     let ast::Expr::CompoundFieldAccess { root: _, access_chain } = super::compare::unnested(tree) else { return false };
     matches!(access_chain.last(), Some(ast::AccessExpr::Dot(ast::Expr::Wildcard(_))))
+}
+
+/// Projects the expressions of `open` in place of the columns at their positions.
+fn with_untyped(Query { plan, mut fields }: Query, open: Vec<(usize, Expr)>) -> Query {
+    if open.is_empty() {
+        return Query { plan, fields };
+    }
+    let mut shown = expressions::columns(plan.types());
+    for (place, expression) in open {
+        fields[place].data_type = expression.data_type();
+        shown[place] = expression;
+    }
+    Query { plan: plan.projected(shown), fields }
 }

@@ -62,7 +62,7 @@ const MISSING: &[(&str, &str)] = &[
     ("the similarity of words", "*word_similarity"),
     ("seeding random()", "setseed"),
     ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
-    ("a position in the write-ahead log", "pg_current_wal_* pg_walfile_* pg_switch_wal"),
+    ("a file of the write-ahead log", "pg_walfile_* pg_switch_wal pg_ls_waldir"),
     ("a replication slot", "pg_create_*_slot pg_drop_replication_slot pg_logical_*"),
 ];
 

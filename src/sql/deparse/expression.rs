@@ -11,6 +11,7 @@ use crate::{
     },
     sql::{
         expr::Expr,
+        names::quote,
         parse::{self, Visited, markers},
     },
 };
@@ -190,6 +191,7 @@ impl Printer<'_> {
             "*" | "/" | "%" => (Form::Product, &[Form::Product]),
             _ => (Form::Operator, &[]),
         };
+        let symbol = self.operator_name(symbol, bound);
         self.formed(
             format!(
                 "{} {symbol} {}",
@@ -198,6 +200,20 @@ impl Printer<'_> {
             ),
             form,
         )
+    }
+
+    /// An operator of an extension needs its schema unless that is searched.
+    fn operator_name(&self, symbol: &str, bound: Option<&Expr>) -> String {
+        let (catalog, database) = (self.names.catalog, self.names.database);
+        let extension = match bound {
+            Some(Expr::Call { function, .. }) => function.entry().and_then(|entry| entry.extension),
+            _ => None,
+        };
+        let schema = extension.and_then(|name| catalog.extension_named(database, name)).map(|it| it.schema);
+        match schema.filter(|schema| !self.names.is_searched(*schema)).and_then(|schema| catalog.schema(schema)) {
+            Some(schema) => format!("OPERATOR({}.{symbol})", quote(&schema.name)),
+            None => symbol.to_owned(),
+        }
     }
 
     /// A side of a comparison. PostgreSQL compares `varchar` as text, and has operators across the types of a family.

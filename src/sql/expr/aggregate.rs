@@ -9,8 +9,8 @@ use super::{
     Aggregate,
     function::unresolved,
     kinds::{
-        ANY, ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INET, INT2, INT4, INT8, INTERVAL, NUMERIC, OID,
-        TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
+        ANY, ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INET, INT2, INT4, INT8, INTERVAL, LSN, NUMERIC,
+        OID, TEXT, TID, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
     },
     registry::{self, Kind, Registered},
     resolve::{Resolved, Signature, Slot, select, signature},
@@ -19,6 +19,7 @@ use crate::{
     base::types::{DataType, TypeKind},
     error::Result,
 };
+use AggregateFunction as A;
 use serde::{Deserialize, Serialize};
 
 /// An aggregate function. Nodes name them to each other by the names of these variants.
@@ -53,8 +54,6 @@ pub enum AggregateFunction {
     /// Of keys and the direct arguments of a hypothetical-set aggregate: the counts that place that row in the group, as a record.
     HypotheticalPosition,
 }
-
-use AggregateFunction as A;
 
 /// Every aggregate; not "strict" in the sense of scalar functions: NULLs are skipped where SQL says so.
 pub const SIGNATURES: &[Signature<AggregateFunction>] = &[
@@ -161,6 +160,12 @@ pub const SIGNATURES: &[Signature<AggregateFunction>] = &[
     signature("var_pop", A::VariancePopulation, &[INT8], NUMERIC),
     signature("var_pop", A::VariancePopulation, &[FLOAT4], FLOAT8),
     signature("var_pop", A::VariancePopulation, &[FLOAT8], FLOAT8),
+    signature("min", A::Minimum, &[BYTEA], BYTEA),
+    signature("max", A::Maximum, &[BYTEA], BYTEA),
+    signature("min", A::Minimum, &[LSN], LSN),
+    signature("max", A::Maximum, &[LSN], LSN),
+    signature("min", A::Minimum, &[TID], TID),
+    signature("max", A::Maximum, &[TID], TID),
 ];
 
 /// Whether a name is an aggregate's.

@@ -14,7 +14,10 @@ use crate::{
     },
     catalog::{Catalog, Keyspace},
     error::{Error, Result},
-    sql::{plan::Subplan, settings::DEFINITIONS},
+    sql::{
+        plan::Subplan,
+        settings::{DEFINITIONS, FOR_TOOLS},
+    },
 };
 use std::{
     collections::BTreeMap,
@@ -299,7 +302,9 @@ impl Context {
         let changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
         match changes.iter().rfind(|change| change.name.eq_ignore_ascii_case(name)) {
             Some(change) => Some(change.value.clone()),
-            None => self.session.settings.get(&name.to_ascii_lowercase()).cloned(),
+            None => self.session.settings.get(&name.to_ascii_lowercase()).cloned().or_else(|| {
+                FOR_TOOLS.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.default_value().to_owned())
+            }),
         }
     }
 

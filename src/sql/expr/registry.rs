@@ -51,6 +51,7 @@ const MODULES: &[&[Entry]] = &[
     functions::json::path::ENTRIES,
     functions::json::record::ENTRIES,
     functions::locks::ENTRIES,
+    functions::log_positions::ENTRIES,
     functions::math::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
@@ -139,6 +140,8 @@ pub(crate) struct Entry {
     pub reads_sizes: bool,
     pub once_per_batch: bool,
     pub needs_array_type: bool,
+    /// Only nodes with the feature `recent_sql` know it.
+    pub is_recent: bool,
     /// It must not run in a fragment.
     pub on_coordinator: bool,
     /// It returns records whose columns the query defines. The binder appends a name and a typed NULL for each.
@@ -161,6 +164,7 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         reads_sizes: false,
         once_per_batch: false,
         needs_array_type: matches!(arguments, [Slot::AnyArray, ..]),
+        is_recent: false,
         on_coordinator: false,
         needs_columns: false,
     }
@@ -311,6 +315,11 @@ impl Entry {
     /// It needs the session, so it runs on the coordinator. Make it stable or volatile too.
     pub const fn on_coordinator(self) -> Entry {
         Entry { on_coordinator: true, ..self }
+    }
+
+    /// It cannot be called before the feature `recent_sql` is enabled.
+    pub const fn recent(self) -> Entry {
+        Entry { is_recent: true, ..self }
     }
 
     /// It belongs to an extension.

@@ -16,6 +16,12 @@ use sqlparser::{
     tokenizer::Token,
 };
 
+/// The operators of `pg_trgm` and `citext`, which dumps name with the schema of their extension.
+const EXTENSION_OPERATORS: &[&str] = &[
+    "%", "<%", "%>", "<<%", "%>>", "<->", "<<->", "<->>", "<<<->", "<->>>", "=", "<>", "<", "<=", ">", ">=", "~", "~*",
+    "!~", "!~*", "~~", "~~*", "!~~", "!~~*",
+];
+
 /// From the loosest to the tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Precedence {
@@ -170,7 +176,9 @@ impl Postgres {
         if is_named {
             self.expect(parser, "(")?;
             if let Token::Word(schema) = &parser.peek_token_ref().token {
-                if schema.value != "pg_catalog" {
+                let operator = binary_operator(&parser.peek_nth_token_ref(2).token).map(|it| it.to_string());
+                let is_of_extension = operator.is_some_and(|it| EXTENSION_OPERATORS.contains(&it.as_str()));
+                if schema.value != "pg_catalog" && !is_of_extension {
                     let error = Error::new(SqlState::UNDEFINED_FUNCTION, "operator does not exist");
                     return self.refuse(parser, error.with_hint("All operators are in pg_catalog."));
                 }

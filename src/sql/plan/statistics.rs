@@ -28,6 +28,10 @@ pub trait Statistics {
     fn has_bound_definitions(&self) -> bool {
         true
     }
+    /// Fails unless all nodes know the functions and definitions of the feature `recent_sql`.
+    fn require_recent_sql(&self) -> Result<()> {
+        Ok(())
+    }
     /// The catalog at a past time, in microseconds since the Unix epoch.
     fn catalog_at(&self, _: i64) -> Result<Arc<PastCatalog>> {
         Err(Error::unsupported("AS OF SYSTEM TIME in this statement"))

@@ -132,7 +132,15 @@ pub fn reg_oid(scope: Names<'_>, login: &str, kind: TypeKind, written: &str) -> 
         TypeKind::Regclass => relation(scope, written),
         TypeKind::Regnamespace => namespace(scope, &names::unquoted(written)),
         TypeKind::Regtype => {
-            let found = parse_type(scope.catalog, scope.database, scope.search_path, written)?;
+            let found = match parse_type(scope.catalog, scope.database, scope.search_path, written) {
+                Ok(found) => found,
+                // The row type of a system relation has the relation's oid.
+                Err(error) => {
+                    let name = qualified(scope, written).ok();
+                    let relation = name.and_then(|(schema, name)| relations::relation(schema.as_deref(), &name));
+                    return relation.map(|relation| relation.oid).ok_or(error);
+                }
+            };
             Ok(scope.catalog.nameable_type(scope.role, found)?.oid())
         }
         TypeKind::Regrole => Ok(find_role(scope.catalog, &names::unquoted(written), login)?.id.0),

@@ -186,8 +186,7 @@ fn setting(edit: &Editor<'_>, clause: &SettingClause) -> Result<(Option<String>,
             }
         }
     };
-    let is_known =
-        |name: &String| name.contains('.') || settings::DEFINITIONS.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+    let is_known = |name: &String| name.contains('.') || settings::definition(name).is_some();
     match name.as_ref().filter(|name| !is_known(name)) {
         Some(name) => {
             Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\"")))

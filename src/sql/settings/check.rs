@@ -27,7 +27,7 @@ pub(crate) fn check_changeable(name: &str) -> Result<String> {
         part.starts_with(is_letter) && part.chars().all(|c| is_letter(c) || c.is_ascii_digit() || c == '$')
     };
     match definition(&name).map(|found| found.kind) {
-        Some(Kind::ReadOnly) => {
+        Some(Kind::ReadOnly | Kind::Fixed(_)) => {
             Err(Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed")))
         }
         None if !name.contains('.') || name.starts_with("distdb.") => Err(unknown(&name)),
@@ -75,7 +75,7 @@ pub(crate) fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<
         Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
     };
     match definition.kind {
-        Kind::Text | Kind::ReadOnly => text_value(name, value, current),
+        Kind::Text | Kind::ReadOnly | Kind::Fixed(_) => text_value(name, value, current),
         Kind::Encoding if is_utf8(value) => Ok("UTF8".to_string()),
         Kind::Encoding => {
             Err(invalid(name, value).with_hint("Text is UTF8 both ways. Set the client, or its terminal, to that."))

@@ -35,6 +35,8 @@ pub(crate) enum Kind {
     Encoding,
     /// Cannot be set.
     ReadOnly,
+    /// Likewise, but `pg_settings` shows it with the type and unit of another kind.
+    Fixed(&'static Kind),
 }
 
 /// One setting as it is defined.
@@ -61,7 +63,7 @@ pub(crate) const REQUIRE_TLS: &str = "distdb.require_tls";
 /// The range that Linux takes for the timers of TCP keepalive.
 const KEEPALIVE_TIME: Kind = Kind::Time { unit: "s", max: 32_767 };
 
-const fn setting(name: &'static str, default: &'static str, kind: Kind) -> Definition {
+pub(super) const fn setting(name: &'static str, default: &'static str, kind: Kind) -> Definition {
     Definition { name, default, kind, reported: false }
 }
 
@@ -222,7 +224,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
 ];
 
 pub(crate) fn definition(name: &str) -> Option<&'static Definition> {
-    DEFINITIONS.iter().find(|definition| definition.name.eq_ignore_ascii_case(name))
+    DEFINITIONS.iter().chain(super::FOR_TOOLS).find(|definition| definition.name.eq_ignore_ascii_case(name))
 }
 
 /// Whether a node without the feature `integrity_checks` would refuse every session that has this setting stored.

@@ -5,8 +5,10 @@
 
 mod check;
 mod definitions;
+mod for_tools;
 mod units;
 
 pub(crate) use check::{check_changeable, check_permitted, check_permitted_in_session, checked, schema_names};
 pub(crate) use definitions::{DEFINITIONS, Kind, REQUIRE_TLS, canonical, definition, needs_upgraded_nodes, unknown};
-pub(crate) use units::{duration_millis, size_kib};
+pub(crate) use for_tools::FOR_TOOLS;
+pub(crate) use units::{duration_millis, size_kib, time_in};

@@ -19,7 +19,7 @@ pub(crate) fn duration_millis(value: &str) -> Option<u64> {
 }
 
 /// A time in whole `unit`s; a bare number counts these.
-pub(super) fn time_in(unit: &str, value: &str) -> Option<u64> {
+pub(crate) fn time_in(unit: &str, value: &str) -> Option<u64> {
     let is_bare = value.trim_end().ends_with(|last: char| last.is_ascii_digit());
     let millis = duration_millis(&format!("{value}{}", if is_bare { unit } else { "" }))?;
     Some((millis as f64 / duration_millis(&format!("1{unit}"))? as f64).round_ties_even() as u64)

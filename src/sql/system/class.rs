@@ -154,7 +154,7 @@ impl<'a> Class<'a> {
 
     /// Whether its rows are values of a type, which then has the same oid.
     pub fn has_row_type(&self) -> bool {
-        matches!(self.source, Source::Table(_) | Source::View(_) | Source::Composite(_))
+        !matches!(self.source, Source::Index(..) | Source::Sequence(_))
     }
 
     pub fn triggers(&self) -> &'a [Trigger] {

@@ -13,7 +13,7 @@ use crate::{
         value::{Interval, Value},
     },
     catalog::{Database, Object},
-    sql::settings::{self, DEFINITIONS, Kind},
+    sql::settings::{self, Kind},
 };
 
 /// UTF8, as PostgreSQL numbers encodings.
@@ -25,6 +25,7 @@ const HALF_YEAR_MICROS: i64 = 182 * 86_400_000_000;
 pub(super) const ROWS: &[Provider] = &[
     ("pg_database", |viewer| viewer.catalog.databases().map(|it| database(viewer, it)).collect()),
     ("pg_settings", setting_rows),
+    ("pg_stat_database_conflicts", |viewer| viewer.catalog.databases().map(|it| conflicts(it)).collect()),
     ("pg_tablespace", |_| TABLESPACES.map(|(oid, name)| row! { oid: oid, spcname: name, spcowner: OWNER_OID }).into()),
     ("pg_timezone_names", time_zones),
     ("pg_timezone_abbrevs", zone_abbreviations),
@@ -46,14 +47,19 @@ fn database(viewer: &Viewer<'_>, database: &Database) -> Row {
     }
 }
 
+/// These conflicts arise only on a standby.
+fn conflicts(database: &Database) -> Row {
+    row! { datid: database.id.0, datname: &database.name }.and(Row::of(vec![Value::Int8(0); 5]))
+}
+
 fn setting_rows(viewer: &Viewer<'_>) -> Vec<Row> {
     let session = &viewer.context.session;
     let row = |(name, value): (&String, &String)| {
-        let definition = DEFINITIONS.iter().find(|definition| definition.name.eq_ignore_ascii_case(name));
+        let definition = settings::definition(name);
         let (name, kind) = definition.map_or((name.as_str(), Kind::Text), |it| (it.name, it.kind));
         let default = definition.map_or("", |it| it.default_value());
         let initial = session.initial_settings.get(name).map_or(default, String::as_str);
-        let is_fixed = matches!(kind, Kind::ReadOnly);
+        let is_fixed = matches!(kind, Kind::ReadOnly | Kind::Fixed(_));
         let context = if settings::check_permitted(name, false).is_ok() { "user" } else { "superuser" };
         values_of(kind).and(row! {
             name: name,
@@ -67,11 +73,17 @@ fn setting_rows(viewer: &Viewer<'_>) -> Vec<Row> {
             pending_restart: false,
         })
     };
-    session.settings.iter().map(row).collect()
+    let mut all = session.settings.clone();
+    for it in settings::FOR_TOOLS {
+        all.entry(it.name.to_owned()).or_insert_with(|| it.default_value().to_owned());
+    }
+    all.iter().map(row).collect()
 }
 
 fn in_base_unit(kind: Kind, value: &str) -> String {
     let number = match kind {
+        Kind::Fixed(kind) => return in_base_unit(*kind, value),
+        Kind::Time { unit, .. } => settings::time_in(unit, value).map(|time| time.to_string()),
         Kind::Duration => settings::duration_millis(value).map(|millis| millis.to_string()),
         Kind::Size { .. } => settings::size_kib(value).map(|kib| kib.to_string()),
         _ => None,
@@ -82,6 +94,7 @@ fn in_base_unit(kind: Kind, value: &str) -> String {
 /// The columns that say which values a setting takes.
 fn values_of(kind: Kind) -> Row {
     match kind {
+        Kind::Fixed(kind) => values_of(*kind),
         Kind::Bool => row! { vartype: "bool" },
         Kind::Integer(min, max) => row! { vartype: "integer", min_val: min, max_val: max },
         Kind::Real(min, max) => row! { vartype: "real", min_val: min.to_string(), max_val: max.to_string() },

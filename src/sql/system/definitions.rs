@@ -237,7 +237,7 @@ pub fn index(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) ->
             key += &format!(" COLLATE {}", quote(collation.name()));
         }
         if let Some(class) = options.and_then(|it| it.class.as_ref()) {
-            key += &format!(" {}", quote(class));
+            key += &format!(" {}", operator_class_name(viewer, class));
         }
         key += match (part.descending, part.nulls_first) {
             (false, false) => "",
@@ -265,6 +265,15 @@ pub fn index(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) ->
         text += &format!(" WHERE {}", expression(viewer, predicate, Row::Table(table), BOOL, pretty)?);
     }
     Ok(text)
+}
+
+/// The classes of an extension lie in its schema.
+fn operator_class_name(viewer: &Viewer<'_>, class: &str) -> String {
+    let extension = viewer.catalog.extension_named(viewer.database, "pg_trgm").filter(|_| class.ends_with("_trgm_ops"));
+    match extension {
+        Some(extension) => viewer.shortest(extension.schema, class, viewer.names().is_searched(extension.schema)),
+        None => quote(class),
+    }
 }
 
 fn included(table: &Table, index: &Index) -> String {

@@ -12,7 +12,7 @@ use crate::{
     base::{
         ids::{RoleId, SchemaId},
         text,
-        types::{Collation, DataType, DeclaredType, TypeKind},
+        types::{Collation, DataType, DeclaredType, TypeKind, user_element_oid},
         value::Value,
     },
     catalog::{Catalog, Table},
@@ -68,10 +68,21 @@ pub(super) fn is_class_visible(viewer: &Viewer<'_>, class: &Class<'_>) -> bool {
 
 /// The same for a type.
 pub(crate) fn is_type_visible(viewer: &Viewer<'_>, oid: u32) -> Option<bool> {
+    if let Some(class) = system_row_type(viewer, oid) {
+        return Some(is_class_visible(viewer, &class));
+    }
     let Some(element) = viewer.catalog.type_of_oid(oid)?.dependency() else { return Some(true) };
     let (_, name) = viewer.catalog.schema_and_name(element)?;
     let mut schemas = viewer.search_path().iter().filter_map(|it| viewer.catalog.resolve_schema(viewer.database, it));
     Some(schemas.find_map(|schema| viewer.catalog.type_oid_named(schema.id, name)) == Some(element))
+}
+
+/// The system relation whose rows, or arrays of them, have this type.
+fn system_row_type<'a>(viewer: &Viewer<'a>, oid: u32) -> Option<Class<'a>> {
+    if viewer.catalog.type_of_oid(oid).is_some() {
+        return None;
+    }
+    class::find(viewer, user_element_oid(oid)).filter(|class| class.object().is_none())
 }
 
 /// The same for a function or operator.
@@ -91,6 +102,10 @@ pub(crate) fn is_operator_class_visible(oid: u32) -> Option<bool> {
 
 /// `format_type`. Without a modifier, `character` and `bit` stand for any length, and not for one.
 pub(crate) fn format_type(viewer: &Viewer<'_>, oid: u32, modifier: Option<i32>) -> String {
+    if let Some(class) = system_row_type(viewer, oid) {
+        let name = viewer.shortest(class.schema, class.name, is_class_visible(viewer, &class));
+        return if class.oid == oid { name } else { name + "[]" };
+    }
     let Some(declared) = viewer.catalog.type_of_oid(oid) else { return if oid == 0 { "-" } else { "???" }.to_owned() };
     let data_type = declared.data_type;
     match modifier {
@@ -119,7 +134,7 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
             viewer.catalog.roles().get(RoleId(oid)).map(|_| quote(&privileges::role_name(context, oid)))
         }
         TypeKind::Regcollation => Collation::built_in().find(|it| it.oid() == oid).map(|it| quote(it.name())),
-        TypeKind::Regtype => viewer.catalog.type_of_oid(oid).map(|_| format_type(&viewer, oid, None)),
+        TypeKind::Regtype => is_type_visible(&viewer, oid).map(|_| format_type(&viewer, oid, None)),
         TypeKind::Regclass => {
             class::find(&viewer, oid).map(|it| viewer.shortest(it.schema, it.name, is_class_visible(&viewer, &it)))
         }

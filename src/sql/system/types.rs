@@ -130,7 +130,7 @@ fn types(viewer: &Viewer<'_>) -> Vec<Row> {
             particular,
         );
     }
-    for class in class::of_users(viewer).iter().filter(|class| class.has_row_type()) {
+    for class in class::all(viewer).iter().filter(|class| class.has_row_type()) {
         let (oid, data_type) = (class.oid, DataType::of(TypeKind::Composite(class.oid)));
         let owner = class.object().map_or(RoleId::ADMINISTRATOR, |object| viewer.catalog.owner(object));
         let acl = matches!(class.source, Source::Composite(_)).then(|| viewer.acl(Object::Type(oid)));

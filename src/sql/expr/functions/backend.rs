@@ -30,6 +30,8 @@ pub enum BackendCall {
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
     StartTime,
+    /// The bytes that the logs of this node have taken since they were created.
+    LogPosition,
     /// Of the session's own client.
     ClientAddress,
     ClientPort,

@@ -22,6 +22,7 @@ mod hash;
 pub(crate) mod indirect;
 pub(crate) mod json;
 pub(crate) mod locks;
+pub(crate) mod log_positions;
 pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;

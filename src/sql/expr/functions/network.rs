@@ -1,24 +1,20 @@
-//! Operators and functions of IP addresses, MAC addresses and `pg_lsn`.
+//! Operators and functions of IP addresses and MAC addresses.
 
 use super::{Call, bytea, integer};
 use crate::{
     base::{
-        numeric::{self, Numeric},
         sqlstate::SqlState,
-        text::{network::Network, positions::number_of},
+        text::network::Network,
         types::{DataType, TypeKind},
         value::Value,
     },
     error::{Error, Result},
     sql::expr::{
         convert::to_text,
-        kinds::{BOOL, CIDR, INET, INT4, INT8, MACADDR, MACADDR8, NUMERIC, TEXT},
+        kinds::{BOOL, CIDR, INET, INT4, INT8, MACADDR, MACADDR8, TEXT},
         registry::{Entry, operator, scalar},
-        resolve::Slot,
     },
 };
-
-const LSN: Slot = Slot::Exact(DataType::of(TypeKind::PgLsn));
 
 pub(crate) const ENTRIES: &[Entry] = &[
     operator("<<", &[INET, INET], BOOL, |_, values| relate(values, |a, b| contains(b, a) && a.bits > b.bits)),
@@ -61,8 +57,6 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("macaddr8_set7bit", &[MACADDR8], MACADDR8, |_, values| {
         map_bytes(values, |at, byte| if at == 0 { byte | 2 } else { byte })
     }),
-    operator("-", &[LSN, LSN], NUMERIC, log_distance),
-    scalar("pg_wal_lsn_diff", &[LSN, LSN], NUMERIC, log_distance),
 ];
 
 fn address(values: &[Value], position: usize) -> Result<Network> {
@@ -152,10 +146,4 @@ fn zip_bytes(values: &[Value], apply: fn(u8, u8) -> u8) -> Result<Value> {
 
 fn manufacturer(_: &Call<'_>, values: &[Value]) -> Result<Value> {
     map_bytes(values, |at, byte| if at < 3 { byte } else { 0 })
-}
-
-fn log_distance(_: &Call<'_>, values: &[Value]) -> Result<Value> {
-    let position = |at: usize| values.get(at).map_or(0, |value| i128::from(number_of(value)));
-    let difference: Numeric = numeric::parse(&(position(0) - position(1)).to_string())?;
-    Ok(Value::Numeric(difference))
 }

@@ -1,14 +1,59 @@
-//! The value of `ctid` for a table that has no primary key of one column.
+//! The values of `ctid`.
+//!
+//! A row's `tid` is computed from its key. An integer key from 0 to 2^39 - 1 is a position in the lower half of the blocks, and can be
+//! read back from it. Any other key is hashed into the upper half. As in PostgreSQL no row has the offset 0 or the last block, so the
+//! ranges with which bulk readers divide a table may share such bounds.
 
-use super::{bytea, bytes::hexadecimal};
+use super::{Call, bytea, bytes::hexadecimal, integer};
 use crate::{
-    base::value::Value,
+    base::{text::positions::number_of, types::TypeKind, value::Value},
+    error::Result,
     sql::expr::registry::{Entry, internal},
 };
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Takes the stored key of a row.
+/// The stored key of a row as text.
 pub(crate) const ROW_IDENTITY: &str = "row_identity";
+pub(crate) const TID_OF_STORED_KEY: &str = "tid_of_stored_key";
+pub(crate) const TID_OF_INTEGER: &str = "tid_of_integer";
+/// The least and the greatest integer that can have a `tid`.
+pub(crate) const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
 
-/// Being volatile keeps conditions on it out of the scan, whose filters cannot read the key.
-pub(crate) const ENTRIES: &[Entry] =
-    &[internal(ROW_IDENTITY, |_, arguments| Ok(Value::text(hexadecimal(bytea(arguments, 0)?)))).volatile()];
+const ROWS_PER_BLOCK: u64 = 256;
+const FIRST_HASHED_BLOCK: u64 = 1 << 31;
+
+/// Being volatile keeps conditions on a stored key out of the scan, whose filters cannot read it.
+pub(crate) const ENTRIES: &[Entry] = &[
+    internal(ROW_IDENTITY, |_, arguments| Ok(Value::text(hexadecimal(bytea(arguments, 0)?)))).volatile(),
+    internal(TID_OF_STORED_KEY, |_, arguments| Ok(hashed(bytea(arguments, 0)?))).volatile(),
+    internal(TID_OF_INTEGER, |_, arguments| Ok(of_integer(integer(arguments, 0)?))),
+    internal(INTEGER_BOUNDS[0], |call, arguments| bound(call, &arguments[0], i64::MIN)),
+    internal(INTEGER_BOUNDS[1], |call, arguments| bound(call, &arguments[0], i64::MAX)),
+];
+
+fn tid(block: u64, offset: u64) -> Value {
+    Value::bytea(&(block << 16 | offset).to_be_bytes()[2..])
+}
+
+fn hashed(key: &[u8]) -> Value {
+    let (hash, offsets) = (xxh3_64(key), u64::from(u16::MAX));
+    tid(FIRST_HASHED_BLOCK + hash / offsets % (FIRST_HASHED_BLOCK - 1), 1 + hash % offsets)
+}
+
+fn of_integer(key: i64) -> Value {
+    match u64::try_from(key) {
+        Ok(key) if key / ROWS_PER_BLOCK < FIRST_HASHED_BLOCK => tid(key / ROWS_PER_BLOCK, 1 + key % ROWS_PER_BLOCK),
+        _ => hashed(&key.to_be_bytes()),
+    }
+}
+
+/// The key that a position stands for, or `otherwise` for a hash, within the range of the result's type.
+fn bound(call: &Call<'_>, tid: &Value, otherwise: i64) -> Result<Value> {
+    let (block, offset) = (number_of(tid) >> 16, number_of(tid) & 0xFFFF);
+    let key = if block < FIRST_HASHED_BLOCK { (block * ROWS_PER_BLOCK + offset) as i64 - 1 } else { otherwise };
+    Ok(match call.result.kind {
+        TypeKind::Int2 => Value::Int2(key.clamp(i16::MIN.into(), i16::MAX.into()) as i16),
+        TypeKind::Int4 => Value::Int4(key.clamp(i32::MIN.into(), i32::MAX.into()) as i32),
+        _ => Value::Int8(key),
+    })
+}

@@ -10,14 +10,14 @@ use crate::{
     sql::expr::{
         Expr, constant,
         function::Function,
-        kinds::{ANY, BOOL, INT4, INTERVAL, REGCLASS, TEXT, TIMESTAMPTZ},
+        kinds::{ANY, BOOL, INT4, INTERVAL, LSN, REGCLASS, TEXT, TIMESTAMPTZ},
         registry::{Entry, scalar, table},
         resolve::Slot,
     },
 };
 
 const VOID: Slot = Slot::Exact(DataType::of(TypeKind::Void));
-const LSN: Slot = Slot::Exact(DataType::of(TypeKind::PgLsn));
+
 const PARTITION_COLUMNS: &[(&str, Slot)] =
     &[("relid", REGCLASS), ("parentrelid", REGCLASS), ("isleaf", BOOL), ("level", INT4)];
 
