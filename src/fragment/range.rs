@@ -144,6 +144,7 @@ async fn read(
             found += 1;
         }
         seen += 1;
+        fragments.router().traffic().scanned_rows.increment();
         if seen > ROWS_READ_MAX {
             return Ok(None);
         } else if seen.is_multiple_of(ENTRIES_BETWEEN_YIELDS) && may_load {

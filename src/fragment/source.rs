@@ -272,6 +272,7 @@ impl Source {
         self.late = late;
         let rows_read = gauge.read.max(batch.rows);
         self.rows_read += rows_read;
+        self.tablet.fragments.router().traffic().scanned_rows.add(rows_read as u64);
         self.size_next_batch(&batch, rows_read, bytes_max * BATCH_GROWTH);
         Ok((rows_read > 0).then_some(batch))
     }

@@ -16,6 +16,8 @@ pub(crate) struct Traffic {
     pub core_messages: Counter,
     /// Requests and Raft parcels from other nodes that were not protobuf.
     pub legacy_messages: Counter,
+    /// Rows and index entries that scans have read on this core, before their filters.
+    pub scanned_rows: Counter,
 }
 
 impl Traffic {
@@ -26,5 +28,6 @@ impl Traffic {
         registry.expose("distdb_core_requests", "Calls and fragments sent to other cores", &self.core_requests);
         registry.expose("distdb_core_messages", "Messages of any kind sent to other cores", &self.core_messages);
         registry.expose("distdb_legacy_messages", "Messages received in the legacy encoding", &self.legacy_messages);
+        registry.expose("distdb_scanned_rows", "Rows and index entries read by scans", &self.scanned_rows);
     }
 }
