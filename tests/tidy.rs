@@ -74,6 +74,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sql",
         &[
+            &["inverted"],
             &["actor", "keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
             &["syntax"],
             &["parse"],
@@ -97,7 +98,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ddl", "vacuum", "partitions", "backup"],
             &["routines"],
             &["session", "verify"],
-            &["key_value", "monitor", "access", "lost_writes", "time_zones", "mod"],
+            &["key_value", "monitor", "access", "lost_writes", "time_zones", "empty_indexes", "mod"],
         ],
     ),
 ];

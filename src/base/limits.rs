@@ -12,6 +12,12 @@ pub const COMPUTED_BYTES_MAX: usize = 4 << 20;
 pub const COMPUTED_ROW_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 /// Longest encoded key, in bytes. A longer primary or index key is refused with 54000.
 pub const KEY_BYTES_MAX: usize = 16 << 10;
+/// Bytes by which the key of an entry of a GIN index may be longer, so that a row with any primary key can have entries.
+pub const TOKEN_KEY_BYTES_MAX: usize = 128;
+/// Entries that a row may have in one GIN index, and the bytes of their keys, about. Beyond either it has one entry that every
+/// search reads. Both decide what is on disk, and never change.
+pub const ROW_TOKENS_MAX: usize = 16_384;
+pub const ROW_ENTRIES_BYTES_MAX: usize = 1 << 20;
 /// Longest key of the key-value calls, before it is encoded.
 pub const RECORD_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 8;
 /// Longest encoded key of the built-in table `kv.records`: encoding doubles each zero byte.

@@ -226,9 +226,18 @@ impl Table {
             return Some(self.partition_key(columns));
         }
         let index = self.index(index)?;
-        let skip = |bytes, part: &IndexColumn| key::skip_value(bytes, self.key_type(index, part), part.descending);
-        let rest = index.columns.iter().try_fold(columns, skip).unwrap_or_default();
+        let rest = self.behind_index_columns(index, columns).unwrap_or_default();
         Some(if index.is_global() { &columns[..columns.len() - rest.len()] } else { self.partition_key(rest) })
+    }
+
+    /// What follows the columns of an index, or the token of a GIN index, in the key of an entry without its prefix.
+    #[inline]
+    pub fn behind_index_columns<'k>(&self, index: &Index, columns: &'k [u8]) -> Option<&'k [u8]> {
+        if index.is_inverted() {
+            return key::skip_value(columns, DataType::of(TypeKind::Bytea), false);
+        }
+        let skip = |bytes, part: &IndexColumn| key::skip_value(bytes, self.key_type(index, part), part.descending);
+        index.columns.iter().try_fold(columns, skip)
     }
 
     /// Whether the leading columns of an index's keys decide where its entries lie.

@@ -20,7 +20,7 @@ const FIRST_EXPRESSION: u16 = 0x8000;
 /// deferrable. INCLUDE columns are last in the value, as a stored row.
 ///
 /// The entry of a global index lies at the position of its own columns, so one tablet has all entries with equal values. That of
-/// a local index lies with its row, and is written in the same log record.
+/// a local index lies with its row, and is written in the same log record. A GIN index has other entries (`sql/inverted`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub id: IndexId,
@@ -110,15 +110,22 @@ pub enum IndexMethod {
     Btree,
     /// Stored as a B-tree, which serves the same conditions.
     Brin,
-    /// This method and the following ones are recorded and have no entries.
+    /// A GIN index that was recorded without the feature `inverted_indexes`. It has no entries, nor have the next two methods.
     Gin,
     Gist,
     Spgist,
+    /// A GIN index with entries. Needs that feature.
+    Inverted,
 }
 
 impl IndexMethod {
     /// Whether an index of this method stores entries.
     pub fn has_entries(self) -> bool {
+        self.has_ordered_entries() || self == IndexMethod::Inverted
+    }
+
+    /// Whether it stores one entry for each row, in the order of the key columns.
+    pub fn has_ordered_entries(self) -> bool {
         matches!(self, IndexMethod::Btree | IndexMethod::Brin)
     }
 
@@ -127,7 +134,7 @@ impl IndexMethod {
         match self {
             IndexMethod::Btree => "btree",
             IndexMethod::Brin => "brin",
-            IndexMethod::Gin => "gin",
+            IndexMethod::Gin | IndexMethod::Inverted => "gin",
             IndexMethod::Gist => "gist",
             IndexMethod::Spgist => "spgist",
         }
@@ -146,12 +153,15 @@ pub enum IndexState {
     /// A function that it calls has changed since it was built. Writes maintain it and check its uniqueness, but queries do not read
     /// it until REINDEX. Needs the feature `object_locks`.
     Stale,
+    /// A GIN index that was recorded without entries is getting them. Writes maintain it and queries do not read it, as while
+    /// `Building`, but the catalog and dumps show a valid index.
+    Filling,
 }
 
 impl IndexState {
-    /// Whether a build has run to its end.
+    /// Whether the statement that made the index has run to its end.
     pub fn is_built(self) -> bool {
-        matches!(self, IndexState::Valid | IndexState::Stale)
+        matches!(self, IndexState::Valid | IndexState::Stale | IndexState::Filling)
     }
 }
 
@@ -209,15 +219,32 @@ impl Index {
         self.method.has_entries() && self.state != IndexState::Invalid
     }
 
-    /// Whether it has an entry for every row that meets its predicate.
+    /// Whether it has the entries of every row that meets its predicate.
+    #[inline]
+    pub fn is_complete(&self) -> bool {
+        self.method.has_entries() && self.state == IndexState::Valid
+    }
+
+    /// Whether it is complete, and can be read in the order of its key columns.
     #[inline]
     pub fn is_readable(&self) -> bool {
-        self.method.has_entries() && self.state == IndexState::Valid
+        self.method.has_ordered_entries() && self.state == IndexState::Valid
+    }
+
+    /// Whether it is a GIN index with entries.
+    #[inline]
+    pub fn is_inverted(&self) -> bool {
+        self.method == IndexMethod::Inverted
+    }
+
+    /// Whether it is a GIN index that was recorded without entries, and has not got all of them since.
+    pub fn awaits_entries(&self) -> bool {
+        self.method == IndexMethod::Gin || self.state == IndexState::Filling
     }
 
     /// Whether it is readable or stale.
     pub fn is_built(&self) -> bool {
-        self.method.has_entries() && self.state.is_built()
+        self.method.has_ordered_entries() && self.state.is_built()
     }
 
     /// Whether it is readable, has an entry for every row, and needs no stored SQL for its keys.

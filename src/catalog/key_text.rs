@@ -18,6 +18,9 @@ pub fn key_values(table: &Table, index: IndexId, mut columns: &[u8]) -> Option<V
     let of_index = table.index(index).into_iter().flat_map(|index| index.columns.iter().map(move |part| (index, part)));
     let mut types: Vec<(DataType, bool)> =
         of_index.map(|(index, part)| (table.key_type(index, part), part.descending)).collect();
+    if table.index(index).is_some_and(|index| index.is_inverted()) {
+        types = vec![(DataType::of(TypeKind::Bytea), false)];
+    }
     // The primary key, or a hidden number, is last, unless the index alone tells entries apart.
     match &table.primary_key {
         Some(_) => types.extend(table.key_positions().filter_map(type_of).map(|data_type| (data_type, false))),

@@ -15,6 +15,7 @@ mod access;
 mod backup;
 mod ddl;
 mod dml;
+mod empty_indexes;
 mod execution;
 mod jobs;
 mod key_value;
@@ -268,5 +269,6 @@ impl Coordinator {
         jobs::start_partition_jobs(&self.0);
         lost_writes::start(&self.0);
         self.0.shard.env().spawn(TaskClass::Background, time_zones::run(Rc::downgrade(&self.0))).detach();
+        self.0.shard.env().spawn(TaskClass::Background, empty_indexes::run(Rc::downgrade(&self.0))).detach();
     }
 }

@@ -115,7 +115,8 @@ async fn rebuild_all(core: &Rc<Core>, failed: &mut BTreeMap<u32, u32>) -> bool {
     is_complete
 }
 
-async fn execute(core: &Rc<Core>, database: String, statement: &str, index: &Index) -> Result<()> {
+/// Runs a statement that builds an index, in a session of its own.
+pub(super) async fn execute(core: &Rc<Core>, database: String, statement: &str, index: &Index) -> Result<()> {
     // The database's own defaults must not stop a rebuild.
     let settings = [
         ("lock_timeout", "10s"),

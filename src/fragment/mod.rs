@@ -10,6 +10,7 @@ pub(crate) mod entries;
 pub(crate) mod exchange;
 pub(crate) mod first;
 pub(crate) mod gauge;
+mod inverted;
 pub(crate) mod late;
 pub(crate) mod limited;
 mod long_entries;

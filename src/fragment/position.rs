@@ -68,7 +68,7 @@ pub(super) struct Position {
     current: Option<usize>,
     permit: Option<Permit>,
     /// The part on which a range was last opened and read.
-    begun: Option<usize>,
+    pub begun: Option<usize>,
     /// The rest of a range is skipped once so many of its entries are counted.
     pub range_entries_max: Option<usize>,
     /// It fails rather than read a block from the disk.

@@ -7,6 +7,7 @@
 use super::{
     entries::RowKeys,
     gauge::{Gauge, LATE_ROWS_MIN},
+    inverted::InvertedScan,
     late::Late,
     long_entries::LongEntries,
     output::{empty, end_row, push_row, wanted},
@@ -97,6 +98,7 @@ pub struct Source {
     _snapshot: Option<Snapshot>,
     /// Of an index of a multi-leader table.
     long_entries: LongEntries,
+    inverted: Option<Box<InvertedScan>>,
 }
 
 impl Source {
@@ -122,6 +124,7 @@ impl Source {
             records,
             _snapshot: None,
             long_entries: LongEntries::default(),
+            inverted: None,
             tablet,
             keyspace,
             view,
@@ -148,6 +151,11 @@ impl Source {
 
     /// Turns the scan's bounds into key ranges, unless that was done.
     pub async fn evaluate_bounds(&mut self) -> Result<()> {
+        if !self.has_ranges && matches!(self.plan.bounds[..], [plan::Bound::Search(_)]) {
+            let begin = InvertedScan::begin(&mut self.plan, &self.parts, &self.keyspace, &self.context);
+            self.inverted = Box::pin(begin).await?;
+            self.has_ranges = self.inverted.is_some();
+        }
         if self.has_ranges {
             return Ok(());
         }
@@ -473,6 +481,9 @@ impl Source {
     /// Fills a batch with the rows that index entries point to, as many as one answer of each tablet brings.
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
         let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
+        if let Some(inverted) = &mut self.inverted {
+            Box::pin(inverted.find((&self.parts, &self.keyspace, self.view), &mut self.row_keys, rows_max)).await?;
+        }
         let mut row_keys = RowKeys::new(&self.plan.table, self.plan.index)?;
         let is_local = !self.plan.table.is_placed_by_own_columns(self.plan.index);
         let (mut entries, mut bytes) = (0usize, 0);
@@ -564,7 +575,7 @@ fn is_one_value(bound: &plan::Bound) -> bool {
     match bound {
         plan::Bound::Equal(value) => is_leaf(value),
         plan::Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_leaf(value)),
-        plan::Bound::In(_) => false,
+        plan::Bound::In(_) | plan::Bound::Search(_) => false,
     }
 }
 

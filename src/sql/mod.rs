@@ -15,6 +15,7 @@ pub(crate) mod edit;
 pub mod execute;
 pub mod explain;
 pub mod expr;
+pub(crate) mod inverted;
 pub(crate) mod keys;
 mod keywords;
 pub mod modify;

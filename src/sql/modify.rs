@@ -9,6 +9,7 @@
 //!
 //! Start with [`Layout::insert`].
 
+use super::inverted;
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
@@ -23,9 +24,13 @@ use crate::{
     catalog::{Index, IndexColumn, Keyspace, Table, show_value},
     error::{Error, Result},
 };
+use std::collections::BTreeMap;
 
 #[doc(hidden)]
 pub use crate::catalog::duplicate_key;
+
+/// More writes of one row than this, as a GIN index causes, are not compared pair by pair.
+const COMPARED_WRITES_MAX: usize = 64;
 
 /// A table with what turning rows into writes needs at hand.
 pub struct Layout<'a> {
@@ -82,6 +87,10 @@ impl<'a> Layout<'a> {
             if !is_computed && index.include.is_empty() && index.columns.iter().all(unchanged) {
                 continue;
             }
+            if index.is_inverted() {
+                self.change_inverted_entries(index, key, (old, new), &mut writes)?;
+                continue;
+            }
             let (before, after) = (self.entry(index, key, old)?, self.entry(index, key, new)?);
             if before == after {
                 continue;
@@ -90,6 +99,23 @@ impl<'a> Layout<'a> {
             writes.extend(after.map(|(key, kind)| Write { key, kind }));
         }
         Ok(merge_same_key(writes))
+    }
+
+    /// Adds the writes for the entries of a GIN index that only the old or only the new row has.
+    fn change_inverted_entries(
+        &self,
+        index: &Index,
+        key: &[u8],
+        (old, new): (&[Value], &[Value]),
+        writes: &mut Vec<Write>,
+    ) -> Result<()> {
+        let (before, after) = (self.inverted_entries(index, key, old)?, self.inverted_entries(index, key, new)?);
+        for (own, other, kind) in [(&before, &after, WriteKind::Delete), (&after, &before, WriteKind::Put(Vec::new()))]
+        {
+            let differing = own.iter().filter(|entry| other.binary_search(entry).is_err());
+            writes.extend(differing.map(|entry| Write { key: entry.clone(), kind: kind.clone() }));
+        }
+        Ok(())
     }
 
     /// The lock that goes before the writes of an update that changes a unique key. A new primary key needs none: it is a delete.
@@ -133,7 +159,7 @@ impl<'a> Layout<'a> {
         Ok(row)
     }
 
-    /// One entry per index for a row that lies at `row_key`.
+    /// The entries of all indexes for a row that lies at `row_key`.
     pub fn index_entries(
         &self,
         row_key: &[u8],
@@ -141,14 +167,29 @@ impl<'a> Layout<'a> {
         mut entry: impl FnMut(Vec<u8>, WriteKind),
     ) -> Result<()> {
         for index in self.table.indexes.iter().filter(|index| index.is_maintained()) {
-            if let Some((key, kind)) = self.entry(index, row_key, values)? {
+            if index.is_inverted() {
+                let keys = self.inverted_entries(index, row_key, values)?;
+                keys.into_iter().for_each(|key| entry(key, WriteKind::Put(Vec::new())));
+            } else if let Some((key, kind)) = self.entry(index, row_key, values)? {
                 entry(key, kind);
             }
         }
         Ok(())
     }
 
-    /// The entry of one index for a row that lies at `row_key`; `None` if the row does not meet the index's predicate.
+    /// The keys of a row's entries in a GIN index, in order.
+    fn inverted_entries(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<Vec<Vec<u8>>> {
+        if !self.meets_predicate(index, values)? {
+            return Ok(Vec::new());
+        }
+        let keys = index.columns.iter().map(|part| match part.expression() {
+            None => Ok(&values[usize::from(part.column.0)]),
+            Some(place) => self.computed(index, place, values),
+        });
+        inverted::entries(self.table, index, row_key, &keys.collect::<Result<Vec<_>>>()?)
+    }
+
+    /// The entry of one ordered index for a row that lies at `row_key`; `None` if the row does not meet the index's predicate.
     #[inline]
     pub fn entry(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<Option<(Vec<u8>, WriteKind)>> {
         if !self.meets_predicate(index, values)? {
@@ -301,8 +342,13 @@ fn same(left: &Value, right: &Value) -> bool {
 /// Where a key is deleted and written again, the write alone remains, as a put: the old version is the row's own.
 fn merge_same_key(writes: Vec<Write>) -> Vec<Write> {
     let mut merged: Vec<Write> = Vec::with_capacity(writes.len());
+    let mut places = (writes.len() > COMPARED_WRITES_MAX).then(BTreeMap::new);
     for write in writes {
-        match merged.iter_mut().find(|before| before.key == write.key) {
+        let place = match &mut places {
+            Some(places) => Some(*places.entry(write.key.clone()).or_insert(merged.len())),
+            None => merged.iter().position(|before| before.key == write.key),
+        };
+        match place.and_then(|place| merged.get_mut(place)) {
             Some(before) => {
                 before.kind = match write.kind {
                     WriteKind::Insert(value) | WriteKind::Put(value) => WriteKind::Put(value),

@@ -166,6 +166,7 @@ fn spans_of_row(
                 };
                 spans = spans.iter().flat_map(|span| values.iter().map(move |bytes| with(span, bytes))).collect();
             }
+            PlanBound::Search(_) => return Err(Error::internal("a search is no range of keys")),
             PlanBound::Range { low, high } => {
                 let Some(mut next) = range_of(low, high, column, context)? else { return Ok(None) };
                 refine(&mut next, &bounds[place + 1..], &columns[place + 1..], context)?;

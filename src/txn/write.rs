@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{
     base::{
-        ids::TransactionId,
-        limits::KEY_BYTES_MAX,
+        ids::{IndexId, TransactionId},
+        limits::{KEY_BYTES_MAX, TOKEN_KEY_BYTES_MAX},
         lock_mode::{LockMode, LockModes},
         pack::Pack,
         time::Timestamp,
@@ -500,6 +500,9 @@ impl Transactions {
     pub(super) fn check_size(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
         let (row_bytes, mut limits) = (value.map_or(0, <[u8]>::len), (KEY_BYTES_MAX, self.row_bytes_max()));
         if key.len() > limits.0 || row_bytes > limits.1 {
+            let is_entry = crate::base::key::split(key).is_some_and(|(_, index, ..)| index != IndexId::PRIMARY);
+            // The index may be new in the writer's transaction, so its method is not known here.
+            limits.0 += if is_entry { TOKEN_KEY_BYTES_MAX } else { 0 };
             limits = self.record_limits(key).unwrap_or(limits);
         }
         check_key_bytes(key.len(), limits.0)?;

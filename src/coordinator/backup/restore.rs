@@ -115,6 +115,9 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if backup.has_application_sql() {
         kv.router().require_feature(Feature::ApplicationSql)?;
     }
+    if backup.tables().flat_map(|table| &table.indexes).any(|index| index.is_inverted()) {
+        kv.router().require_feature(Feature::InvertedIndexes)?;
+    }
     if backup.tables().any(|table| table.needs_multi_leader_checks()) {
         kv.router().require_feature(Feature::MultiLeaderChecks)?;
     }

@@ -33,6 +33,8 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 /// Rows that one transaction gives their entries, and the bytes of these rows.
 const CHUNK_ROWS: usize = 512;
 const CHUNK_BYTES: usize = 4 << 20;
+/// The same for a GIN index, which may have an entry for each byte.
+const INVERTED_CHUNK_BYTES: usize = 32 << 10;
 /// Passes over the table. One is repeated if the table's definition changes or a leader is lost, and skips what is done.
 const PASSES_MAX: usize = 30;
 /// The pause before a row whose entry is locked is tried again, and before another pass.
@@ -76,7 +78,8 @@ async fn pass(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<bo
     let job = Job { maker: RowMaker::new(execution, &table, &narrowed, Vec::new()).await?, table, narrowed };
     let mut query = scan_table(execution, &job.table)?;
     while let Some(batch) = cancel.race(query.next(&core)).await? {
-        let rows = (CHUNK_BYTES / (batch.bytes() / batch.rows.max(1)).max(1)).clamp(1, CHUNK_ROWS);
+        let bytes = if job.index().is_inverted() { INVERTED_CHUNK_BYTES } else { CHUNK_BYTES };
+        let rows = (bytes / (batch.bytes() / batch.rows.max(1)).max(1)).clamp(1, CHUNK_ROWS);
         for keys in keys_of(&batch)?.chunks(rows) {
             job.fill(execution, keys).await?;
         }
@@ -164,11 +167,12 @@ impl Job {
         let values = self.maker.rows(execution, &batch).await?;
         let (layout, mut entries) = (layout(&execution.connection.catalog(), &self.narrowed)?, Vec::new());
         for (row, (key, _)) in rows.iter().enumerate() {
-            if let Some((key, WriteKind::Insert(value) | WriteKind::Put(value))) =
-                layout.entry(self.index(), key, &values.row(row))?
-            {
-                entries.push((key, value));
-            }
+            layout.index_entries(key, &values.row(row), |key, kind| {
+                if let WriteKind::Insert(value) | WriteKind::Put(value) = kind {
+                    entries.push((key, value));
+                }
+            })?;
+            execution.connection.core.shard.env().yield_if_needed().await;
         }
         Ok(entries)
     }

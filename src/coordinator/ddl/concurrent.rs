@@ -10,17 +10,19 @@
 //! Both locks yield: while they wait for a long transaction, new writers go on.
 //!
 //! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
+//!
+//! A GIN index that was recorded without entries takes the same steps in place, as [`IndexState::Filling`].
 
 use super::{
     backfill::{backfill, is_transient},
-    edit::{change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid},
-    index::{declare_index, place_of, repoint_foreign_keys},
+    edit::{change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid, replace_table},
+    index::{declare_index, next_number, place_of, repoint_foreign_keys, stored_method},
     lock::{lock_in, lock_yielding},
     require_application_sql,
 };
 use crate::{
     base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
-    catalog::{Index, IndexState, Table, TableKind},
+    catalog::{Index, IndexMethod, IndexState, Table, TableKind},
     coordinator::execution::Execution,
     error::{Error, Result},
 };
@@ -29,6 +31,8 @@ use std::time::Duration;
 /// How often the last transaction is tried if it loses a leader or a deadlock, and the pause between two tries.
 const COMMIT_TRIES_MAX: usize = 20;
 const COMMIT_PAUSE: Duration = Duration::from_millis(200);
+/// The SQLSTATE classes of failures that come from the cluster or the session, and not from the rows or the expressions of an index.
+const OUTSIDE_CLASSES: [&str; 8] = ["08", "40", "53", "55", "57", "58", "72", "XX"];
 
 /// Fails with 25001 for a statement that cannot be a part of a larger transaction.
 pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {
@@ -52,7 +56,7 @@ pub fn has_changes(execution: &Execution<'_>) -> bool {
 pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> bool {
     let connection = &*execution.connection;
     !has_changes(execution)
-        && index.method.has_entries()
+        && stored_method(execution, index.method).has_entries()
         && !index.deferral.is_deferrable()
         && table.kind != TableKind::Temporary
         && !has_other_writers(&connection.catalog(), table)
@@ -102,6 +106,29 @@ pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Re
     build(execution, id, Index { name, constraint: false, ..old.clone() }, Some(oid)).await
 }
 
+/// Gives a GIN index that was recorded without entries its entries, or carries on with that. If it is interrupted, the index stays
+/// as it is. If its expressions fail for a row, it becomes invalid, so that the row can still be changed.
+pub async fn fill_in_place(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    lock(execution, id, Step::Declare).await?;
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    let place = place_of(&table, oid)?;
+    if table.indexes[place].method == IndexMethod::Gin {
+        let number = next_number(&mut table)?;
+        let index = &mut table.indexes[place];
+        (index.id, index.method, index.state) = (number, IndexMethod::Inverted, IndexState::Filling);
+        replace_table(execution, table)?;
+    }
+    execution.connection.commit().await?;
+    let filled = backfill(execution, id, oid).await;
+    let is_outside = |error: &Error| OUTSIDE_CLASSES.iter().any(|class| error.state().as_str().starts_with(class));
+    let state = match &filled {
+        Ok(()) => IndexState::Valid,
+        Err(error) if is_transient(error) || is_outside(error) => return filled,
+        Err(_) => IndexState::Invalid,
+    };
+    conclude(execution, id, oid, Outcome::Filled(state)).await.and(filled)
+}
+
 async fn build(execution: &mut Execution<'_>, id: TableId, index: Index, replaces: Option<u32>) -> Result<()> {
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
@@ -136,6 +163,8 @@ enum Outcome {
         replaces: Option<u32>,
     },
     Invalid,
+    /// The state after [`IndexState::Filling`].
+    Filled(IndexState),
 }
 
 /// The last transaction.
@@ -163,6 +192,12 @@ async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, o
         Outcome::Invalid if table.indexes[place].state.is_built() => {}
         Outcome::Invalid => {
             drop(change_table(execution, id, |table| table.indexes[place].state = IndexState::Invalid)?)
+        }
+        Outcome::Filled(_) if table.indexes[place].state != IndexState::Filling => {}
+        Outcome::Filled(state) => {
+            change_table(execution, id, |table| {
+                (table.indexes[place].state, table.indexes[place].completed) = (state, completed);
+            })?;
         }
         Outcome::Valid { replaces } => {
             let (kept, number) = (place_of(&table, replaces.unwrap_or(oid))?, table.indexes[place].id);

@@ -15,10 +15,13 @@ use crate::{
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Deferral, Index, IndexState, Object, Table},
+    catalog::{Deferral, Index, IndexMethod, IndexState, Object, Table},
     coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
     error::{Error, Result},
-    sql::define::{CreateIndex, Reindex},
+    sql::{
+        define::{CreateIndex, Reindex},
+        inverted,
+    },
 };
 
 /// Indexes that one table may have.
@@ -42,19 +45,35 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
         let message = format!("table \"{}\" has {TABLE_INDEXES_MAX} indexes already", table.name);
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let index = Index { name: name.clone(), ..create.index.clone() };
+    let method = stored_method(execution, create.index.method);
+    let index = Index { name: name.clone(), method, ..create.index.clone() };
+    if let Some(notice) = uselessness(&table, &index) {
+        execution.connection.notice(notice);
+    }
     if create.concurrently && concurrent::is_possible(execution, &table, &index) {
         return Box::pin(concurrent::create(execution, table.id, index)).await;
     }
-    add_index(execution, table.id, index, Rows::Some).await?;
-    if !create.index.method.has_entries() {
-        let message = format!("{} index \"{name}\" is recorded, but has no entries", create.index.method.name());
-        let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, message)
-            .with_detail("Queries give the same results and read the table without it.")
-            .with_hint("A btree index on an expression serves conditions on that expression.");
-        execution.connection.notice(notice);
-    }
-    Ok(())
+    add_index(execution, table.id, index, Rows::Some).await.map(drop)
+}
+
+/// The method with which an index is built now. A GIN index gets entries only if all nodes keep them.
+pub fn stored_method(execution: &Execution<'_>, method: IndexMethod) -> IndexMethod {
+    let has_entries = execution.connection.core.shard.router().is_enabled(Feature::InvertedIndexes);
+    if method == IndexMethod::Gin && has_entries { IndexMethod::Inverted } else { method }
+}
+
+/// The notice for an index that no query will read.
+fn uselessness(table: &Table, index: &Index) -> Option<Error> {
+    let hint = match index.method {
+        IndexMethod::Btree | IndexMethod::Brin => return None,
+        IndexMethod::Inverted if inverted::Key::all(table, index).next().is_some() => return None,
+        IndexMethod::Inverted => "Index an expression that is not of a composite type.",
+        IndexMethod::Gin => "It is filled in the background once the cluster has the feature inverted_indexes.",
+        IndexMethod::Gist | IndexMethod::Spgist => "Use gin for trigrams and text search, and btree for comparisons.",
+    };
+    let message = format!("{} index \"{}\" is recorded, but has no entries", index.method.name(), index.name);
+    let detail = "It speeds up nothing. Queries give the same results and read the table without it.";
+    Some(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).with_detail(detail).with_hint(hint))
 }
 
 /// Adds an index that has its name, and fills it. Gives its oid.
@@ -72,17 +91,17 @@ pub fn declare_index(execution: &mut Execution<'_>, id: TableId, index: Index) -
     if is_name_taken(execution, &table, &index.name) {
         return Err(relation_exists(&index.name));
     }
-    if index.method.has_entries() {
+    if index.method.has_ordered_entries() {
         index.columns.iter().for_each(|part| prepare_key_column(&mut table, part.column));
     }
     let (number, oid) = (next_number(&mut table)?, next_oid(execution, &table)?);
-    table.indexes.push(Index { id: number, oid, ..index });
+    table.indexes.push(Index { id: number, oid, method: stored_method(execution, index.method), ..index });
     replace_table(execution, table).map(|_| oid)
 }
 
 /// Whether a key or an index has the column in its keys.
 pub fn is_key_column(table: &Table, column: ColumnId) -> bool {
-    let indexes = table.indexes.iter().filter(|index| index.method.has_entries());
+    let indexes = table.indexes.iter().filter(|index| index.method.has_ordered_entries());
     table.primary_key.as_ref().is_some_and(|key| key.columns.contains(&column))
         || indexes.flat_map(|index| &index.columns).any(|part| part.column == column)
 }
@@ -96,7 +115,7 @@ pub fn prepare_key_column(table: &mut Table, id: ColumnId) {
     }
 }
 
-fn next_number(table: &mut Table) -> Result<IndexId> {
+pub(super) fn next_number(table: &mut Table) -> Result<IndexId> {
     let next = table.next_index.0.checked_add(1).ok_or_else(|| {
         Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
             .with_hint("Recreate the table.")
@@ -135,6 +154,7 @@ pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32)
     let index = &mut table.indexes[place];
     let old = std::mem::replace(&mut index.id, number);
     (index.state, index.completed) = (IndexState::Valid, Some(completed));
+    index.method = stored_method(execution, index.method);
     replace_table(execution, table)?;
     repoint_foreign_keys(execution, id, old, number).await?;
     fill_index(execution, id, oid).await
@@ -223,7 +243,10 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
                 let message = format!("cannot reindex invalid index \"{}\" concurrently, skipping", index.name);
                 execution.connection.warning(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             } else if reindex.concurrently && concurrent::is_possible(execution, &table, index) {
-                Box::pin(concurrent::rebuild(execution, id, index.oid)).await?;
+                match index.awaits_entries() {
+                    true => Box::pin(concurrent::fill_in_place(execution, id, index.oid)).await?,
+                    false => Box::pin(concurrent::rebuild(execution, id, index.oid)).await?,
+                }
             } else {
                 concurrent::lock(execution, id, concurrent::Step::Rebuild).await?;
                 rebuild_index(execution, id, index.oid).await?;

@@ -106,6 +106,7 @@ fn is_short_plan(node: &Node, left: &mut usize) -> bool {
         // The statement has no subqueries, so that is the slot of a lookup.
         Bound::In(values) => values.iter().all(|value| matches!(value, Expr::Subplan { .. }) || is_plain(value)),
         Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_plain(value)),
+        Bound::Search(_) => false,
     };
     let is_plain_node = match node {
         // A limit that is a parameter counts as small.

@@ -53,6 +53,7 @@ fn reads_little(scan: &Scan, is_limited: bool, context: &Context) -> bool {
     let is_few = |bound: &Bound| match bound {
         Bound::In(list) => list.len() <= KEYS_MAX && list.iter().map(keys).sum::<usize>() <= KEYS_MAX,
         Bound::Equal(_) | Bound::Range { .. } => true,
+        Bound::Search(_) => false,
     };
     let is_closed = match scan.bounds.first() {
         Some(Bound::Range { low, high }) => low.is_some() && high.is_some(),
@@ -60,6 +61,8 @@ fn reads_little(scan: &Scan, is_limited: bool, context: &Context) -> bool {
     };
     // A small first batch without a limit means that the coordinator stops reading when it has enough.
     let is_bounded = is_closed && scan.first_rows >= BATCH_ROWS && scan.bounds.iter().all(is_few);
+    // A search may read many entries before it has one row.
+    let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_)]);
     (is_limited || is_bounded) && !scan.table.is_multi() && !scan.filter.iter().any(is_volatile)
 }
 

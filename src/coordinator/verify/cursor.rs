@@ -80,7 +80,7 @@ impl Part {
 
 /// The table itself, and the indexes that must be complete.
 fn parts_of(table: &Table) -> impl Iterator<Item = IndexId> {
-    let indexes = table.indexes.iter().filter(|index| index.is_readable());
+    let indexes = table.indexes.iter().filter(|index| index.is_complete());
     std::iter::once(IndexId::PRIMARY).chain(indexes.map(|index| index.id))
 }
 

@@ -1,4 +1,4 @@
-//! Checks an index from both sides: each row must have its entry, and each entry must be the one that its row should have.
+//! Checks an index from both sides: each row must have its entries, and each entry must be one that its row should have.
 
 use super::{
     FindingKind,
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     base::{ids::PartitionId, key, limits::KEY_BYTES_MAX, sqlstate::SqlState, value::Value, write::WriteKind},
-    catalog::{Index, IndexColumn, Table},
+    catalog::{Index, Table},
     coordinator::ddl::fill::with_only_index,
     error::Result,
     rpc::calls::KeyValue,
@@ -45,19 +45,24 @@ impl Entries {
         long_entry_marker(self.table.storage, self.table.indexes[0].id, row.key)
     }
 
-    /// For each row its entry, `None` if it does not meet the predicate, or the reason why it can have none.
-    async fn of(&self, checker: &mut Checker<'_>, rows: &[Row<'_>]) -> Result<Vec<Result<Option<KeyValue>>>> {
+    /// For each row its entries in order, or the reason why it can have none. Only a GIN index has several.
+    async fn of(&self, checker: &mut Checker<'_>, rows: &[Row<'_>]) -> Result<Vec<Result<Vec<KeyValue>>>> {
         let (layout, mut entries) = (Layout::new(&self.table, &checker.part.keyspace), Vec::with_capacity(rows.len()));
         let inputs = Vec::from_iter(self.table.columns.iter().map(|column| column.data_type).enumerate());
         for rows in rows.chunks(ROWS_AT_ONCE) {
             for (row, computed) in rows.iter().zip(checker.evaluate(&self.expressions, &inputs, rows).await?) {
                 entries.push(computed.and_then(|computed| {
                     let values: Vec<Value> = row.values.iter().cloned().chain(computed).collect();
-                    match layout.entry(&self.table.indexes[0], row.key, &values) {
-                        Ok(Some((key, WriteKind::Insert(value) | WriteKind::Put(value)))) => Ok(Some((key, value))),
-                        Ok(_) => Ok(None),
+                    let mut own = Vec::new();
+                    let made = layout.index_entries(row.key, &values, |key, kind| {
+                        if let WriteKind::Insert(value) | WriteKind::Put(value) = kind {
+                            own.push((key, value));
+                        }
+                    });
+                    match made {
+                        Ok(()) => Ok(own),
                         Err(error) if self.table.is_multi() && error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {
-                            Ok(Some((self.marker(row), row.key.to_vec())))
+                            Ok(vec![(self.marker(row), row.key.to_vec())])
                         }
                         Err(error) => Err(error),
                     }
@@ -69,16 +74,14 @@ impl Entries {
     }
 }
 
-/// The part of an entry's key that follows the index's columns.
-fn after_columns<'k>(table: &Table, index: &Index, entry: &'k [u8]) -> Option<&'k [u8]> {
-    let skip = |bytes, part: &IndexColumn| key::skip_value(bytes, table.key_type(index, part), part.descending);
-    index.columns.iter().try_fold(entry.get(key::PREFIX_BYTES..)?, skip)
-}
-
 /// The key of the row that an entry points to.
 fn row_key(checker: &Checker<'_>, index: &Index, (entry, value): (&[u8], &[u8])) -> Option<Vec<u8>> {
     let table = &*checker.part.table;
-    let columns = if index.unique { table.entry_row_key(index, value) } else { after_columns(table, index, entry)? };
+    let columns = if index.unique {
+        table.entry_row_key(index, value)
+    } else {
+        table.behind_index_columns(index, entry.get(key::PREFIX_BYTES..)?)?
+    };
     Layout::new(table, &checker.part.keyspace).primary_key_from(columns).ok()
 }
 
@@ -98,7 +101,7 @@ pub(super) async fn check_rows(
     let Some(entries) = Entries::new(checker, index).await? else { return Ok(()) };
     for (row, entry) in rows.iter().zip(entries.of(checker, rows).await?) {
         match entry {
-            Ok(entry) => expected.extend(entry.map(|entry| (row, entry))),
+            Ok(own) => expected.extend(own.into_iter().map(|entry| (row, entry))),
             Err(error) => {
                 let message = format!("it cannot have an entry in index \"{}\": {}", index.name, error.message());
                 row.report(table, FindingKind::BadRow, message, checked);
@@ -141,7 +144,7 @@ async fn holder_of(
     let Some(stored) = checker.source.get_one(&key).await? else { return Ok(None) };
     let Ok(Some(row)) = Row::decode(checker, &key, &stored) else { return Ok(None) };
     let own = entries.of(checker, std::slice::from_ref(&row)).await?.pop();
-    Ok(matches!(own, Some(Ok(Some((own, _)))) if own == entry).then(|| row.show(table)))
+    Ok(matches!(own, Some(Ok(own)) if own.iter().any(|(key, _)| key == entry)).then(|| row.show(table)))
 }
 
 /// Finds the entries that no row should have, and the duplicates in a deferrable index.
@@ -153,18 +156,19 @@ pub(super) async fn check_entries(
 ) -> Result<()> {
     let Some(entries) = Entries::new(checker, index).await? else { return Ok(()) };
     let (catalog, source) = (checker.catalog, checker.source);
-    let (mut by_tablet, mut owners) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let (mut by_tablet, mut owners) = (BTreeMap::<_, BTreeMap<_, Vec<_>>>::new(), BTreeMap::new());
     for (entry, value) in &page.entries {
         match row_key(checker, index, (entry, value)).and_then(|key| Some((catalog.tablet_of_key(&key)?, key))) {
-            Some((tablet, key)) => by_tablet.entry(tablet).or_default().push((entry.as_slice(), key)),
+            Some((tablet, key)) => by_tablet.entry(tablet).or_default().entry(key).or_default().push(entry.as_slice()),
             None => checked.add(entry, FindingKind::StrayEntry, show_key(catalog, entry), "it names no row".into()),
         }
     }
-    for (tablet, pointers) in &by_tablet {
+    for (tablet, pointers) in by_tablet {
+        let pointers = Vec::from_iter(pointers);
         // Long rows arrive a few at a time.
         let mut rest = pointers.as_slice();
         while !rest.is_empty() {
-            let stored = source.get_some(*tablet, rest.iter().map(|(_, key)| key.clone()).collect()).await?;
+            let stored = source.get_some(tablet, rest.iter().map(|(key, _)| key.clone()).collect()).await?;
             let (answered, later) = rest.split_at(stored.len().clamp(1, rest.len()));
             let sound = check_pointers(checker, &entries, answered, &stored, checked).await?;
             owners.extend(sound);
@@ -182,40 +186,46 @@ pub(super) async fn check_entries(
     Ok(())
 }
 
-/// Takes entries with the keys and stored values of their rows. Gives those that are sound, and in a deferrable index names their
+/// Takes the keys of rows with the entries that point to them, and their stored values. Gives the sound entries, and in a deferrable index names their
 /// rows.
 async fn check_pointers<'p>(
     checker: &mut Checker<'_>,
     entries: &Entries,
-    pointers: &[(&'p [u8], Vec<u8>)],
+    pointers: &[(Vec<u8>, Vec<&'p [u8]>)],
     stored: &[Option<Vec<u8>>],
     checked: &mut Checked,
 ) -> Result<Vec<(&'p [u8], String)>> {
     let (table, source, catalog) = (&*checker.part.table, checker.source, checker.catalog);
     let (mut rows, mut of_rows, mut strays, mut sound) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for ((entry, key), stored) in pointers.iter().zip(stored) {
+    for ((key, pointing), stored) in pointers.iter().zip(stored) {
         match stored.as_deref().map_or(Ok(None), |stored| Row::decode(checker, key, stored)) {
             Ok(Some(row)) => {
                 rows.push(row);
-                of_rows.push(*entry);
+                of_rows.push(pointing);
             }
             Ok(None) => {
                 let message = format!("it points to {}, which does not exist", show_key(catalog, key));
-                strays.push((*entry, (key.as_slice(), stored.as_deref()), message));
+                strays.extend(
+                    pointing.iter().map(|entry| (*entry, (key.as_slice(), stored.as_deref()), message.clone())),
+                );
             }
             // The check of the rows reports it.
             Err(_) => {}
         }
     }
     let is_deferrable = entries.table.indexes[0].deferral.is_deferrable();
-    for ((row, entry), own) in rows.iter().zip(of_rows).zip(entries.of(checker, &rows).await?) {
-        // A scan computes a long entry from its row, so it cannot be stray.
-        let is_long = |own: &[u8]| table.is_multi() && entry.len() > KEY_BYTES_MAX && own == entries.marker(row);
-        if !matches!(own, Ok(Some((own, _))) if own == entry || is_long(&own)) {
-            let message = format!("it points to {}, which has other values", row.show(table));
-            strays.push((entry, (row.key, Some(row.stored)), message));
-        } else if is_deferrable {
-            sound.push((entry, row.show(table)));
+    for ((row, pointing), own) in rows.iter().zip(of_rows).zip(entries.of(checker, &rows).await?) {
+        let own = own.unwrap_or_default();
+        let has = |entry: &[u8]| own.binary_search_by(|(key, _)| key.as_slice().cmp(entry)).is_ok();
+        for &entry in pointing {
+            // A scan computes a long entry from its row, so it cannot be stray.
+            let is_long = table.is_multi() && entry.len() > KEY_BYTES_MAX && has(&entries.marker(row));
+            if !has(entry) && !is_long {
+                let message = format!("it points to {}, which has other values", row.show(table));
+                strays.push((entry, (row.key, Some(row.stored)), message));
+            } else if is_deferrable {
+                sound.push((entry, row.show(table)));
+            }
         }
     }
     for (entry, row, message) in strays {

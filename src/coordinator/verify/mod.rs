@@ -220,8 +220,8 @@ fn zone_mismatches(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding
 
 /// The notes about the parts of a table that promise nothing, and so are not checked.
 fn skipped(catalog: &Catalog, table: &Table) -> Vec<Finding> {
-    let indexes = table.indexes.iter().filter(|index| index.method.has_entries() && !index.is_readable());
-    let indexes = indexes.map(|index| match index.is_built() {
+    let indexes = table.indexes.iter().filter(|index| index.method.has_entries() && !index.is_complete());
+    let indexes = indexes.map(|index| match index.state == crate::catalog::IndexState::Stale {
         true => format!("index \"{}\" is stale, because a function that it calls has changed", index.name),
         false => format!("index \"{}\" is invalid or being built", index.name),
     });

@@ -159,7 +159,7 @@ impl<'a> Checker<'a> {
             shard.env().yield_if_needed().await;
         }
         constraints::check(self, &rows, checked).await?;
-        for index in table.indexes.iter().filter(|index| index.is_readable()) {
+        for index in table.indexes.iter().filter(|index| index.is_complete()) {
             self.check_index(index, Side::Rows(&rows), checked).await?;
         }
         Ok(())

@@ -135,6 +135,7 @@ choice!(Bound, "bound":
     1 Equal(value),
     2 In(values),
     3 Range { low, high },
+    9 Search(condition),
 );
 
 choice!(Targets, "target":

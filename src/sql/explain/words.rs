@@ -48,6 +48,9 @@ pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Op
     };
     let name = |position| field.clone().or_else(|| computed(position)).unwrap_or_else(|| column_name(table, position));
     let names: Vec<String> = positions.into_iter().map(name).collect();
+    if let [Bound::Search(condition)] = bounds {
+        return Some(expression(condition, &names));
+    }
     let fixed = bounds.iter().take_while(|bound| !matches!(bound, Bound::Range { .. })).count();
     let single = if bounds.len() > fixed + 1 { fixed } else { bounds.len() };
     let each = bounds[..single].iter().zip(&names).map(|(bound, name)| bound_text(bound, name));
@@ -76,6 +79,7 @@ fn bound_text(bound: &Bound, name: &str) -> String {
         }
         Bound::In(values) if values.len() > 16 => format!("({name} IN ({} values))", values.len()),
         Bound::In(values) => format!("({name} IN ({}))", list(values, &[])),
+        Bound::Search(condition) => expression(condition, &[name.to_owned()]),
         Bound::Range { low: None, high: None } => format!("({name} IS NOT NULL)"),
         Bound::Range { low, high } => {
             let low = low.as_ref().map(|(value, included)| {

@@ -128,7 +128,21 @@ impl Question<'_> {
         for index in self.table.indexes.iter().filter(|index| index.is_readable() && self.known.is_filled(index)) {
             self.way_through(index, candidates).into_iter().for_each(&mut consider);
         }
+        let is_searchable = |index: &&Index| index.is_inverted() && index.is_complete() && self.known.is_filled(index);
+        self.table.indexes.iter().filter(is_searchable).filter_map(|index| self.search(index)).for_each(consider);
         best
+    }
+
+    /// The way through a GIN index, if it serves a condition.
+    fn search(&self, index: &Index) -> Option<Way> {
+        let (bound, cost) = super::inverted::search(self.table, index, (self.filter, self.columns), self.known)?;
+        let Way { access, whole, .. } = self.way(IndexId::PRIMARY, &[], false, &[], &Predicate::default());
+        let total = cost + self.wanted.order.map_or(0.0, |order| cost::sort(access.rows, order.limit));
+        Some(Way {
+            access: Access { index: index.id, bounds: vec![bound], in_order: None, cost, ..access },
+            whole,
+            total,
+        })
     }
 
     /// `None` for a partial index that may lack wanted rows.

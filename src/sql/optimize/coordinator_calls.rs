@@ -14,6 +14,7 @@ use crate::sql::{
         coordinated::{Batching, Lateral},
         expressions::{free_slot, needs_coordinator},
         logical::Logical,
+        search::is_search,
     },
 };
 
@@ -42,9 +43,16 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
     });
 }
 
-/// The constant operand of a comparison, if nothing else in it needs the coordinator.
+/// The constant operand of a comparison or search, if nothing else in it needs the coordinator.
 fn compared_values(condition: &mut Expr) -> Option<&mut Expr> {
-    let Expr::Compare { left, right, .. } = condition else { return None };
+    let (left, right) = match condition {
+        Expr::Compare { left, right, .. } => (&mut **left, &mut **right),
+        Expr::Call { function, arguments, .. } if is_search(*function) && !function.runs_on_coordinator() => {
+            let [left, right] = &mut arguments[..] else { return None };
+            (left, right)
+        }
+        _ => return None,
+    };
     match (needs_coordinator(left), needs_coordinator(right)) {
         (true, false) if is_constant(left) => Some(left),
         (false, true) if is_constant(right) => Some(right),

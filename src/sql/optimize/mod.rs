@@ -29,6 +29,7 @@ mod fold;
 pub(crate) mod implication;
 mod import;
 mod in_subquery;
+mod inverted;
 mod join_order;
 mod key_transfer;
 mod key_value;

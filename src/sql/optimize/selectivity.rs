@@ -5,7 +5,7 @@
 //! its histogram, which are a sample of the others.
 
 use super::key_value::{is_constant, key_value};
-use crate::sql::plan::expressions::needs_coordinator;
+use crate::sql::plan::{expressions::needs_coordinator, search::is_search};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -30,6 +30,8 @@ const UNKNOWN: f64 = 1.0 / 3.0;
 const RANGE: f64 = 0.005;
 /// Part of the rows that LIKE and other calls keep.
 const MATCH: f64 = 0.1;
+/// Part of the rows that containment and the other searches of GIN indexes keep.
+const SEARCH: f64 = 0.005;
 /// Part of the rows that are NULL.
 const NULLS: f64 = 0.01;
 /// Bounds of a histogram that make it a sample to try conditions on.
@@ -196,6 +198,7 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
             arguments,
             ..
         } => 1.0 - any_of(arguments, known).unwrap_or(UNKNOWN),
+        Expr::Call { function, .. } if is_search(*function) => tried(part, known).unwrap_or(SEARCH),
         Expr::Call { .. } => tried(part, known).unwrap_or(MATCH),
         _ => tried(part, known).unwrap_or(UNKNOWN),
     }

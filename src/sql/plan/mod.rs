@@ -6,6 +6,7 @@ pub mod estimate;
 pub mod exchange;
 pub mod expressions;
 pub mod logical;
+pub(crate) mod search;
 pub mod statistics;
 pub mod window;
 pub(crate) mod write;
@@ -217,6 +218,9 @@ pub enum Bound {
     In(Vec<Expr>),
     /// Lower and upper limit, each with whether it is included.
     Range { low: Option<(Expr, bool)>, high: Option<(Expr, bool)> },
+    /// The only bound of a GIN index: a condition over its key columns. The scan finds at least the rows that meet it, in no order.
+    /// Needs `inverted_indexes`, as such an index does.
+    Search(Expr),
 }
 
 /// Where a fragment runs.

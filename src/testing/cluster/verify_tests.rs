@@ -160,6 +160,39 @@ fn each_kind_of_damage_is_found_and_reindex_repairs_indexes() {
 }
 
 #[test]
+fn missing_and_stray_entries_of_a_gin_index_are_found() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let node = &machines.all[0];
+        let script = "CREATE TABLE t (k int PRIMARY KEY, tags int[]);
+            CREATE INDEX by_tag ON t USING gin (tags);
+            INSERT INTO t SELECT i, ARRAY[i, 100] FROM generate_series(1, 20) i";
+        set_up(node, script).await;
+        assert_eq!(findings(&machines.all[1]).await, [""; 0]);
+        let (catalog, table) = (shard(node).catalog(), table_named(node, "t"));
+        let layout = Layout::new(&table, catalog.keyspace(table.keyspace).unwrap());
+        let entry = |k: i32, tag: i32| {
+            let writes = layout.insert(&[Value::Int4(k), Value::array(vec![Value::Int4(tag)])], 0);
+            writes.unwrap().remove(1).key
+        };
+        write(node, vec![(entry(2, 100), None), (entry(3, 4), Some(Vec::new())), (entry(99, 1), Some(Vec::new()))])
+            .await;
+        let found = findings(&machines.all[1]).await;
+        let expected = [
+            ("MissingEntry t row (k)=(2)", "is missing"),
+            ("StrayEntry", "row (99), which does not exist"),
+            ("StrayEntry", "row (k)=(3), which has other values"),
+        ];
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        for (line, (start, end)) in found.iter().zip(expected) {
+            assert!(line.starts_with(start) && line.ends_with(end), "{line}");
+        }
+        set_up(node, "REINDEX INDEX CONCURRENTLY by_tag").await;
+        assert_eq!(findings(&machines.all[2]).await, [""; 0]);
+    });
+}
+
+#[test]
 fn a_replica_that_differs_is_found_in_every_mode() {
     with_table(|Scenario { env, machines, .. }| async move {
         let node = &machines.all[0];

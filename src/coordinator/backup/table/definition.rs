@@ -116,11 +116,11 @@ fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
         }
         index.completed = None;
         index.state = match index.state {
-            IndexState::Valid if is_stale => IndexState::Stale,
+            IndexState::Valid | IndexState::Filling if is_stale => IndexState::Stale,
             IndexState::Building => IndexState::Invalid,
             state => state,
         };
-        if index.state != IndexState::Valid {
+        if !matches!(index.state, IndexState::Valid | IndexState::Filling) {
             import.notes.push(format!("queries do not use index {} until REINDEX", quote(&index.name)));
         }
     }

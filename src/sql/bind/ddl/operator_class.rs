@@ -1,4 +1,4 @@
-//! Operator classes of index keys. They are checked and recorded; entries are always in the order of the key's type.
+//! Operator classes of index keys. They choose the items of a GIN index. Other entries are always in the order of the key's type.
 
 use crate::{
     base::{
@@ -76,7 +76,9 @@ fn check_default_class(context: &BindContext<'_>, method: IndexMethod, data_type
     let has_default = match method {
         IndexMethod::Btree => return check_indexable(data_type),
         IndexMethod::Brin => is_scalar,
-        IndexMethod::Gin => data_type.array || data_type.kind == K::Jsonb || is_scalar && has("btree_gin"),
+        IndexMethod::Gin | IndexMethod::Inverted => {
+            data_type.array || data_type.kind == K::Jsonb || is_scalar && has("btree_gin")
+        }
         IndexMethod::Gist => is_scalar && has("btree_gist"),
         IndexMethod::Spgist => is_scalar && matches!(data_type.kind, K::Text | K::Varchar | K::Inet | K::Cidr),
     };

@@ -14,7 +14,7 @@ use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 pub(crate) const ENTRIES: &[Entry] = &[
     scalar("similarity", &[TEXT, TEXT], FLOAT4, |_, it| similarity(it).map(Value::Float4)).of_extension("pg_trgm"),
     operator("<->", &[TEXT, TEXT], FLOAT4, |_, it| Ok(Value::Float4(1.0 - similarity(it)?))).of_extension("pg_trgm"),
-    operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().on_coordinator().of_extension("pg_trgm"),
+    operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().reads_settings().of_extension("pg_trgm"),
     scalar("unaccent", &[TEXT], TEXT, unaccent).stable().of_extension("unaccent"),
 ];
 
@@ -51,14 +51,18 @@ fn similarity(arguments: &[Value]) -> Result<f32> {
 }
 
 fn is_similar(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let threshold = match call.context.setting(THRESHOLD_SETTING).filter(|value| !value.is_empty()) {
+    Ok(Value::Bool(f64::from(similarity(arguments)?) >= threshold_of("%", call.context)?))
+}
+
+/// The least similarity for which an operator holds.
+pub(crate) fn threshold_of(_operator: &str, context: &crate::sql::expr::Context) -> Result<f64> {
+    Ok(match context.setting(THRESHOLD_SETTING).filter(|value| !value.is_empty()) {
         None => DEFAULT_THRESHOLD,
         Some(value) => value.parse::<f64>().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or_else(|| {
             let message = format!("invalid value for parameter \"{THRESHOLD_SETTING}\": \"{value}\"");
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Set it to a number from 0 to 1.")
         })?,
-    };
-    Ok(Value::Bool(f64::from(similarity(arguments)?) >= threshold))
+    })
 }
 
 /// Latin letters that Unicode does not decompose.

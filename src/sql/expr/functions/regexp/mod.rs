@@ -11,6 +11,7 @@ pub(crate) mod entries;
 mod matcher;
 mod options;
 mod parse;
+pub(crate) mod search;
 mod similar;
 mod tree;
 
