@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [empty-gin] [gin] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -133,6 +133,23 @@ def fill_ingested(node: Node) -> list[str]:
     node.sql(f"BEGIN; {load.format(1001, 1500)} ROLLBACK; {load.format(2001, 2500)}")
     digest = "count(*), md5(string_agg(id || name, ',' ORDER BY id))"
     return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
+
+
+def fill_empty_gin(node: Node) -> list[str]:
+    """GIN indexes without entries. Only release 8241a39d makes this fixture."""
+    node.sql("""
+        CREATE EXTENSION pg_trgm; CREATE TABLE gate AS SELECT false AS is_open;
+        CREATE FUNCTION gated(tags int[]) RETURNS int[] IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF tags[2] = 1777 AND NOT (SELECT is_open FROM gate) THEN RAISE 'closed' USING ERRCODE = '55000'; END IF;
+            RETURN tags; END $$;
+        CREATE TABLE post (id int PRIMARY KEY, doc jsonb, tags int[], body text, raw text);
+        INSERT INTO post SELECT g, jsonb_build_object('n', g % 10), ARRAY[g % 10, g], 'post ' || g
+            FROM generate_series(11, 2010) g;
+        UPDATE post SET raw = 'no document' WHERE id = 15;
+        CREATE INDEX by_doc ON post USING gin (doc, body gin_trgm_ops);
+        CREATE INDEX by_gated ON post USING gin (gated(tags));
+        CREATE INDEX by_raw ON post USING gin ((raw::jsonb));""")
+    return [f"SELECT count(*), sum(id) FROM post WHERE {it}" for it in ["doc @> '{\"n\": 3}'", "body LIKE '%t 177%'"]]
 
 
 def fill_zones(node: Node) -> list[str]:
@@ -319,6 +336,7 @@ def make(binary, kind):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
+                       "empty-gin": fill_empty_gin,
                        "conflicts": lambda _: fill_conflicts(nodes),
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
@@ -342,7 +360,7 @@ def make(binary, kind):
 
 if __name__ == "__main__":
     kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks", "replication", "rebuilt"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(kinds):
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "empty-gin"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         make(os.path.abspath(sys.argv[1]), kind)
