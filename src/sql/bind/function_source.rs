@@ -9,6 +9,7 @@ use super::{
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
     set_calls::{has_set_call, set_call},
     size::check_output_width,
+    table_function,
 };
 use crate::{
     base::{
@@ -156,12 +157,32 @@ impl Binder<'_> {
         let whole = columns.into_iter().filter(|_| is_scalar).map(|only| ScopeColumn { name: table.clone(), ..only });
         namespace.tables.first_mut().into_iter().zip(whole).for_each(|(own, whole)| own.hidden.push(whole));
 
+        if let [only] = &bound[..]
+            && !functions.has_ordinality
+            && checks.is_empty()
+            && let Some(types) = self.result_columns(only, &outputs)
+            && let Some(plan) = table_function::inlined(self, &only.call, &types)?
+        {
+            return Ok(((plan, namespace), span));
+        }
         let calls = SetFunctions::of(bound.into_iter().map(|bound| bound.call).collect());
         let plan = self.function_rows(SetFunctions { has_ordinality: functions.has_ordinality, ..calls })?;
         Ok((
             (plan.filtered(checks).projected(outputs.into_iter().map(|(_, value, _)| value).collect()), namespace),
             span,
         ))
+    }
+
+    /// The types of a call's columns, if the query sees each field of its results as one. Stored SQL may know other fields.
+    fn result_columns<T>(&self, bound: &BoundCall, outputs: &[(String, Expr, T)]) -> Option<Vec<DataType>> {
+        let types: Vec<DataType> = outputs.iter().map(|(_, value, _)| value.data_type()).collect();
+        if !is_row(bound.call.data_type) {
+            return Some(types);
+        }
+        let fields = self.context.catalog.row_fields(bound.call.data_type).filter(|_| bound.column.is_none())?;
+        let is_constant = |(_, value, _): &(String, Expr, T)| matches!(value, Expr::Literal { .. });
+        let live = fields.iter().filter(|field| !field.dropped).count();
+        (live == types.len() && !outputs.iter().any(is_constant)).then_some(types)
     }
 
     /// The alias and the names that it gives the columns. Where it gives them types too, they become the call's definitions.

@@ -85,6 +85,7 @@ mod special;
 pub(crate) mod stored;
 mod subquery;
 mod system_time;
+mod table_function;
 pub(crate) mod table_sample;
 pub(crate) mod target;
 pub(super) mod trace;

@@ -43,7 +43,7 @@ use sqlparser::{
 use std::sync::Arc;
 
 /// Functions within functions that are inlined, and the nodes of one that is.
-const INLINED_DEPTH_MAX: usize = 4;
+pub(super) const INLINED_DEPTH_MAX: usize = 4;
 const INLINED_NODES_MAX: usize = 500;
 const INLINED_BODY_BYTES_MAX: usize = 2 << 10;
 
@@ -377,7 +377,7 @@ fn choose<'r>(
 }
 
 /// What is put in is not looked at again: it may have parameters of its own.
-fn replace_parameters(body: &mut Expr, value: &dyn Fn(usize, DataType) -> Expr) {
+pub(super) fn replace_parameters(body: &mut Expr, value: &dyn Fn(usize, DataType) -> Expr) {
     let mut open = vec![body];
     while let Some(part) = open.pop() {
         match *part {

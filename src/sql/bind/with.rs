@@ -175,6 +175,25 @@ impl Binder<'_> {
         Ok(self.with.all.len() - 1)
     }
 
+    /// The only use of a WITH query that the text does not have. Its subqueries are the subplans from `first_subplan` on.
+    pub(super) fn unnamed_cte(&mut self, plan: Logical, first_subplan: usize, is_correlated: bool) -> Logical {
+        let (number, types) = (self.subplans.len(), plan.types());
+        self.subplans.push(BoundSubplan { plan, kind: SubplanKind::Array, runs: SubplanRuns::Never, is_volatile: false });
+        self.with.all.push(Cte {
+            number,
+            first_subplan,
+            columns: Vec::new(),
+            is_volatile: false,
+            is_materialized: false,
+            is_worth_sharing: false,
+            correlated_with: is_correlated.then_some(0),
+            depth: self.around.len(),
+            is_used: true,
+        });
+        let rows = Expr::Subplan { number, data_type: DataType::array_of(TypeKind::Record) };
+        Logical::Generate { generator: Generator::Rows(rows), types }
+    }
+
     /// A use of the WITH query that [`With::find`] gave: its rows, its columns, and those that `*` does not show.
     pub(super) fn cte_rows(
         &mut self,
