@@ -5,6 +5,7 @@ use super::{
     batched::may_be_spurious,
     followers::Followers,
     gather::{Place, Query},
+    program::term,
 };
 use crate::{
     base::{batch::Batch, value::Value},
@@ -15,6 +16,7 @@ use crate::{
         execute::{Clock, Measurements, SubplanMeasurements},
         expr::{Context, Expr, context::SpilledRows},
         plan::{Generator, Node},
+        program::read::Term,
     },
     txn::ReadView,
 };
@@ -87,7 +89,11 @@ pub struct InnerPlan {
     plan: Arc<Node>,
     slots: Vec<usize>,
     is_tentative: bool,
+    /// `None` also after a row program has given all rows of the run.
     running: Option<Query>,
+    has_run: bool,
+    /// The row program of a recursive term, from the first run until it fails.
+    term: Option<Term>,
     /// What its runs did, if they are watched, and what their subqueries did.
     measured: Measurements,
     subplans: SubplanMeasurements,
@@ -96,7 +102,7 @@ pub struct InnerPlan {
 impl InnerPlan {
     pub fn new(plan: Arc<Node>, slots: Vec<usize>) -> InnerPlan {
         let (measured, subplans) = (Measurements::default(), SubplanMeasurements::new());
-        InnerPlan { plan, slots, is_tentative: false, running: None, measured, subplans }
+        InnerPlan { plan, slots, is_tentative: false, running: None, has_run: false, term: None, measured, subplans }
     }
 
     /// See [`Source::Inner`](crate::sql::execute::Source::Inner).
@@ -130,15 +136,36 @@ impl InnerPlan {
     }
 
     async fn next_rows(&mut self, asked: Option<Batch>, parent: &Parent, core: &Rc<Core>) -> Result<Option<Batch>> {
-        if let Some(asked) = asked {
-            self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(asked.row(0)), core)?);
+        if let Some(values) = asked.map(|asked| asked.row(0)) {
+            if let Some(rows) = self.run_program(&values, parent, core).await {
+                self.running = None;
+                return Ok(Some(rows).filter(|rows| rows.rows > 0));
+            }
+            self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(values), core)?);
         }
-        let running = self.running.as_mut().ok_or_else(|| Error::internal("an inner plan was not started"))?;
+        let Some(running) = &mut self.running else {
+            return if self.has_run { Ok(None) } else { Err(Error::internal("an inner plan was not started")) };
+        };
         let batch = running.next(core).await?;
         if let Some(ended) = self.running.take_if(|_| batch.is_none()).filter(|_| parent.clock.is_some()) {
             self.measured.add(ended.measurements(&mut self.subplans).await);
         }
         Ok(batch)
+    }
+
+    /// All rows of a run, if it is an iteration of a recursive query that a row program can do.
+    async fn run_program(&mut self, values: &[Value], parent: &Parent, core: &Core) -> Option<Batch> {
+        let is_first = !std::mem::replace(&mut self.has_run, true);
+        let ([slot], [records]) = (&self.slots[..], values) else { return None };
+        if is_first {
+            self.term = term::compile(&self.plan, *slot, parent, &core.shard);
+        }
+        let program = self.term.as_ref().filter(|_| parent.context.spilled_rows_of(*slot).is_none())?;
+        let rows = term::iterate(program, term::few_rows(program, records)?, parent, &core.shard).await;
+        if rows.is_none() {
+            self.term = None;
+        }
+        rows
     }
 
     /// What all runs did. Their subqueries are added to `subplans`.

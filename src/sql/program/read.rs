@@ -6,7 +6,7 @@ mod compile;
 pub(crate) mod covered;
 mod range;
 
-pub(crate) use compile::{NODES_MAX, plain_query};
+pub(crate) use compile::{NODES_MAX, plain_query, term};
 pub(crate) use range::{KeyBounds, RangeRead, Route};
 
 use super::{KeyFormat, Operand};
@@ -59,6 +59,14 @@ impl Chain {
     fn has_join(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Join(_)))
     }
+}
+
+/// The recursive term of a WITH query: what is done with the rows of its work table.
+#[derive(Debug)]
+pub(crate) struct Term {
+    /// Of the work table.
+    pub types: Vec<DataType>,
+    pub steps: Vec<Step>,
 }
 
 /// The index that is read, and how its entries become rows.
@@ -141,6 +149,13 @@ pub(crate) struct Join {
     pub kind: JoinKind,
     pub keys: Vec<(Expr, Expr)>,
     pub residual: Option<Expr>,
+}
+
+impl Join {
+    /// Whether there may be more than one left row.
+    fn takes_several_rows(&self) -> bool {
+        self.lookup.is_some() && compile::has_short_defaults(&self.right.source)
+    }
 }
 
 impl ReadProgram {

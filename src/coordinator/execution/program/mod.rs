@@ -7,6 +7,7 @@
 mod keys;
 mod range;
 mod steps;
+pub(super) mod term;
 
 use super::{followers::Followers, key_batches::KeyBatches};
 use crate::{

@@ -56,7 +56,7 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
     let arguments =
         Arguments { parameters: run.parameters, computed: &computed, joined: joined.first().unwrap_or(&Value::Null) };
     // Boxed, here and below: every read by key would have to have room for them.
-    let mut rows = match &chain.access {
+    let rows = match &chain.access {
         Access::Range(range) => Box::pin(range::read(run, (source, range), arguments)).await?,
         Access::Key(key) if joined.len() > 1 => Box::pin(keys::partners(run, (source, key), arguments, joined)).await?,
         Access::Key(key) => match key.locate(arguments, run.keyspace(&source.table)?) {
@@ -65,7 +65,12 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
             Some(key) => Rows::of(keys::row_of_entry(run, source, key).await?),
         },
     };
-    for step in &chain.steps {
+    if chain.steps.is_empty() { Ok(rows) } else { apply(run, &chain.steps, rows).await }
+}
+
+/// What some steps make of rows.
+pub(super) async fn apply<'a>(run: &mut Run<'a>, steps: &'a [Step], mut rows: Rows) -> Flow<Rows> {
+    for step in steps {
         let batch = &mut rows.batch;
         match step {
             Step::Limit(limit) => {

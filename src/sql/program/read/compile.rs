@@ -1,7 +1,7 @@
 //! From a physical plan to a program. Where an operator would run makes no difference for a few rows, so gathers are left out.
 
 use super::{
-    Access, Chain, Input, Join, KeyRead, Limit, RangeRead, ReadProgram, Route, Source, Step,
+    Access, Chain, Input, Join, KeyRead, Limit, RangeRead, ReadProgram, Route, Source, Step, Term,
     covered::Covered,
     range::{End, PartitionKey},
 };
@@ -12,7 +12,7 @@ use crate::{
         actor::Need,
         execute::output_types,
         expr::{Expr, functions::locks::locked_table},
-        plan::{Bound, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting},
+        plan::{Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting},
         program::{KeyFormat, Operand, is_plain},
         spans::key_columns,
         statement::{Body, MultiUse, Statement},
@@ -49,8 +49,7 @@ fn reads_only_tables(statement: &Statement) -> bool {
 
 /// The program of a query, if it can have one. A point read always can.
 pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadProgram> {
-    let mut compiler =
-        Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true, locks: false };
+    let mut compiler = Compiler::new(catalog);
     let (chain, is_point) = match &statement.body {
         Body::PointRead(read) => (compiler.point(read)?, true),
         Body::Query(node) if reads_only_tables(statement) && !statement.needs.iter().any(is_routine) => {
@@ -79,6 +78,12 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
     })
 }
 
+/// The program of the recursive term that reads this slot, if it has no side effects and finds its rows by primary key.
+pub(crate) fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> {
+    let mut compiler = Compiler::new(catalog);
+    compiler.term(plan, slot).filter(|_| compiler.is_plain && !compiler.locks)
+}
+
 struct Compiler<'a> {
     catalog: &'a Catalog,
     nodes_left: usize,
@@ -101,7 +106,11 @@ struct Above<'p> {
     is_locked: bool,
 }
 
-impl Compiler<'_> {
+impl<'a> Compiler<'a> {
+    fn new(catalog: &'a Catalog) -> Compiler<'a> {
+        Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true, locks: false }
+    }
+
     fn point(&mut self, read: &PointRead) -> Option<Chain> {
         let (table, index, mut computed) = (read.table.clone(), IndexId::PRIMARY, Vec::new());
         let inputs = read.key.iter().map(|value| self.input(value, &mut computed)).collect();
@@ -109,7 +118,7 @@ impl Compiler<'_> {
         let (positions, stored) = (read.positions.clone(), read.stored.clone());
         let source = Source { table, index, positions, stored, with_key: false, covered: None, computed, reread: None };
         let mut chain = Chain { source, access, steps: Vec::new() };
-        read.project.iter().for_each(|expressions| self.project(&mut chain, expressions));
+        chain.steps.extend(read.project.iter().map(|expressions| self.projection(expressions)));
         Some(chain)
     }
 
@@ -133,7 +142,7 @@ impl Compiler<'_> {
             }
             Node::Project { input, expressions } => {
                 let mut chain = self.chain(input, above)?;
-                self.project(&mut chain, expressions);
+                chain.steps.push(self.projection(expressions));
                 Some(chain)
             }
             // The rows of a lookup's inner side belong to different outer rows.
@@ -150,7 +159,38 @@ impl Compiler<'_> {
         }
     }
 
+    /// The steps of a plan that starts from the work table in a slot.
+    fn term(&mut self, node: &Node, slot: usize) -> Option<Term> {
+        self.nodes_left = self.nodes_left.checked_sub(1)?;
+        let input = match node {
+            Node::Generate { generator: Generator::WorkTable(Expr::Subplan { number, .. }), types } => {
+                return (*number == slot).then(|| Term { types: types.clone(), steps: Vec::new() });
+            }
+            Node::Filter { input, .. } | Node::Project { input, .. } | Node::Nested { outer: input, .. } => input,
+            _ => return None,
+        };
+        let mut term = self.term(input, slot)?;
+        term.steps.push(match node {
+            Node::Filter { predicate, .. } => Step::Filter(self.evaluated(predicate)),
+            Node::Project { expressions, .. } => self.projection(expressions),
+            _ => Step::Join(self.join_step(node, Above::default()).map(|(_, join)| join).filter(|it| it.takes_several_rows())?),
+        });
+        Some(term)
+    }
+
     fn join<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<Chain> {
+        let (left, join) = self.join_step(node, above)?;
+        let mut chain = self.chain(left, above)?;
+        if let Access::Range(range) = &mut chain.access {
+            join.takes_several_rows().then_some(())?;
+            range.has_lookups = true;
+        }
+        chain.steps.push(Step::Join(join));
+        Some(chain)
+    }
+
+    /// The left side of a join, and what is done with its rows.
+    fn join_step<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<(&'p Node, Box<Join>)> {
         let (left, right, kind, keys, residual, lookup) = match node {
             Node::HashJoin { left, right, kind, keys, residual } => (left, &**right, *kind, &keys[..], residual, None),
             Node::LoopJoin { left, right, kind, condition } => (left, &**right, *kind, &[][..], condition, None),
@@ -160,23 +200,21 @@ impl Compiler<'_> {
             }
             _ => return None,
         };
-        let mut chain = self.chain(left, above).filter(|_| !matches!(kind, JoinKind::Right | JoinKind::Full))?;
+        if matches!(kind, JoinKind::Right | JoinKind::Full) {
+            return None;
+        }
         let partner = self.chain(right, Above { slot: lookup.map(|it| it.slot), ..above })?;
         let Access::Key(key) = &partner.access else { return None };
         let lookup = lookup.filter(|_| key.inputs.iter().any(|input| matches!(input, Input::Joined(_))));
-        if let Access::Range(range) = &mut chain.access {
-            lookup.filter(|_| has_short_defaults(&partner.source))?;
-            range.has_lookups = true;
-        }
-        chain.steps.push(Step::Join(Box::new(Join {
+        let join = Join {
             right: partner,
             right_types: output_types(right),
             lookup: lookup.map(|it| self.column(&it.key)),
             kind,
             keys: keys.iter().map(|(one, other)| (self.column(one), self.column(other))).collect(),
             residual: residual.as_ref().map(|condition| self.evaluated(condition)),
-        })));
-        Some(chain)
+        };
+        Some((&**left, Box::new(join)))
     }
 
     fn scan(&mut self, scan: &Scan, above: Above<'_>) -> Option<Chain> {
@@ -275,12 +313,11 @@ impl Compiler<'_> {
         key.collect::<Option<_>>().map(PartitionKey).map(Route::One)
     }
 
-    fn project(&mut self, chain: &mut Chain, expressions: &[Expr]) {
-        let step = match distinct_columns(expressions) {
+    fn projection(&mut self, expressions: &[Expr]) -> Step {
+        match distinct_columns(expressions) {
             Some(positions) => Step::Pick(positions),
             None => Step::Project(expressions.iter().map(|expr| self.evaluated(expr)).collect()),
-        };
-        chain.steps.push(step);
+        }
     }
 
     fn input(&mut self, value: &Expr, computed: &mut Vec<Expr>) -> Input {
@@ -322,7 +359,7 @@ fn sorted(mut chain: Chain, keys: &[SortKey]) -> Option<Chain> {
     Some(chain)
 }
 
-fn has_short_defaults(source: &Source) -> bool {
+pub(super) fn has_short_defaults(source: &Source) -> bool {
     source.stored.iter().map(|(_, value)| value_bytes(value) - size_of::<Value>()).sum::<usize>() <= MISSING_BYTES_MAX
 }
 
