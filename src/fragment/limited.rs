@@ -42,7 +42,7 @@ impl<'a> Limited<'a> {
         let is_new_column = |expr: &Expr| match expr {
             Expr::Column { position: position @ ..128, .. } if named & (1 << *position) == 0 => {
                 named |= 1 << *position;
-                *position < scan.columns.len()
+                *position < scan.columns.len() + usize::from(scan.with_key)
             }
             _ => false,
         };

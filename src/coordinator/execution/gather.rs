@@ -4,14 +4,16 @@
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always. In a cluster, a
-//! short fragment runs once on each core instead (`starter.rs`).
+//! short fragment runs once on each core instead (`starter.rs`), and so does the start of a scan that may end early (`rounds.rs`).
 
 use super::followers::Followers;
 use super::inner_plan::{InnerPlan, Parent, without_with_rows};
 use super::subplans::Correlated;
 use super::{
+    merging::Merging,
     multi::{RowFragment, ScannedReplicas, each_scan},
     past::PastFeed,
+    rounds::Rounds,
     stages::StagedGather,
     starter::{FragmentStarter, is_multi},
     views::ViewScan,
@@ -49,9 +51,6 @@ use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 /// What a query's operators and fragments take without any rows, about.
 const QUERY_BYTES: usize = 8 << 10;
-
-/// A batch of a merged stream with fewer rows is short.
-const SHORT_MERGE_ROWS: usize = 256;
 
 /// A query that is being run.
 pub struct Query {
@@ -117,6 +116,8 @@ enum Feed {
     Staged(Box<StagedGather>),
     /// A table as of a past time.
     Past(Box<PastFeed>),
+    /// A scan of which few rows are expected to be read.
+    Rounds(Box<Rounds>),
 }
 
 /// The fragments of a serial exchange that have not started.
@@ -262,6 +263,9 @@ impl Query {
         self.held.change(0);
         self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) {
+            if core.shard.router().leaders_can_change() && !self.is_watched() && self.followers.is_none() {
+                self.choose_rounds(core.shard.scratch().budget());
+            }
             match self.is_watched() {
                 true => Box::pin(self.start_timed(core)).await?,
                 false => self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?,
@@ -291,7 +295,7 @@ impl Query {
                         self.feeds[source] = Feed::Ready(batches);
                     }
                     let batch = match &mut self.feeds[source] {
-                        Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => {
+                        Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) | Feed::Rounds(_) => {
                             self.ask(source, core).await?
                         }
                         Feed::View(scan) => Box::pin(scan.next(core)).await?,
@@ -306,6 +310,17 @@ impl Query {
                     self.executor.feed(source, batch)?;
                     core.shard.env().yield_if_needed().await;
                 }
+            }
+        }
+    }
+
+    /// Has the scans that may end early read in rounds. The transaction has recorded them as they were planned.
+    fn choose_rounds(&mut self, budget: &Budget) {
+        for (feed, source) in self.feeds.iter_mut().zip(self.executor.sources()) {
+            if let (Feed::Waiting { .. } | Feed::Serial { .. }, Source::Gather(gather)) = (&*feed, source)
+                && let Some(rounds) = Rounds::of(gather, budget)
+            {
+                *feed = Feed::Rounds(Box::new(rounds));
             }
         }
     }
@@ -325,6 +340,10 @@ impl Query {
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
             (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
+            (Feed::Rounds(rounds), _) => {
+                parent.recorder = None;
+                rounds.next(&parent, core).await
+            }
             (Feed::Past(past), _) => past.next(&parent, core).await,
             (Feed::Inner(inner), asked) => {
                 if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {
@@ -376,7 +395,12 @@ impl Query {
                     *measured = inner.measurements(subplans).await;
                     continue;
                 }
-                Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::Past(_) | Feed::View(_) => continue,
+                Feed::Waiting { .. }
+                | Feed::Row(_)
+                | Feed::Ready(_)
+                | Feed::Past(_)
+                | Feed::View(_)
+                | Feed::Rounds(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.
@@ -446,7 +470,7 @@ impl Query {
                 Some(keys) if streams.len() > 1 => {
                     let merge = Merge::new(keys, streams.len(), starter.context.clone());
                     let held = core.shard.scratch().budget().hold(0);
-                    Feed::Merge(Merging { merge, streams, ahead: None, reads_ahead: true, held })
+                    Feed::Merge(Merging::new(merge, streams, held))
                 }
                 _ => Feed::Streams(streams),
             };
@@ -482,7 +506,7 @@ impl Feed {
             Feed::Serial { stream, .. } => stream.as_slice(),
             Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => &[],
             // These run queries of their own.
-            Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) => &[],
+            Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) | Feed::Rounds(_) => &[],
         }
     }
 
@@ -499,6 +523,7 @@ impl Feed {
             | Feed::Subquery(_)
             | Feed::Inner(_)
             | Feed::Past(_)
+            | Feed::Rounds(_)
             | Feed::Staged(_) => Err(Error::internal("a source was read before it was started")),
             Feed::Ready(batches) => Ok(batches.pop_front()),
             Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,
@@ -529,7 +554,7 @@ impl Feed {
 }
 
 /// Adds what an ended fragment did.
-fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
+pub(super) fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
     if let Some(measured) = measured {
         measured.add(stream.summary().measured);
     }
@@ -543,57 +568,4 @@ pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Resu
 fn keyspace_of<'c>(gather: &Gather, catalog: &'c Catalog) -> Result<&'c Arc<Keyspace>> {
     let table = sql::plan::table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
     catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))
-}
-
-/// Sorted streams and their merge.
-struct Merging {
-    merge: Merge,
-    streams: Vec<FragmentStream>,
-    /// A batch of this core's own stream, by number, that was read while another one was waited for.
-    ahead: Option<(usize, Option<Batch>)>,
-    /// False after a short batch of that stream: few rows are wanted, and it may have given enough.
-    reads_ahead: bool,
-    /// Memory of the merge.
-    held: Held,
-}
-
-impl Merging {
-    async fn next(&mut self, batch_bytes: usize, mut measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
-        loop {
-            match self.merge.next_within(batch_bytes)? {
-                Step::Batch(batch) => return Ok(Some(batch)),
-                Step::Done => return Ok(None),
-                Step::Spill => return Err(Error::internal("a merge puts nothing aside")),
-                Step::Need(stream) => {
-                    let batch = self.next_of(stream).await?;
-                    if batch.is_none() {
-                        note(&mut self.streams[stream], measured.as_deref_mut());
-                    }
-                    if self.streams[stream].is_local() {
-                        self.reads_ahead = batch
-                            .as_ref()
-                            .is_some_and(|it| it.rows >= SHORT_MERGE_ROWS || it.bytes() >= SHORT_BATCH_BYTES);
-                    }
-                    self.merge.feed(stream, batch)?;
-                    self.held.change(self.merge.bytes());
-                }
-            }
-        }
-    }
-
-    /// The next batch of a stream. This core works on its own rows before it waits for another one.
-    async fn next_of(&mut self, number: usize) -> Result<Option<Batch>> {
-        if let Some((_, batch)) = self.ahead.take_if(|(ahead, _)| *ahead == number) {
-            return Ok(batch);
-        }
-        let local = self.streams.iter().position(FragmentStream::is_local).filter(|&local| local != number);
-        if let Some(local) = local
-            && self.reads_ahead
-            && self.ahead.is_none()
-            && !self.streams[number].is_ready()
-        {
-            self.ahead = Some((local, self.streams[local].next().await?));
-        }
-        self.streams[number].next().await
-    }
 }

@@ -9,7 +9,7 @@ use crate::{
     error::Result,
     sql::plan::{
         AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets,
-        coordinated::{Nesting, Operation, PastScan, SetFunctions, TableSample},
+        coordinated::{Incremental, Nesting, Operation, PastScan, SetFunctions, TableSample},
         exchange::{Distribution, Exchange, OutboxId, Port, Receive},
     },
 };
@@ -33,6 +33,7 @@ choice!(nested Node, "plan node":
     15 Append { inputs },
     16 Sample { input, seed },
     17 Sequential { input, operation },
+    40 Incremental { input, incremental },
     18 Nested { outer, inner, nesting },
     19 MergeJoin { left, right, kind, keys, order, residual },
     20 Exchange(exchange),
@@ -186,4 +187,4 @@ macro_rules! never_sent {
     };
 }
 
-never_sent!(SetFunctions TableSample Nesting Exchange PastScan);
+never_sent!(SetFunctions TableSample Nesting Exchange PastScan Incremental);

@@ -94,7 +94,8 @@ pub(crate) fn travels(statement: &Statement, catalog: &Catalog) {
 /// A request as it is, or the parts of its plan below the operators that only a coordinator runs.
 fn sendable(request: FragmentRequest) -> Vec<FragmentRequest> {
     fn is_local(node: &Node) -> bool {
-        matches!(node, Node::Sequential { .. } | Node::Nested { .. }) || node.inputs().into_iter().any(is_local)
+        matches!(node, Node::Sequential { .. } | Node::Nested { .. } | Node::Incremental { .. })
+            || node.inputs().into_iter().any(is_local)
     }
     if !is_local(&request.plan) {
         return vec![request];

@@ -49,7 +49,8 @@ pub(super) fn inlined(binder: &mut Binder<'_>, call: &SetCall, columns: &[DataTy
         return Ok(None);
     };
     let is_called = |routine: &Routine| kernel_of(routine).is_ok_and(|it| call.function == SetFunction::Registered(it));
-    let Some(routine) = context.catalog.routine(*oid).filter(|it| is_called(it) && may_inline(binder, it, arguments)) else {
+    let Some(routine) = context.catalog.routine(*oid).filter(|it| is_called(it) && may_inline(binder, it, arguments))
+    else {
         return Ok(None);
     };
     let Ok(statements) = body::statements(routine) else { return Ok(None) };
@@ -114,7 +115,8 @@ fn is_transparent(caller: &Binder<'_>, body: &Body<'_>) -> bool {
     let generates_from_row = plan.operators().any(|(it, _)| matches!(it, Logical::Generate { .. }) && reads_row(it));
     // A subquery would run before the calling statement, also where a condition keeps the call from running and ends a recursion.
     let is_in_body = !caller.source.variables.list.is_empty();
-    let runs_too_early = |plan: &Logical| reads_row(plan) || is_in_body && binder.calls_in_plan(plan) != RoutineCalls::None;
+    let runs_too_early =
+        |plan: &Logical| reads_row(plan) || is_in_body && binder.calls_in_plan(plan) != RoutineCalls::None;
     !generates_from_row && !binder.subplans.iter().any(|subplan| runs_too_early(&subplan.plan))
 }
 
@@ -156,7 +158,8 @@ fn in_place(binder: &mut Binder<'_>, body: &Body<'_>) -> Result<Logical> {
     binder.with.set_visible(visible);
 
     let mut plan = bound?;
-    let mut pending: Vec<&mut Logical> = binder.subplans[first..].iter_mut().map(|it| &mut it.plan).chain([&mut plan]).collect();
+    let mut pending: Vec<&mut Logical> =
+        binder.subplans[first..].iter_mut().map(|it| &mut it.plan).chain([&mut plan]).collect();
     while let Some(operator) = pending.pop() {
         for expr in operator.expressions_mut() {
             replace_parameters(expr, &|number, _| body.arguments[number].clone());

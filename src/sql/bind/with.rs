@@ -178,7 +178,12 @@ impl Binder<'_> {
     /// The only use of a WITH query that the text does not have. Its subqueries are the subplans from `first_subplan` on.
     pub(super) fn unnamed_cte(&mut self, plan: Logical, first_subplan: usize, is_correlated: bool) -> Logical {
         let (number, types) = (self.subplans.len(), plan.types());
-        self.subplans.push(BoundSubplan { plan, kind: SubplanKind::Array, runs: SubplanRuns::Never, is_volatile: false });
+        self.subplans.push(BoundSubplan {
+            plan,
+            kind: SubplanKind::Array,
+            runs: SubplanRuns::Never,
+            is_volatile: false,
+        });
         self.with.all.push(Cte {
             number,
             first_subplan,

@@ -28,6 +28,7 @@ mod filter;
 mod generate;
 mod halves;
 mod hash_join;
+mod incremental;
 mod inner;
 mod join;
 mod joined;

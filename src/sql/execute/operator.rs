@@ -11,6 +11,7 @@ use super::{
     generate::Generate,
     halves::Halves,
     hash_join::HashJoin,
+    incremental::{Chunked, Chunks},
     inner::Inner,
     lateral::LateralJoin,
     limit::Limit,
@@ -46,7 +47,7 @@ use crate::{
         },
     },
 };
-use std::sync::Arc;
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 /// Work of one call of an operator, and of one value passing through it, in the units of [`fiber::charge`].
 const STEP_UNITS: usize = 100;
@@ -77,6 +78,8 @@ pub(crate) struct Leaves {
     /// The operators above what is being built, and those above each source.
     pub path: Vec<usize>,
     pub paths: Vec<Vec<usize>>,
+    /// A limit may stop reading what is being built before its end.
+    pub is_limited: bool,
 }
 
 impl Leaves {
@@ -108,6 +111,9 @@ pub(crate) enum Operator {
     Aggregate(Box<HashAggregate>),
     Sort(Box<Sort>),
     TopN(Box<TopN>),
+    Incremental(Box<Chunked>),
+    /// The input of the operators that `Incremental` runs.
+    Chunk(Rc<RefCell<Chunks>>),
     Limit(Limit),
     Distinct(Box<Distinct>),
     HashJoin(Box<HashJoin>),
@@ -159,7 +165,16 @@ impl Operator {
         let number = sources.operators;
         sources.operators = number.map(|number| number + 1);
         sources.path.extend(number);
+        let was_limited = sources.is_limited;
+        sources.is_limited = match node {
+            Node::Limit { limit: Some(_), .. } => true,
+            Node::Filter { .. } | Node::Project { .. } | Node::Sequential { .. } | Node::Incremental { .. } => {
+                was_limited
+            }
+            _ => false,
+        };
         let operator = fiber::recurse(|| Operator::build_one(node, context, sources))?;
+        sources.is_limited = was_limited;
         sources.path.pop();
         Ok(match number {
             None => operator,
@@ -177,7 +192,13 @@ impl Operator {
             Node::Project { input: below, expressions } => {
                 Operator::projection((input(below)?, below), expressions, context, sources)
             }
-            Node::Sequential { input: below, operation } => Operator::sequential(input(below)?, operation),
+            Node::Sequential { input: below, operation } => {
+                Operator::sequential(input(below)?, operation, sources.is_limited)
+            }
+            Node::Incremental { input: below, incremental } => {
+                let plan = (**incremental).clone();
+                Operator::Incremental(Box::new(Chunked::new(input(below)?, super::output_types(below), plan)))
+            }
             Node::Nested { outer, inner, nesting } => Operator::nested((input(outer)?, outer), inner, nesting, sources),
             Node::Aggregate { input: below, mode, groups, aggregates } => {
                 let below = (input(below)?, super::output_types(below));
@@ -249,12 +270,12 @@ impl Operator {
         Operator::Apply(Box::new(Apply::new(input, super::output_types(below).len(), expressions, source)))
     }
 
-    fn sequential(input: Box<Operator>, operation: &Operation) -> Operator {
+    fn sequential(input: Box<Operator>, operation: &Operation, is_limited: bool) -> Operator {
         match operation.clone() {
             Operation::Window(window) if Numbering::suffices(&window) => {
                 Operator::Numbering(Box::new(Numbering::new(input, window)))
             }
-            Operation::Window(window) => Operator::Window(Box::new(WindowAggregate::new(input, window))),
+            Operation::Window(window) => Operator::Window(Box::new(WindowAggregate::new(input, window, is_limited))),
             // A routine is called only for the rows that are fetched, and finds the results of the earlier ones written.
             Operation::SetFunctions(functions) if functions.has_routine() => {
                 Operator::Unfold(Box::new(Unfold::new(RowByRow::over(input), functions)))
@@ -316,6 +337,7 @@ impl Operator {
         match self {
             Operator::Sort(operator) => operator.usage(),
             Operator::TopN(operator) => operator.usage(),
+            Operator::Incremental(operator) => operator.usage(),
             Operator::Aggregate(operator) => operator.usage(),
             Operator::Distinct(operator) => operator.usage(),
             Operator::HashJoin(operator) => operator.usage(),
@@ -338,6 +360,8 @@ impl Operator {
             Operator::Aggregate(operator) => operator.next(environment),
             Operator::Sort(operator) => operator.next(environment),
             Operator::TopN(operator) => operator.next(environment),
+            Operator::Incremental(operator) => operator.next(environment),
+            Operator::Chunk(chunks) => chunks.borrow_mut().next(environment),
             Operator::Limit(operator) => operator.next(environment),
             Operator::Distinct(operator) => operator.next(environment),
             Operator::HashJoin(operator) => operator.next(environment),

@@ -55,6 +55,12 @@ fn types_of(node: &Node) -> Vec<DataType> {
             JoinKind::Semi | JoinKind::Anti => output_types(left),
             _ => [output_types(left), output_types(right)].concat(),
         },
+        Node::Incremental { input, incremental } => match &incremental.aggregation {
+            Some((groups, calls)) => {
+                groups.iter().map(Expr::data_type).chain(calls.iter().map(|it| it.data_type)).collect()
+            }
+            None => output_types(input),
+        },
         Node::Sample { input, .. } => crate::sql::statistics::Sample::batch_types(output_types(input).len()),
         Node::Sequential { input, operation } => [output_types(input), operation.added_types()].concat(),
         Node::Nested { outer, inner, nesting } => {

@@ -58,9 +58,10 @@ fn padded(node: &Node) -> Vec<bool> {
             padded(input).into_iter().take(groups.len()).collect()
         }
         Node::Project { input, expressions } | Node::Aggregate { input, groups: expressions, .. } => {
-            let below = padded(input);
-            let is_padded = |expression: &Expr| matches!(expression, Expr::Column { position, .. } if below.get(*position) == Some(&true));
-            expressions.iter().map(is_padded).collect()
+            picked(input, expressions)
+        }
+        Node::Incremental { input, incremental } if let Some((groups, _)) = &incremental.aggregation => {
+            picked(input, groups)
         }
         Node::HashJoin { left, right, kind, .. }
         | Node::MergeJoin { left, right, kind, .. }
@@ -79,6 +80,13 @@ fn padded(node: &Node) -> Vec<bool> {
     // This drops the right side of a semi join, and adds the columns that an operator computes.
     flags.resize(output_types(node).len(), false);
     flags
+}
+
+fn picked(input: &Node, expressions: &[Expr]) -> Vec<bool> {
+    let below = padded(input);
+    let is_padded =
+        |expression: &Expr| matches!(expression, Expr::Column { position, .. } if below.get(*position) == Some(&true));
+    expressions.iter().map(is_padded).collect()
 }
 
 fn joined(left: &Node, right: &Node, kind: JoinKind) -> Vec<bool> {

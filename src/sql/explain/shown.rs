@@ -19,7 +19,7 @@ use crate::{
         expr::{Aggregate, Expr},
         plan::{
             AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Subplan,
-            coordinated::{Batched, Batching, Lateral, Nesting},
+            coordinated::{Batched, Batching, Incremental, Lateral, Nesting},
             estimate::Estimate,
             write::Change,
         },
@@ -352,6 +352,7 @@ impl Builder<'_, '_> {
                 );
                 shown
             }
+            Node::Incremental { input, incremental } => self.incremental(input, incremental),
             Node::Sequential { input, operation } => {
                 let mut shown = self.over(String::new(), input, |_| Vec::new());
                 (shown.title, shown.details) = coordinated::operation(operation, &mut shown.names);
@@ -381,6 +382,23 @@ impl Builder<'_, '_> {
         });
         let calls = shown_calls(aggregates, mode, groups.len(), &shown.names);
         shown.names = groups.iter().map(|group| expression(group, &shown.names)).chain(calls).map(shortened).collect();
+        shown
+    }
+
+    fn incremental(&mut self, input: &Node, incremental: &Incremental) -> Shown {
+        let mut shown = self.over("Incremental Sort".to_owned(), input, |names| {
+            vec![("Presorted Key", Detail::List(sort_keys(&incremental.presorted, names)))]
+        });
+        if let Some((groups, aggregates)) = &incremental.aggregation {
+            let keys = items(groups, &shown.names);
+            let calls = shown_calls(aggregates, AggregateMode::Single, groups.len(), &shown.names);
+            shown.title = "GroupAggregate".to_owned();
+            shown.details.push(("Group Key", Detail::List(keys)));
+            shown.details.extend((!calls.is_empty()).then(|| ("Aggregates", Detail::List(calls.clone()))));
+            shown.names =
+                groups.iter().map(|group| expression(group, &shown.names)).chain(calls).map(shortened).collect();
+        }
+        shown.details.insert(0, ("Sort Key", Detail::List(sort_keys(&incremental.keys, &shown.names))));
         shown
     }
 

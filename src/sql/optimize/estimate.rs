@@ -10,7 +10,7 @@ use crate::{
     base::{fiber, value::Value},
     catalog::Table,
     sql::{
-        expr::Expr,
+        expr::{Expr, functions::locks::locked_table},
         plan::{
             Generator, JoinKind,
             coordinated::Operation,
@@ -37,6 +37,8 @@ const GENERATED_ROWS: f64 = 1000.0;
 const FAN_OUT: f64 = 10.0;
 /// Iterations of a recursive query.
 pub const ITERATIONS: f64 = 10.0;
+/// Rows that a query locks under a LIMIT whose count is not known yet: as a rule the next jobs of a queue.
+const LOCKED_ROWS: f64 = 10.0;
 /// Keeps the products of many joins finite.
 const ROWS_MAX: f64 = 1e100;
 
@@ -124,6 +126,8 @@ impl<'a> Estimator<'a> {
         match &plan.operator {
             Operator::Scan(scan) => self.scan(scan, &plan.ids),
             Operator::Source(source) => self.source(source, &plan.ids),
+            Operator::Filter(_) | Operator::Limit { .. } if locks_unknown_count(plan) => below.min(LOCKED_ROWS),
+            Operator::Filter(_) if locks_rows(plan) => below,
             Operator::Filter(predicate) => (below * selectivity::of_all(predicate, &|id| self.facts(id))).max(1.0),
             Operator::Compute(expressions) => {
                 self.define(&plan.ids, expressions);
@@ -302,6 +306,18 @@ impl<'a> Estimator<'a> {
         let distinct = left_of(facts.distinct, *rows, *kept).min(origin.distinct_max);
         Some(Facts { found: facts.found.filter(|_| origin.has_distribution), distinct, ..facts })
     }
+}
+
+/// Whether an operator is the filter of a locking clause.
+pub(super) fn locks_rows(plan: &Plan) -> bool {
+    matches!(&plan.operator, Operator::Filter(predicate) if predicate.iter().all(|part| locked_table(part).is_some()))
+}
+
+/// Whether it is the upper one of a locking clause and a LIMIT that is no literal. The limit is above SKIP LOCKED, and below the others.
+fn locks_unknown_count(plan: &Plan) -> bool {
+    let is_unknown = |plan: &Plan| matches!(&plan.operator, Operator::Limit { limit: Some(limit), .. } if !matches!(limit, Expr::Literal { .. }));
+    let below = plan.inputs[0].below_computes();
+    locks_rows(plan) && is_unknown(below) || is_unknown(plan) && locks_rows(below)
 }
 
 /// The value of a literal LIMIT; no limit otherwise.

@@ -11,7 +11,7 @@ mod search;
 use super::{
     Planner, descend,
     equality::Classes,
-    estimate::literal_count,
+    estimate::{literal_count, locks_rows},
     physical::sum_of_limits,
     tree::{Operator, Plan},
 };
@@ -67,6 +67,7 @@ fn reorder(plan: &mut Plan, goal: Option<Goal<'_>>, planner: &Planner<'_>) {
         }),
         Operator::Sort(keys) => goal.map(|goal| Goal { rows: goal.rows, keys }),
         Operator::Compute(_) => goal,
+        Operator::Filter(_) if locks_rows(plan) => goal,
         _ => None,
     };
     plan.inputs.iter_mut().for_each(|input| descend(|| reorder(input, below, planner)));

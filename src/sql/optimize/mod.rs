@@ -39,6 +39,7 @@ mod limits;
 mod lookup_keys;
 mod lower;
 mod never_true;
+mod numbering_limit;
 mod or_factors;
 mod or_restrictions;
 mod order;
@@ -170,6 +171,7 @@ impl<'a> Planner<'a> {
             push_down::rule(plan);
             eager_aggregation::rule(plan, self);
         }
+        numbering_limit::rule(plan);
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Limit { .. })) {
             limits::rule(plan);
             limit_through_join::rule(plan);

@@ -6,7 +6,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    sql::expr::{Expr, function::Function, functions::routines::calls_routine},
+    sql::expr::{Aggregate, Expr, function::Function, functions::routines::calls_routine},
 };
 use std::sync::Arc;
 
@@ -54,6 +54,20 @@ pub struct TableSample {
     /// With REPEATABLE, the seed and `identity` decide whether a row is kept.
     pub seed: Option<Expr>,
     pub identity: Vec<Expr>,
+}
+
+/// Sorts, and perhaps first aggregates, rows that come sorted by some keys. It puts out the results for one value of those keys as
+/// soon as the next value begins, so a limit above it ends the reading early.
+#[derive(Clone, Debug)]
+pub struct Incremental {
+    /// The order of the input. The rows of one group are equal in these keys.
+    pub presorted: Vec<SortKey>,
+    /// The groups and the calls, as in [`Node::Aggregate`].
+    pub aggregation: Option<(Vec<Expr>, Vec<Aggregate>)>,
+    /// The order of the output, over its columns. It begins with that of the input.
+    pub keys: Vec<SortKey>,
+    /// No more rows will be read, as in [`Node::TopN`]. More may come out.
+    pub limit: Option<Expr>,
 }
 
 /// AS OF SYSTEM TIME: a plan of its own that reads one table, at that time's snapshot and by its partition map.

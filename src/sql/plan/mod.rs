@@ -22,7 +22,7 @@ use crate::{
     base::{fiber, ids::IndexId, limits::BATCH_ROWS, types::DataType},
     catalog,
 };
-use coordinated::{Batched, Batching, Lateral, Nesting, Operation};
+use coordinated::{Batched, Batching, Incremental, Lateral, Nesting, Operation};
 use estimate::Estimate;
 use std::sync::Arc;
 
@@ -117,6 +117,11 @@ pub enum Node {
     Sample {
         input: Box<Node>,
         seed: u64,
+    },
+    /// A sort or an aggregate whose input is sorted in part. Only on the coordinator.
+    Incremental {
+        input: Box<Node>,
+        incremental: Box<Incremental>,
     },
     /// An operator over one stream of rows. Only a window whose partitions are whole there runs in a fragment.
     Sequential {
@@ -369,6 +374,7 @@ impl Node {
             | Node::TopN { input, .. }
             | Node::Limit { input, .. }
             | Node::Distinct { input }
+            | Node::Incremental { input, .. }
             | Node::Sequential { input, .. }
             | Node::Sample { input, .. } => vec![input],
             Node::Nested { outer, inner, .. } => vec![outer, inner],
@@ -400,6 +406,7 @@ impl Node {
             | Node::TopN { input, .. }
             | Node::Limit { input, .. }
             | Node::Distinct { input }
+            | Node::Incremental { input, .. }
             | Node::Sequential { input, .. }
             | Node::Nested { outer: input, .. }
             | Node::Sample { input, .. } => vec![&mut **input],

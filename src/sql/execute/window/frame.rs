@@ -61,7 +61,25 @@ impl Framing {
 
     /// The frames of some consecutive rows.
     pub fn frames(&self, rows: &Batch, layout: &Layout, places: &[Place], context: &Context) -> Result<Vec<FrameRows>> {
-        let limits = |edge: &Edge, is_end: bool| match edge {
+        let (starts, ends) =
+            (self.limits(false, (rows, layout), places, context)?, self.ends(rows, layout, places, context)?);
+        let frames = places.iter().zip(starts.into_iter().zip(ends));
+        Ok(frames.map(|(place, (start, end))| self.without_excluded(place, start, end.max(start))).collect())
+    }
+
+    /// The first row after each of those frames.
+    pub fn ends(&self, rows: &Batch, layout: &Layout, places: &[Place], context: &Context) -> Result<Vec<usize>> {
+        self.limits(true, (rows, layout), places, context)
+    }
+
+    fn limits(
+        &self,
+        is_end: bool,
+        (rows, layout): (&Batch, &Layout),
+        places: &[Place],
+        context: &Context,
+    ) -> Result<Vec<usize>> {
+        match if is_end { &self.end } else { &self.start } {
             Edge::Unbounded if is_end => Ok(places.iter().map(|place| place.partition.end).collect()),
             Edge::Unbounded => Ok(places.iter().map(|place| place.partition.start).collect()),
             Edge::Count(count) => {
@@ -69,10 +87,7 @@ impl Framing {
                 Ok(places.iter().map(|place| self.counted(layout, place, count)).collect())
             }
             Edge::Distance { key, offset, adds } => at_distance((key, offset, *adds), is_end, rows, places, context),
-        };
-        let (starts, ends): (Vec<usize>, Vec<usize>) = (limits(&self.start, false)?, limits(&self.end, true)?);
-        let frames = places.iter().zip(starts.into_iter().zip(ends));
-        Ok(frames.map(|(place, (start, end))| self.without_excluded(place, start, end.max(start))).collect())
+        }
     }
 
     /// The same in a spilled partition. `own` are those rows, and `cursors` the pages where the ends of the last frame were found.

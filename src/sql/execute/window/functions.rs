@@ -94,6 +94,22 @@ impl<'a> Arguments<'a> {
         })
     }
 
+    /// For a function without a frame: whether more rows at the end of the partition would leave the result as it is.
+    pub fn is_certain(&self, function: WindowFunction, place: &Place) -> bool {
+        let rows_after = (place.partition.end - place.row - 1) as i64;
+        match function {
+            WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank => true,
+            WindowFunction::Lag => self.offset(place).is_none_or(|offset| -offset <= rows_after),
+            WindowFunction::Lead => self.offset(place).is_none_or(|offset| offset <= rows_after),
+            _ => false,
+        }
+    }
+
+    /// That of `lag` or `lead`; `None` for NULL.
+    fn offset(&self, place: &Place) -> Option<i64> {
+        if self.columns.len() > 1 { self.value(1, place.row).as_integer() } else { Some(1) }
+    }
+
     /// NULL for an argument that was left out.
     fn value(&self, argument: usize, row: usize) -> Value {
         self.columns.get(argument).map_or(Value::Null, |column| column.value(row - self.first_row))
@@ -101,8 +117,7 @@ impl<'a> Arguments<'a> {
 
     /// `lag` and `lead`.
     fn neighbour(&self, place: &Place, direction: i64) -> Outcome {
-        let offset = if self.columns.len() > 1 { self.value(1, place.row).as_integer() } else { Some(1) };
-        let Some(offset) = offset else { return Outcome::Value(Value::Null) };
+        let Some(offset) = self.offset(place) else { return Outcome::Value(Value::Null) };
         match place.row.checked_add_signed((offset * direction) as isize) {
             Some(row) if place.partition.contains(&row) => Outcome::Row(row),
             _ => Outcome::Value(self.value(2, place.row)),

@@ -2,6 +2,9 @@
 //!
 //! The operator collects whole partitions in memory, and computes their results a batch at a time. A partition that does not
 //! fit is spilled ([`pages`]). Calls that only number the rows need no partition in memory ([`numbering`]).
+//!
+//! Under a limit it does not wait for the end of a partition: each time that has doubled, it puts out the results which further rows
+//! cannot change.
 
 mod frame;
 mod functions;
@@ -43,6 +46,11 @@ pub(crate) struct WindowAggregate {
     /// The rows so far of a partition that may go on.
     open: Batch,
     open_outside_bytes: usize,
+    /// The size of `open` from which results are put out early.
+    early_rows: usize,
+    /// Rows that were put out early: of `open`, and of a partition that has been spilled since.
+    open_emitted: usize,
+    spilled_emitted: usize,
     /// Takes the place of `open` for a partition that does not fit.
     spilling: Option<PageWriter>,
     /// A whole spilled partition. Its rows come before those of `complete`.
@@ -53,24 +61,29 @@ pub(crate) struct WindowAggregate {
     usage: Usage,
 }
 
-/// Whole partitions whose results are being put out.
+/// Whole partitions, or the start of one, whose results are being put out.
 struct Partitions {
     rows: Batch,
     layout: Layout,
     /// By call, for those that are aggregates.
     aggregates: Vec<Option<FrameAggregate>>,
     emitted: usize,
+    /// The rows from this one on have no results yet.
+    end: usize,
     bytes: usize,
 }
 
 impl WindowAggregate {
-    pub fn new(input: Box<Operator>, window: Window) -> WindowAggregate {
+    pub fn new(input: Box<Operator>, window: Window, is_limited: bool) -> WindowAggregate {
         WindowAggregate {
             input: Some(input),
             window,
             framings: Vec::new(),
             open: Batch::default(),
             open_outside_bytes: 0,
+            early_rows: if is_limited { 1 } else { usize::MAX },
+            open_emitted: 0,
+            spilled_emitted: 0,
             spilling: None,
             spilled: None,
             complete: None,
@@ -96,6 +109,11 @@ impl WindowAggregate {
             if let Some(spilled) = &mut self.spilled {
                 match spilled.next(environment)? {
                     Step::Done => self.spilled = None,
+                    Step::Batch(batch) if self.spilled_emitted > 0 => {
+                        let repeated = self.spilled_emitted.min(batch.rows);
+                        self.spilled_emitted -= repeated;
+                        return self.count_memory(environment).map(|()| Step::Batch(batch.slice(repeated, batch.rows)));
+                    }
                     step => return self.count_memory(environment).map(|()| step),
                 }
                 continue;
@@ -114,6 +132,9 @@ impl WindowAggregate {
                     self.close(&environment.context)?;
                 }
                 other => return Ok(other),
+            }
+            if self.open.rows >= self.early_rows && self.complete.is_none() && self.spilled.is_none() {
+                self.begin_early(&environment.context)?;
             }
             if self.complete.is_none() && environment.is_spent() {
                 return self.count_memory(environment).map(|()| Step::Batch(Batch::default()));
@@ -152,6 +173,7 @@ impl WindowAggregate {
         // The rows are there twice while they are written.
         if environment.memory.is_tight(2 * (self.open.held_bytes() + self.open_outside_bytes)) {
             self.open_outside_bytes = 0;
+            self.spilled_emitted += std::mem::take(&mut self.open_emitted);
             self.spilling.get_or_insert_default().push(
                 &std::mem::take(&mut self.open),
                 &self.window.order,
@@ -179,9 +201,36 @@ impl WindowAggregate {
     /// No more rows belong to the partitions in `open`.
     fn close(&mut self, context: &Context) -> Result<()> {
         let (rows, outside_bytes) = (std::mem::take(&mut self.open), std::mem::take(&mut self.open_outside_bytes));
-        if rows.rows == 0 {
-            return Ok(());
+        if rows.rows > 0 {
+            self.complete = Some(self.partitions(rows, outside_bytes, context)?);
+            self.open_emitted = 0;
         }
+        Ok(())
+    }
+
+    /// Prepares the results of the open partition that are certain already.
+    fn begin_early(&mut self, context: &Context) -> Result<()> {
+        let mut start = self.partitions(self.open.clone(), self.open_outside_bytes, context)?;
+        start.end = start.emitted;
+        while start.end < start.rows.rows {
+            let rows = start.end..start.rows.rows.min(start.end + BATCH_ROWS);
+            let places: Vec<Place> = rows.map(|row| start.layout.place(row)).collect();
+            let mut certain = places.len();
+            for (call, framing) in self.window.calls.iter().zip(&self.framings) {
+                certain = certain.min(start.certain_results(call, framing, &places, context)?);
+            }
+            start.end += certain;
+            if certain < places.len() {
+                break;
+            }
+        }
+        (self.early_rows, self.open_emitted) = (2 * self.open.rows, start.end);
+        self.complete = Some(start);
+        Ok(())
+    }
+
+    /// Rows that begin with those of `open`, ready for their results.
+    fn partitions(&self, rows: Batch, outside_bytes: usize, context: &Context) -> Result<Partitions> {
         let layout = Layout::new(&self.window, &rows, context)?;
         let aggregate = |call: &WindowCall| match &call.computed {
             Computed::Aggregate(aggregate) => Some(FrameAggregate::new(aggregate, context.memory_bytes_max)),
@@ -189,16 +238,15 @@ impl WindowAggregate {
         };
         let aggregates = self.window.calls.iter().map(aggregate).collect();
         let bytes = rows.held_bytes() + outside_bytes + layout.bytes();
-        self.complete = Some(Partitions { rows, layout, aggregates, emitted: 0, bytes });
-        Ok(())
+        Ok(Partitions { emitted: self.open_emitted, end: rows.rows, rows, layout, aggregates, bytes })
     }
 
     /// The next rows of the complete partitions, with their results.
     fn emit(&mut self, environment: &Environment) -> Result<Option<Batch>> {
-        self.complete.take_if(|complete| complete.emitted >= complete.rows.rows);
+        self.complete.take_if(|complete| complete.emitted >= complete.end);
         let Some(complete) = &mut self.complete else { return Ok(None) };
         let (first, batch_bytes) = (complete.emitted, environment.memory.batch_bytes());
-        let next = first..complete.rows.rows.min(first + self.batch_rows);
+        let next = first..complete.end.min(first + self.batch_rows);
         let mut batch = complete.rows.slice(first, rows_within(&complete.rows.columns, next, batch_bytes));
         let places: Vec<Place> = (first..first + batch.rows).map(|row| complete.layout.place(row)).collect();
         for (number, (call, framing)) in self.window.calls.iter().zip(&self.framings).enumerate() {
@@ -221,6 +269,24 @@ impl WindowAggregate {
 }
 
 impl Partitions {
+    /// How many of some consecutive rows, from the first on, keep their result if the partition goes on.
+    fn certain_results(
+        &self,
+        call: &WindowCall,
+        framing: &Framing,
+        places: &[Place],
+        context: &Context,
+    ) -> Result<usize> {
+        if let Computed::Function(function, arguments) = &call.computed
+            && !functions::uses_frame(*function)
+        {
+            let arguments = functions::Arguments::new(arguments, &self.rows, 0, context)?;
+            return Ok(places.iter().take_while(|place| arguments.is_certain(*function, place)).count());
+        }
+        let ends = framing.ends(&self.rows, &self.layout, places, context)?;
+        Ok(ends.into_iter().take_while(|&end| end < self.rows.rows).count())
+    }
+
     /// The results of one call for some consecutive rows.
     fn results(
         &mut self,

@@ -20,6 +20,8 @@ mod row_order;
 mod runtime_filter;
 mod scan;
 mod sort;
+mod streaming;
+mod ties;
 mod window;
 
 pub use scan::{fragment_of_rows, narrowed};

@@ -1,6 +1,6 @@
 //! ORDER BY and LIMIT: by sorting, or by reading an index that has the order already.
 
-use super::{Part, Place, Placed, gathered, lookup, merge_join, project, scan};
+use super::{Part, Place, Placed, gathered, lookup, merge_join, project, scan, streaming};
 use crate::{
     base::{
         limits::BATCH_ROWS,
@@ -70,10 +70,14 @@ pub fn limited(
         }
         input if let Some(joined) = lookup::in_order(&input, &expected, &[], count, known) => joined,
         input => {
+            // The estimate is lower than the guess for a parameter that limits locked rows.
+            let wanted = if matches!(most, Expr::Literal { .. }) || offset.is_some() { count } else { count.min(rows) };
+            let streamed = streaming::first_rows(&input, &expected, wanted, known);
             let below = super::placed(input, expected, known);
-            match below.place {
-                Place::Here => below,
-                Place::Fragment(_) => gathered(at_most(below, &most, count), None),
+            match streaming::unless_dearer(streamed, &below) {
+                Some(streamed) => streamed,
+                None if matches!(below.place, Place::Here) => below,
+                None => gathered(at_most(below, &most, count), None),
             }
         }
     };
@@ -98,12 +102,14 @@ fn first(
     if let Some(merged) = merge_join::in_order(&input, &expected, &keys, count, known) {
         return (gathered(at_most(merged, most, count), Some(keys)), false);
     }
+    let streamed = streaming::first_in_order(&input, &expected, &keys, (most, count), known);
     let below = super::placed_in_order(input, expected, known);
     let was_here = matches!(below.place, Place::Here);
     let (rows, own_cost) = (below.rows().min(count), cost::sort(below.rows(), count));
     let limit = most.clone();
     let top = below.over(rows, own_cost, |input| Node::TopN { input, keys: keys.clone(), limit });
-    (gathered(top, Some(keys)), was_here)
+    let top = gathered(top, Some(keys));
+    streaming::unless_dearer(streamed, &top).map_or((top, was_here), |streamed| (streamed, false))
 }
 
 /// At most so many rows of each fragment.
@@ -147,11 +153,15 @@ pub fn first_by_index(input: Logical, keys: &[SortKey], count: u32, known: &dyn 
 
 /// All rows in order, read as they are needed, if an index has that order and about so many will be.
 pub fn streamed_by_index(input: &Logical, keys: &[SortKey], count: f64, known: &dyn Statistics) -> Option<Placed> {
-    let mut in_order = by_index(input, keys, count, known)?;
-    in_order.estimate.cost *= (count / in_order.rows().max(1.0)).min(1.0);
-    in_order.estimate.rows = in_order.rows().min(count);
-    hint(&mut in_order.node, count);
-    Some(gathered(in_order, Some(keys.to_vec()).filter(|keys| !keys.is_empty())))
+    by_index(input, keys, count, known).map(|in_order| streamed(in_order, keys, count))
+}
+
+/// Gathers a scan that has this order, of which about so many rows will be read.
+pub fn streamed(mut scan: Placed, keys: &[SortKey], count: f64) -> Placed {
+    scan.estimate.cost *= (count / scan.rows().max(1.0)).min(1.0);
+    scan.estimate.rows = scan.rows().min(count);
+    hint(&mut scan.node, count);
+    gathered(scan, Some(keys.to_vec()).filter(|keys| !keys.is_empty()))
 }
 
 /// A scan (with a projection) whose way has the order already; none if sorting is cheaper.
@@ -163,7 +173,7 @@ pub fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Stati
         Logical::Project { input, expressions } => (&**input, Some(expressions)),
         scan => (scan, None),
     };
-    let Logical::Scan { table, columns, filter, with_key: false } = scan else { return None };
+    let Logical::Scan { table, columns, filter, with_key } = scan else { return None };
     let mut below = keys.to_vec();
     if let Some(expressions) = expressions {
         below.iter_mut().for_each(|key| substitute(&mut key.expression, expressions));
@@ -172,18 +182,19 @@ pub fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Stati
     let mut read: BTreeSet<usize> = BTreeSet::new();
     match expressions {
         Some(expressions) => expressions.iter().for_each(|expr| add_columns(expr, &mut read)),
-        None => read.extend(0..columns.len()),
+        None => read.extend(0..columns.len() + usize::from(*with_key)),
     }
-    let wanted = Wanted { read: Some(&read), order: Some(Order { keys: &order, limit }) };
+    let with_key = read.contains(&columns.len());
+    let wanted = Wanted { read: (!with_key).then_some(&read), order: Some(Order { keys: &order, limit }) };
     let mut access = access(table, columns, filter.clone(), wanted, known);
     access.in_order?;
     let Some(expressions) = expressions else {
-        return Some(scan::through(table.clone(), columns.clone(), false, access));
+        return Some(scan::through(table.clone(), columns.clone(), with_key, access));
     };
     let left = std::mem::take(&mut access.filter);
     let (columns, filter, expressions) = scan::narrowed(columns, left, expressions.clone());
     access.filter = filter;
-    Some(project(scan::through(table.clone(), columns, false, access), expressions))
+    Some(project(scan::through(table.clone(), columns, with_key, access), expressions))
 }
 
 /// LIMIT and OFFSET together: how many rows a fragment has to put out at most. A volatile count is evaluated once, above the

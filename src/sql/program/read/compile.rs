@@ -12,7 +12,9 @@ use crate::{
         actor::Need,
         execute::output_types,
         expr::{Expr, functions::locks::locked_table},
-        plan::{Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting},
+        plan::{
+            Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting,
+        },
         program::{KeyFormat, Operand, is_plain},
         spans::key_columns,
         statement::{Body, MultiUse, Statement},
@@ -173,7 +175,9 @@ impl<'a> Compiler<'a> {
         term.steps.push(match node {
             Node::Filter { predicate, .. } => Step::Filter(self.evaluated(predicate)),
             Node::Project { expressions, .. } => self.projection(expressions),
-            _ => Step::Join(self.join_step(node, Above::default()).map(|(_, join)| join).filter(|it| it.takes_several_rows())?),
+            _ => Step::Join(
+                self.join_step(node, Above::default()).map(|(_, join)| join).filter(|it| it.takes_several_rows())?,
+            ),
         });
         Some(term)
     }

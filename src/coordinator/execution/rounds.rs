@@ -1,0 +1,181 @@
+//! Reads a scan in a cluster when few of its rows are expected to be needed, but no limit says how many: as under SKIP LOCKED.
+//!
+//! A stream from each tablet would cost more than the rest of such a query, and would run far ahead of its reader. So the scan runs
+//! with a limit, which takes one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit, and at
+//! last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
+//! earlier round has given are recognized by their values, and not by their number.
+
+use super::{gather::Query, inner_plan::Parent};
+use crate::{
+    base::{
+        batch::Batch,
+        limits::{BATCH_BYTES, BATCH_ROWS},
+        row,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    coordinator::state::shared::Core,
+    error::Result,
+    sql::{
+        execute::memory::{Budget, Held},
+        expr::Expr,
+        plan::{Gather, Node, Scan, Targets, expressions::is_volatile},
+    },
+};
+use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
+
+/// Each round has so many times the limit of the one before.
+const GROWTH: usize = 8;
+
+/// Such a scan with its current round.
+pub(super) struct Rounds {
+    gather: Gather,
+    /// That of the current round. From [`BATCH_ROWS`] on there is none.
+    limit: usize,
+    running: Option<Query>,
+    /// Rows that the current round has read.
+    read: usize,
+    given: Given,
+    /// The memory of `given`.
+    held: Held,
+}
+
+/// The rows that have been put out.
+#[derive(Default)]
+struct Given {
+    batches: Vec<Batch>,
+    /// How often the current round has yet to repeat each of them, by its encoding.
+    expected: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Rounds {
+    /// `None` unless the fragment is a repeatable scan that is planned with a short first batch.
+    pub fn of(gather: &Gather, budget: &Budget) -> Option<Rounds> {
+        let (scan, expressions) = scan_of(&gather.input).filter(|(scan, _)| scan.first_rows < BATCH_ROWS)?;
+        let is_repeatable = !scan.table.is_multi() && !scan.filter.iter().chain(expressions).any(is_volatile);
+        (is_repeatable && !matches!(gather.targets, Targets::PartitionOf(_))).then(|| Rounds {
+            gather: gather.clone(),
+            limit: scan.first_rows.max(1),
+            running: None,
+            read: 0,
+            given: Given::default(),
+            held: budget.hold(0),
+        })
+    }
+
+    /// The next rows. It is boxed because queries nest.
+    pub fn next<'a>(
+        &'a mut self,
+        parent: &'a Parent,
+        core: &'a Rc<Core>,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
+        Box::pin(async move {
+            loop {
+                let running = match self.running.take() {
+                    Some(running) => running,
+                    None => parent.child(&self.plan(), std::iter::empty(), core)?,
+                };
+                let is_last = self.limit >= BATCH_ROWS;
+                let Some(batch) = self.running.insert(running).next(core).await? else {
+                    if is_last || self.read < self.limit {
+                        return Ok(None);
+                    }
+                    self.begin_round(self.limit * GROWTH);
+                    continue;
+                };
+                self.read += batch.rows;
+                let batch = self.given.without_repeated(batch);
+                if !is_last {
+                    self.held.change(self.held.bytes() + 2 * batch.bytes());
+                    self.given.batches.push(batch.clone());
+                    if self.held.bytes() > BATCH_BYTES {
+                        self.begin_round(BATCH_ROWS);
+                    }
+                }
+                if batch.rows > 0 {
+                    return Ok(Some(batch));
+                }
+            }
+        })
+    }
+
+    fn begin_round(&mut self, limit: usize) {
+        (self.limit, self.running, self.read) = (limit, None, 0);
+        self.given.expect_all();
+    }
+
+    /// That of the current round.
+    fn plan(&self) -> Node {
+        let mut fragment = Node::clone(&self.gather.input);
+        let scan = if let Node::Project { input, .. } = &mut fragment { &mut **input } else { &mut fragment };
+        if let Node::Scan(scan) = scan {
+            scan.first_rows = self.limit.min(BATCH_ROWS);
+        }
+        let count = Expr::Literal { value: Value::Int8(self.limit as i64), data_type: DataType::of(TypeKind::Int8) };
+        let limited = |input: Node| match self.limit < BATCH_ROWS {
+            true => Node::Limit { input: Box::new(input), limit: Some(count.clone()), offset: None },
+            false => input,
+        };
+        limited(Node::Gather(Gather { input: Arc::new(limited(fragment)), ..self.gather.clone() }))
+    }
+}
+
+/// The scan that a fragment is, and the expressions of its projection.
+fn scan_of(fragment: &Node) -> Option<(&Scan, &[Expr])> {
+    let (below, expressions) = match fragment {
+        Node::Project { input, expressions } => (&**input, &expressions[..]),
+        other => (other, &[][..]),
+    };
+    if let Node::Scan(scan) = below { Some((scan, expressions)) } else { None }
+}
+
+impl Given {
+    /// A round begins, which will repeat all of them.
+    fn expect_all(&mut self) {
+        self.expected.clear();
+        for batch in &self.batches {
+            (0..batch.rows).for_each(|number| *self.expected.entry(encoded(batch, number)).or_default() += 1);
+        }
+    }
+
+    /// The rows of a batch that are new.
+    fn without_repeated(&mut self, batch: Batch) -> Batch {
+        if self.expected.is_empty() {
+            return batch;
+        }
+        let is_new = |number: usize| {
+            let key = encoded(&batch, number);
+            let Some(count) = self.expected.remove(&key) else { return true };
+            self.expected.extend((count > 1).then(|| (key, count - 1)));
+            false
+        };
+        let mask: Vec<bool> = (0..batch.rows).map(is_new).collect();
+        batch.filter(&mask)
+    }
+}
+
+fn encoded(batch: &Batch, number: usize) -> Vec<u8> {
+    row::encode(0, &batch.row(number), &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(numbers: &[i32]) -> Batch {
+        let mut batch = Batch::new([DataType::of(TypeKind::Int4)]);
+        numbers.iter().for_each(|&number| batch.push_row([Value::Int4(number)]));
+        batch
+    }
+
+    #[test]
+    fn a_row_is_dropped_as_often_as_it_was_given_whatever_the_order() {
+        let mut given = Given { batches: vec![batch(&[1, 2]), batch(&[2, 3])], ..Given::default() };
+        for _ in 0..2 {
+            given.expect_all();
+            let new = [batch(&[2, 4, 1]), batch(&[2, 2, 3, 3]), batch(&[1])].map(|rows| given.without_repeated(rows));
+            let new: Vec<_> = new.iter().flat_map(|rows| rows.columns[0].values()).map(|it| it.as_integer()).collect();
+            assert_eq!(new, [4, 2, 3, 1].map(Some));
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Plans that stop reading when a LIMIT has its rows, although operators of the coordinator lie between it and the scan.
+//!
+//! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates and lookup joins,
+//! to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
+//! limit of its own, because nobody knows how many rows it takes: it is only told how many are expected.
+
+use super::{Placed, lookup, project, sort, ties::tied_rows};
+use crate::{
+    base::types::{DataType, TypeKind},
+    sql::{
+        expr::{Aggregate, Expr, functions::locks::skips_locked},
+        optimize::{cost, descend, estimate::Rows},
+        plan::{
+            Node, SortKey,
+            coordinated::{Incremental, Operation},
+            expressions::{
+                any, column, columns, columns_of, conjunction, effects, is_volatile, needs_coordinator, of_aggregate,
+                size, substitute,
+            },
+            logical::Logical,
+            statistics::Statistics,
+            window::{Computed, FrameBound, FrameUnits, Window, WindowCall, WindowFunction},
+        },
+    },
+};
+use std::cell::Cell;
+
+/// Operators that one search may look at. Each sort tries several prefixes of its keys, so nested ones multiply.
+const STEPS_MAX: usize = 64;
+/// The most keys that are asked of an index, unless it has the whole order.
+const PREFIX_KEYS_MAX: usize = 4;
+/// Nodes of a sort key that is rewritten for the input of an operator.
+const KEY_NODES_MAX: usize = 64;
+/// Rows that SKIP LOCKED is expected to pass over.
+const SKIPPED_GUESS: f64 = 8.0;
+
+/// A plan with the rows that are expected of its operators.
+type Source<'p> = (&'p Logical, &'p Rows);
+
+/// The rows of a plan on the coordinator, made as they are read. `None` for a scan alone, which takes the limit into its fragments.
+pub fn first_rows(plan: &Logical, expected: &Rows, wanted: f64, known: &dyn Statistics) -> Option<Placed> {
+    if is_scan(plan) { None } else { Search::new(known).streamed((plan, expected), &[], wanted) }
+}
+
+/// The same in an order, for a limit with its estimate.
+pub fn first_in_order(
+    plan: &Logical,
+    expected: &Rows,
+    keys: &[SortKey],
+    (limit, wanted): (&Expr, f64),
+    known: &dyn Statistics,
+) -> Option<Placed> {
+    Search::new(known).sorted((plan, expected), keys, wanted, Some(limit))
+}
+
+/// Such a plan, unless the ordinary one costs less. At about the same cost it is safer: there may be more rows than expected.
+pub fn unless_dearer(streamed: Option<Placed>, ordinary: &Placed) -> Option<Placed> {
+    streamed.filter(|streamed| streamed.estimate.cost <= ordinary.estimate.cost + cost::FRAGMENT)
+}
+
+struct Search<'a> {
+    known: &'a dyn Statistics,
+    steps_left: Cell<usize>,
+}
+
+impl<'a> Search<'a> {
+    fn new(known: &'a dyn Statistics) -> Search<'a> {
+        Search { known, steps_left: Cell::new(STEPS_MAX) }
+    }
+
+    /// The rows in an order, of which the plan gives at least the first key.
+    fn sorted(&self, source: Source<'_>, keys: &[SortKey], wanted: f64, limit: Option<&Expr>) -> Option<Placed> {
+        if let Some(whole) = self.streamed(source, keys, wanted) {
+            return Some(whole);
+        }
+        let (below, presorted) = self.presorted(source, keys.split_last()?.1, wanted)?;
+        let own_cost = cost::RUN + cost::sort(below.rows(), wanted);
+        let incremental =
+            Box::new(Incremental { presorted, aggregation: None, keys: keys.to_vec(), limit: limit.cloned() });
+        Some(below.over(source.1.rows.min(wanted), own_cost, |input| Node::Incremental { input, incremental }))
+    }
+
+    /// The rows in the order of the longest prefix of `keys` that can be had, and that prefix.
+    fn presorted(&self, source: Source<'_>, keys: &[SortKey], wanted: f64) -> Option<(Placed, Vec<SortKey>)> {
+        (1..=keys.len().min(PREFIX_KEYS_MAX)).rev().find_map(|count| {
+            let prefix = &keys[..count];
+            Some((self.streamed(source, prefix, self.with_ties(source, prefix, wanted))?, prefix.to_vec()))
+        })
+    }
+
+    /// The rows that are read until so many have come and the keys change. Values differ in their frequency, hence the margin.
+    fn with_ties(&self, (plan, expected): Source<'_>, keys: &[SortKey], wanted: f64) -> f64 {
+        wanted + 2.0 * tied_rows(plan, expected, keys, self.known)
+    }
+
+    /// The rows in exactly this order, on the coordinator, with the cost of the first `wanted`.
+    fn streamed(&self, source: Source<'_>, keys: &[SortKey], wanted: f64) -> Option<Placed> {
+        self.steps_left.set(self.steps_left.get().checked_sub(1)?);
+        let (plan, expected) = source;
+        // With a sort above it, a function with effects is called for all rows.
+        if !keys.is_empty() && plan.expressions().into_iter().any(|expr| effects(expr) > 0) {
+            return None;
+        }
+        match plan {
+            _ if is_scan(plan) && keys.is_empty() => {
+                let scan = super::placed(plan.copy(), Rows { rows: expected.rows, inputs: Vec::new() }, self.known);
+                Some(sort::streamed(scan, keys, wanted.ceil()))
+            }
+            _ if is_scan(plan) => sort::streamed_by_index(plan, keys, wanted.ceil(), self.known),
+            Logical::Join { .. } => lookup::in_order(plan, expected, keys, wanted, self.known),
+            _ => descend(|| self.over_input(source, keys, wanted)),
+        }
+    }
+
+    /// The same for an operator with one input.
+    fn over_input(&self, (plan, expected): Source<'_>, keys: &[SortKey], wanted: f64) -> Option<Placed> {
+        let [below] = &expected.inputs[..] else { return None };
+        let (rows, needed) = (expected.rows.min(wanted), wanted * (below.rows / expected.rows.max(1.0)).max(1.0));
+        match plan {
+            Logical::Project { input, expressions } => {
+                let keys: Vec<SortKey> = keys.iter().map(|key| key_behind(key, expressions)).collect::<Option<_>>()?;
+                Some(project(self.streamed((input, below), &keys, wanted)?, expressions.clone()))
+            }
+            Logical::Filter { input, predicate } => {
+                let skipped = if predicate.iter().any(skips_locked) { SKIPPED_GUESS } else { 0.0 };
+                let below = self.streamed((input, below), keys, needed + skipped)?;
+                let checks = below.rows() * predicate.len() as f64 * cost::CHECK;
+                let predicate = conjunction(predicate.clone())?;
+                Some(below.over(rows, checks, |input| Node::Filter { input, predicate }))
+            }
+            Logical::Sort { input, keys: own } => self.sorted((input, below), longer_order(own, keys)?, wanted, None),
+            Logical::Sequential { input, operation } => {
+                let Operation::Window(window) = &**operation else { return None };
+                let (source, width) = ((&**input, below), input.width());
+                if keys.iter().any(|key| columns_of(&key.expression).last().is_some_and(|&last| last >= width)) {
+                    return None;
+                }
+                let needed = awaited_keys(window).map_or(wanted, |awaited| self.with_ties(source, &awaited, wanted));
+                let (mut below, operation) = (self.streamed(source, keys, needed)?, operation.clone());
+                let own_cost = below.rows() * window.calls.len() as f64 * cost::PROBED;
+                below.types.extend(operation.added_types());
+                Some(below.over(rows, own_cost, |input| Node::Sequential { input, operation }))
+            }
+            Logical::Aggregate { input, groups, aggregates } => {
+                self.grouped((input, below), (groups, aggregates), keys, (rows, needed))
+            }
+            // Without an order, the ordinary operator puts its rows out as they come.
+            Logical::Distinct { input } if !keys.is_empty() => {
+                self.grouped((input, below), (&columns(input.types()), &[]), keys, (rows, needed))
+            }
+            _ => None,
+        }
+    }
+
+    /// An aggregate in the order of some of its groups, of which `rows` are wanted. Those take `needed` rows of its input.
+    fn grouped(
+        &self,
+        source: Source<'_>,
+        (groups, aggregates): (&[Expr], &[Aggregate]),
+        keys: &[SortKey],
+        (rows, needed): (f64, f64),
+    ) -> Option<Placed> {
+        if groups.iter().chain(aggregates.iter().flat_map(of_aggregate)).any(is_volatile) {
+            return None;
+        }
+        let by = |keys: Vec<SortKey>| {
+            let behind = |key: &SortKey| key_behind(key, groups).filter(|_| is_one_for_equal_values(&key.expression));
+            let of_input: Vec<SortKey> = keys.iter().map(behind).collect::<Option<_>>()?;
+            Some((self.presorted(source, &of_input, needed)?, keys))
+        };
+        let by_group = |(position, group): (usize, &Expr)| {
+            // The binder gives the keys of a collation another form.
+            let data_type =
+                Some(group.data_type()).filter(|it| it.collation().is_none_or(|it| it.locale().is_none()))?;
+            by(vec![SortKey { expression: column(position, data_type), descending: false, nulls_first: false }])
+        };
+        let ((below, presorted), keys) = match keys {
+            [] => groups.iter().enumerate().take(PREFIX_KEYS_MAX).find_map(by_group)?,
+            _ => by(keys.to_vec())?,
+        };
+        let own_cost = cost::RUN + below.rows() * (cost::PROBED + aggregates.len() as f64 * cost::PASSED);
+        let types = groups.iter().map(Expr::data_type).chain(aggregates.iter().map(|call| call.data_type)).collect();
+        let aggregation = Some((groups.to_vec(), aggregates.to_vec()));
+        let incremental = Box::new(Incremental { presorted, aggregation, keys, limit: None });
+        Some(Placed { types, ..below.over(rows, own_cost, |input| Node::Incremental { input, incremental }) })
+    }
+}
+
+/// Whether a plan is a scan, perhaps with a projection that runs in its fragments.
+fn is_scan(plan: &Logical) -> bool {
+    match plan {
+        Logical::Project { input, expressions } => {
+            matches!(**input, Logical::Scan { .. }) && !expressions.iter().any(needs_coordinator)
+        }
+        _ => matches!(plan, Logical::Scan { .. }),
+    }
+}
+
+/// A key over the input of an operator whose first columns are these expressions. `None` unless it can be computed there once more.
+fn key_behind(key: &SortKey, expressions: &[Expr]) -> Option<SortKey> {
+    let is_repeatable = |expr: &Expr| size(expr) <= KEY_NODES_MAX && !is_volatile(expr) && !needs_coordinator(expr);
+    let is_given = |position: usize| expressions.get(position).is_some_and(is_repeatable);
+    (is_repeatable(&key.expression) && columns_of(&key.expression).into_iter().all(is_given)).then(|| {
+        let mut key = key.clone();
+        substitute(&mut key.expression, expressions);
+        key
+    })
+}
+
+/// Whether a key is the same for all rows of a group. `x::text` is not, for the numbers 1.0 and 1.00.
+fn is_one_for_equal_values(key: &Expr) -> bool {
+    use TypeKind::{Bool, Date, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    let has_one_form = |it: DataType| {
+        matches!(it.kind, Bool | Date | Int2 | Int4 | Int8 | Text | Timestamp | Timestamptz | Uuid | Varchar)
+    };
+    matches!(key, Expr::Column { .. })
+        || !any(key, &|part| matches!(part, Expr::Column { data_type, .. } if !has_one_form(*data_type)))
+}
+
+/// The order that satisfies two, if one begins with the other.
+fn longer_order<'k>(one: &'k [SortKey], other: &'k [SortKey]) -> Option<&'k [SortKey]> {
+    let is_same = |(a, b): (&SortKey, &SortKey)| {
+        (a.descending, a.nulls_first) == (b.descending, b.nulls_first) && a.expression.is_same(&b.expression)
+    };
+    one.iter().zip(other).all(is_same).then_some(if one.len() >= other.len() { one } else { other })
+}
+
+/// The keys that must change before a row has its results. `None` if a few further rows are enough.
+fn awaited_keys(window: &Window) -> Option<Vec<SortKey>> {
+    use WindowFunction::{CumeDist, DenseRank, Lag, Lead, Ntile, PercentRank, Rank, RowNumber};
+    let all = [&window.partition[..], &window.order].concat();
+    let count = |call: &WindowCall| match (&call.computed, &call.frame.end) {
+        (Computed::Function(RowNumber | Rank | DenseRank | Lag | Lead, _), _) => None,
+        (Computed::Function(CumeDist | Ntile | PercentRank, _), _) | (_, FrameBound::Unbounded) => {
+            Some(window.partition.len())
+        }
+        _ => (call.frame.units != FrameUnits::Rows).then_some(all.len()),
+    };
+    window.calls.iter().filter_map(count).min().map(|count| all[..count].to_vec())
+}
