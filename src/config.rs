@@ -39,6 +39,7 @@ use std::{
 };
 
 pub use crate::base::password::Password;
+pub use crate::catalog::Defaults;
 pub use crate::env::IoBackend;
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
 pub(crate) use parse::bytes as parse_bytes;
@@ -179,6 +180,14 @@ pub const SETTINGS: &[Setting] = &[
         help: "How files and sockets are reached: io-uring; portable, by epoll and threads; or auto, \
                which is io-uring where the machine allows it",
         default: "auto",
+    },
+    Setting {
+        key: "defaults",
+        flag: "defaults",
+        value: "NAME",
+        help: "Defaults of the databases, chosen at the first start: distdb; or postgres, for READ COMMITTED, \
+               Unicode case rules and sequences that increase across nodes",
+        default: "as stored; at first distdb",
     },
     Setting {
         key: "replication_factor",
@@ -335,6 +344,8 @@ pub struct NodeConfig {
     pub cache_bytes: Option<u64>,
     /// How files and sockets are reached.
     pub io_backend: IoBackend,
+    /// Those of the first databases, and of later ones that name none. A node does not start if others are in use already.
+    pub defaults: Option<Defaults>,
     /// Copies of each partition that are wanted; a node alone keeps one.
     pub replication_factor: u16,
     /// Of the cluster that this node begins; one that has begun keeps its own.
@@ -548,6 +559,7 @@ impl Default for NodeConfig {
             memory_bytes: machine.memory_for(machine.default_cores()),
             cache_bytes: None,
             io_backend: IoBackend::Auto,
+            defaults: None,
             replication_factor: 3,
             reads: Reads::default(),
             max_transfer_rate: 64 << 20,

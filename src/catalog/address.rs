@@ -1,10 +1,7 @@
 //! How one object of the catalog names another that it depends on.
 
 use super::FIRST_USER_OID;
-use crate::base::{
-    ids::ColumnId,
-    types::{DataType, TypeKind},
-};
+use crate::base::{ids::ColumnId, types::DataType};
 use serde::{Deserialize, Serialize};
 
 /// An object of any kind, or a column of a relation.
@@ -63,6 +60,6 @@ impl Dependency {
     /// A normal dependency on a type, or on the element type of an array. `None` for a built-in type that no extension provides.
     pub fn on_type(data_type: DataType) -> Option<Dependency> {
         let oid = data_type.element().oid();
-        (oid >= FIRST_USER_OID || data_type.kind == TypeKind::Citext).then(|| Dependency::normal(oid))
+        (oid >= FIRST_USER_OID || data_type.kind.is_citext()).then(|| Dependency::normal(oid))
     }
 }

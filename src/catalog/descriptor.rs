@@ -1,7 +1,7 @@
 //! Descriptors: one serialisable struct per kind of object.
 
 use super::{
-    HiddenColumn, Index, IndexColumn, MultiOptions, StoredSql,
+    Defaults, HiddenColumn, Index, IndexColumn, Locale, MultiOptions, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
     replacement::ReplicationChange,
     trigger::Trigger,
@@ -28,12 +28,18 @@ pub struct Database {
     /// The built-in functions whose privileges were changed here. A key is a name, a space and the argument types.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secured_functions: BTreeMap<String, SecuredFunction>,
+    /// This field and the next need the feature `postgres_defaults`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub defaults: Defaults,
+    /// `None` is `C`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<Locale>,
 }
 
 impl Database {
     /// One in which every role may call every built-in function.
     pub fn new(id: DatabaseId, name: &str) -> Database {
-        Database { id, name: name.into(), secured_functions: BTreeMap::new() }
+        Database { id, name: name.into(), secured_functions: BTreeMap::new(), defaults: Defaults::Distdb, locale: None }
     }
 }
 

@@ -12,6 +12,7 @@ mod address;
 pub(crate) mod constraint;
 pub mod control_rows;
 pub mod deal;
+pub(crate) mod defaults;
 mod delta;
 mod derived;
 mod descriptor;
@@ -57,6 +58,7 @@ mod view;
 pub use acl::{Acl, Grant, ObjectKind, Privileges};
 pub use address::{Address, Dependency, DependencyKind};
 pub use constraint::{CheckConstraint, Deferral, ForeignKey, ReferentialAction};
+pub use defaults::{Defaults, Locale, Provider};
 pub use delta::{Delta, DeltaLog};
 pub use descriptor::{Column, Database, Engine, Identity, PrimaryKey, Schema, Table, TableKind};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
@@ -136,6 +138,7 @@ pub struct Catalog {
     objects: objects::Objects,
     /// Whether it has ever had something that only builds with `Feature::ApplicationSql` understand.
     has_application_sql: bool,
+    defaults_row: Option<defaults::DefaultsRow>,
     /// Derived: tables, indexes, views, sequences and composite types by name.
     relations: Map<SchemaId, Map<Arc<str>, Relation>>,
     /// Derived: schemas by name.
@@ -272,6 +275,11 @@ impl Catalog {
     /// A database by name.
     pub fn database(&self, name: &str) -> Option<&Arc<Database>> {
         self.databases.values().find(|database| database.name == name)
+    }
+
+    /// A database by id.
+    pub fn database_by_id(&self, id: DatabaseId) -> Option<&Arc<Database>> {
+        self.databases.get(&id)
     }
 
     /// All schemas of a database.

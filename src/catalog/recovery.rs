@@ -74,6 +74,7 @@ mod tests {
             max,
             cache: 1,
             cycle: false,
+            is_ordered: false,
         };
         let (initial, name) = (SequenceValue { last_value: start, is_called: false }, "s".to_owned());
         let sequence =

@@ -35,6 +35,9 @@ pub struct SequenceOptions {
     /// The least number of values that a node reserves at once.
     pub cache: i64,
     pub cycle: bool,
+    /// All nodes draw from the newest block, so that values follow each other across nodes. Needs the feature `postgres_defaults`.
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
+    pub is_ordered: bool,
 }
 
 /// Where a sequence stands.

@@ -94,6 +94,12 @@ impl Counter {
         block.is_recorded = true;
     }
 
+    /// The block that was reserved last, unless `setval` or ALTER SEQUENCE has come since.
+    pub fn newest_block(&self, sequence: &Sequence) -> Option<&Held> {
+        let is_current = |held: &&Held| (held.generation, held.epoch) == (sequence.generation, self.epoch);
+        self.blocks.last().filter(is_current).filter(|held| held.last == self.value.last_value)
+    }
+
     /// The first value after `value` that is not skipped, and how many values from there on are not.
     fn free_run(&mut self, options: &SequenceOptions, value: SequenceValue) -> Option<(i64, i64)> {
         let (mut first, step) = (options.after(value)?, i128::from(options.increment).abs());
@@ -232,6 +238,22 @@ impl SequenceBlocks {
         Some(block.value.last_value)
     }
 
+    /// Gives out up to `count` values for any node, if this version of the counter has reserved the node's block. The result is the
+    /// last value that was given out before.
+    pub fn share(&self, id: CounterId, version: u64, count: u32) -> Option<i64> {
+        let mut entries = self.entries();
+        let block = entries.get_mut(&id).filter(|entry| !entry.is_claimed)?.block.as_mut();
+        let block = block.filter(|block| block.version == version)?;
+        let (before, count) = (block.value.last_value, block.left.min(count.into()));
+        (block.value.last_value, block.left) = (block.options.last_of(before, count + 1), block.left - count);
+        Some(before)
+    }
+
+    /// Whether a task has the claim.
+    pub fn is_claimed(&self, id: CounterId) -> bool {
+        self.entries().get(&id).is_some_and(|entry| entry.is_claimed)
+    }
+
     /// The node's block as it is now.
     pub fn get(&self, id: CounterId) -> Option<Block> {
         self.entries().get(&id)?.block
@@ -299,7 +321,8 @@ mod tests {
 
     fn sequence(increment: i64, min: i64, max: i64) -> Sequence {
         let (data_type, start) = (DataType::of(TypeKind::Int8), if increment > 0 { min } else { max });
-        let options = SequenceOptions { data_type, start, increment, min, max, cache: 1, cycle: false };
+        let options =
+            SequenceOptions { data_type, start, increment, min, max, cache: 1, cycle: false, is_ordered: false };
         let initial = SequenceValue { last_value: start, is_called: false };
         Sequence { oid: 1, schema: SchemaId(1), name: "s".into(), options, generation: 1, initial, owned_by: None }
     }
@@ -328,6 +351,17 @@ mod tests {
             assert_eq!(std::collections::BTreeSet::from_iter(given).len() as i64, expected);
             assert!(counter.version < 1_000, "{} writes", counter.version);
         }
+    }
+
+    #[test]
+    fn only_the_block_of_the_named_version_is_shared() {
+        let (sequence, node) = (sequence(-2, -10_000, -1), SequenceBlocks::default());
+        let (id, mut counter) = (sequence.counter(), Counter::initial(&sequence));
+        assert_eq!(next(&node, &sequence, &mut counter), Some(-1));
+        assert_eq!(node.share(id, counter.version + 1, 1), None);
+        let shared = [0, 3, 1000, 1].map(|count| node.share(id, counter.version, count));
+        assert_eq!(shared, [-1, -1, -7, -65].map(Some));
+        assert_eq!((counter.value.last_value, node.take(&sequence, Validity::Any)), (-65, None));
     }
 
     #[test]

@@ -31,8 +31,7 @@ impl Counter {
     /// The counter of the next epoch. `own` is the block of the caller's node, which `released` includes.
     pub fn reset(&self, sequence: &Sequence, reset: Reset, own: Option<Block>, released: &Released) -> Counter {
         let (options, own) = (&sequence.options, own.filter(|block| block.epoch == self.epoch));
-        let is_current = |held: &&Held| (held.generation, held.epoch) == (sequence.generation, self.epoch);
-        let newest = self.blocks.last().filter(is_current).filter(|held| held.last == self.value.last_value);
+        let newest = self.newest_block(sequence);
         let given = match own.filter(|block| block.version == self.version) {
             Some(block) => Some(block.value.last_value),
             // A node whose last reservation had an unknown outcome answers for the block before.
@@ -50,7 +49,7 @@ impl Counter {
         let mut skipped = Vec::from_iter(blocks.iter().map(Held::range));
         match (reset, own) {
             (Reset::Alter(_), _) => skipped.extend(&self.skipped),
-            (Reset::Set(_), Some(block)) if !is_ahead(block.value.last_value) => {
+            (Reset::Set(_), Some(block)) if !options.is_ordered && !is_ahead(block.value.last_value) => {
                 skipped.extend(&self.skipped);
                 if rank(options, position.last_value) > rank(options, block.last()) {
                     let after = block.last() + options.increment.signum();

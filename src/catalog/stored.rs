@@ -38,6 +38,8 @@ enum Kind {
     Object = 10,
     /// With the oid of their object.
     Comments = 11,
+    /// One row, with the feature `postgres_defaults`.
+    Defaults = 18,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -63,6 +65,9 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     compare(&mut rows, Kind::Comments, &old.objects.comments, &new.objects.comments, |oid| *oid)?;
     if old.has_application_sql != new.has_application_sql {
         rows.push((row_key(Kind::ApplicationSql, 0), new.has_application_sql.then(|| encode(&())).transpose()?));
+    }
+    if old.defaults_row != new.defaults_row {
+        rows.push((row_key(Kind::Defaults, 0), new.defaults_row.as_ref().map(encode).transpose()?));
     }
     if old.records != new.records {
         rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
@@ -117,6 +122,7 @@ fn remove_row(catalog: &mut Catalog, kind: u8, id: u32) -> Result<()> {
         kind if kind == Kind::Table as u8 => catalog.relinked(id, |catalog| catalog.forget_table(TableId(id))),
         kind if kind == Kind::Statistics as u8 => _ = catalog.statistics.remove(&TableId(id)),
         kind if kind == Kind::Records as u8 => catalog.records = None,
+        kind if kind == Kind::Defaults as u8 => catalog.defaults_row = None,
         kind if kind == Kind::Role as u8 => catalog.roles.forget(RoleId(id)),
         kind if kind == Kind::Security as u8 => _ = catalog.security.remove(&id),
         kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = false,
@@ -137,6 +143,7 @@ fn put_row(catalog: &mut Catalog, kind: u8, value: &[u8]) -> Result<()> {
         kind if kind == Kind::Table as u8 => catalog.put_table(decode::<Table>(value)?),
         kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(value)?),
         kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(value)?)),
+        kind if kind == Kind::Defaults as u8 => catalog.defaults_row = Some(decode(value)?),
         kind if kind == Kind::Role as u8 => catalog.roles.put(decode(value)?),
         kind if kind == Kind::Security as u8 => catalog.put_security(decode(value)?),
         kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,

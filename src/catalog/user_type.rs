@@ -4,7 +4,10 @@ use super::{Catalog, Dependency, StoredSql};
 use crate::base::{
     ids::{DatabaseId, SchemaId, TableId},
     limits::VALUE_DEPTH_MAX,
-    types::{DataType, DeclaredType, EnumLabel, RowField, TypeCatalog, TypeKind, Types, user_element_oid},
+    types::{
+        Collation, DataType, DeclaredType, EnumLabel, RowField, TextRules, TypeCatalog, TypeKind, Types,
+        user_element_oid,
+    },
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
@@ -114,6 +117,25 @@ impl Catalog {
         match data_type.kind {
             TypeKind::Composite(oid) => self.composite_fields(oid),
             _ => data_type.shape(),
+        }
+    }
+
+    /// The rules of a collation in a database, or without one those of the database.
+    ///
+    /// `None` for a built-in collation in a database without a locale. Plans then name the collation as those of earlier releases
+    /// do, and only its order, `lower` and `upper` apply.
+    pub fn rules_in(&self, database: DatabaseId, collation: Option<Collation>) -> Option<TextRules> {
+        let own = self.databases.get(&database)?.locale.as_ref()?.rules;
+        Some(collation.filter(|it| *it != Collation::DEFAULT).map_or(own, TextRules::of))
+    }
+
+    /// What a type that was found by its name or oid is in a database. Only `citext` differs between them.
+    #[inline]
+    pub fn type_in(&self, database: DatabaseId, data_type: DataType) -> DataType {
+        let is_unicode = || self.rules_in(database, None).is_some_and(TextRules::has_unicode_case);
+        match data_type.kind == TypeKind::Citext && is_unicode() {
+            true => DataType { kind: TypeKind::UnicodeCitext, ..data_type },
+            false => data_type,
         }
     }
 

@@ -75,7 +75,10 @@ pub struct Demo {
     /// File with the first password of the administrator distdb; or set DISTDB_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// The address, password and TLS settings of the client ports.
+    /// Defaults of the databases, chosen at the first start: distdb or postgres
+    #[arg(long, value_name = "NAME")]
+    defaults: Option<String>,
+    /// The defaults, and the address, password and TLS settings of the client ports.
     #[arg(skip)]
     access: Box<NodeConfig>,
 }
@@ -144,6 +147,7 @@ impl Demo {
         *self.access = config::load_some([
             ("listen", self.listen.map(|it| it.to_string())),
             ("password_file", file),
+            ("defaults", self.defaults.clone()),
             ("tls_cert", None),
             ("tls_key", None),
             ("tls_names", None),
@@ -238,6 +242,7 @@ impl Demo {
             memory_bytes: MEMORY_BYTES,
             join: (1..=NODES).map(address).collect(),
             certs_dir: Some(self.certs()),
+            defaults: self.access.defaults,
             listen: self.access.listen,
             password: self.access.password.clone(),
             tls_cert: self.access.tls_cert.clone(),
@@ -264,7 +269,13 @@ impl Demo {
         ];
         let listen = config.listen.map(|address| ("--listen", address.to_string()));
         let password = self.password_file.iter().map(|file| ("--password-file", file.display().to_string()));
-        let words = words.into_iter().chain(listen).chain(password).flat_map(|(flag, value)| [flag.to_owned(), value]);
+        let defaults = config.defaults.map(|defaults| ("--defaults", defaults.name().to_owned()));
+        let words = words
+            .into_iter()
+            .chain(defaults)
+            .chain(listen)
+            .chain(password)
+            .flat_map(|(flag, value)| [flag.to_owned(), value]);
         std::iter::once("start".to_owned()).chain(words).collect()
     }
 

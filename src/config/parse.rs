@@ -1,7 +1,7 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
+    ClusterNode, Defaults, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
@@ -149,6 +149,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         memory_bytes,
         cache_bytes: values.get("cache_size").map(|value| size_or_share(value, memory_bytes)).transpose()?,
         io_backend: values.get("io_backend").map_or(Ok(defaults.io_backend), io_backend)?,
+        defaults: values.get("defaults").map(named_defaults).transpose()?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
         reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,
@@ -227,6 +228,11 @@ fn reads(value: &Value) -> Result<Reads> {
         "lease" => Ok(Reads::Lease),
         _ => Err(value.refuse(format!("\"{}\" is not a read mode", value.text), "Write quorum or lease.")),
     }
+}
+
+fn named_defaults(value: &Value) -> Result<Defaults> {
+    Defaults::named(value.text.trim())
+        .ok_or_else(|| value.refuse(format!("there are no defaults \"{}\"", value.text), "Write postgres or distdb."))
 }
 
 fn io_backend(value: &Value) -> Result<IoBackend> {

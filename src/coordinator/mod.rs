@@ -88,6 +88,11 @@ pub use crate::sql::{
 pub struct Coordinator(Rc<Core>, Rc<key_value::KeyValueState>);
 
 impl Coordinator {
+    /// Stores `--defaults`, or fails if others apply. Call it on the first core, before any core serves.
+    pub(crate) async fn settle_defaults(&self, wanted: crate::catalog::Defaults, is_joining: bool) -> Result<()> {
+        jobs::defaults::settle(&self.0, wanted, is_joining).await
+    }
+
     /// The coordinator of a shard's core.
     pub fn new(shard: Shard, metrics: Metrics) -> Coordinator {
         Coordinator(Core::new(shard, metrics), Rc::default())

@@ -374,6 +374,10 @@ impl Core {
             let change = Change::Set { name: "hot_spot_interval".into(), value: hot_spot_interval };
             Box::pin(self.shard.control().change_topology(change)).await?;
         }
+        if let Some(defaults) = self.config.defaults {
+            let is_joining = !self.config.token.is_empty();
+            Box::pin(self.coordinator.settle_defaults(defaults, is_joining)).await?;
+        }
         Box::pin(security::settle(&self.security, &self.config, &self.coordinator)).await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.

@@ -342,6 +342,9 @@ family! {
     58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
     /// [`VoidSequenceBlock`] that replies with the last value which the node has given out of the block, if it knows that.
     227 ReleaseSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> Option<i64>, idempotent;
+    /// Takes up to `count` values of the node's block of a sequence, if this version of the counter has reserved it. Replies with the
+    /// last value that was given out before. Needs the feature `postgres_defaults`.
+    215 ShareSequenceBlock { oid: u32, generation: u64, version: u64, count: u32 } -> Option<i64>, once;
     /// Those of the storages of temporary tables that no session of the node has.
     59 FindUnusedStorages { storages: Vec<StorageId> } -> Vec<StorageId>, idempotent;
     /// Forgets these operations.

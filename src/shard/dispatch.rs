@@ -362,6 +362,23 @@ impl Shard {
         self.tablets().clock().shared().temporary_storages()
     }
 
+    /// See [`SequenceBlocks::share`](crate::catalog::sequence_blocks::SequenceBlocks::share). Others learn of a new block before
+    /// its node has installed it, so this waits for a task that is reserving one.
+    pub(crate) async fn share_sequence_block(&self, id: (u32, u64), version: u64, count: u32) -> Option<i64> {
+        const PAUSE: std::time::Duration = std::time::Duration::from_millis(1);
+        const PAUSES_MAX: usize = 1000;
+        let blocks = self.tablets().clock().shared().sequence_blocks();
+        for _ in 0..PAUSES_MAX {
+            let was_claimed = blocks.is_claimed(id);
+            let shared = blocks.share(id, version, count);
+            if shared.is_some() || !was_claimed && !blocks.is_claimed(id) {
+                return shared;
+            }
+            self.env().sleep(PAUSE).await;
+        }
+        None
+    }
+
     /// The core calls that concern its sessions and their monitoring.
     async fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
         Ok(match request {
@@ -379,6 +396,9 @@ impl Shard {
             }
             CoreRequest::ReleaseSequenceBlock(call) => CoreReply::ReleaseSequenceBlock(
                 self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch),
+            ),
+            CoreRequest::ShareSequenceBlock(call) => CoreReply::ShareSequenceBlock(
+                self.share_sequence_block((call.oid, call.generation), call.version, call.count).await,
             ),
             CoreRequest::FindUnusedStorages(mut call) => {
                 call.storages.retain(|storage| !self.temporary_storages().is_in_use(*storage));

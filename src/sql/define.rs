@@ -22,6 +22,8 @@ pub enum Define {
     CreateDatabase {
         name: String,
         owner: RoleId,
+        defaults: crate::catalog::Defaults,
+        locale: Box<crate::catalog::Locale>,
     },
     DropDatabase {
         name: String,

@@ -174,6 +174,7 @@ fn text_payload(text: &[u8], kind: TypeKind, out: &mut Vec<u8>) {
     match kind {
         TypeKind::Bpchar => escaped(trim_blanks(text), out),
         TypeKind::Citext => escaped(&text.to_ascii_lowercase(), out),
+        TypeKind::UnicodeCitext => escaped(&crate::base::types::unicode_lower(text), out),
         _ => escaped(text, out),
     }
 }

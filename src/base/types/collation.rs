@@ -1,9 +1,9 @@
 //! Collations. All are deterministic: texts are equal only if their bytes are, so a collation changes nothing but order.
 //!
 //! A string type carries its collation in its modifier: `01`, ten bits for the collation's number, and twenty for the length.
+//! The highest number is no collation: the twenty bits are then [`TextRules`], which the binder passes to a function that way.
 
-use super::{DataType, TypeKind};
-use crate::base::fiber;
+use super::{DataType, TextRules, TypeKind};
 use icu_collator::{CollatorBorrowed, options::CollatorOptions};
 use icu_locale_core::Locale;
 use std::sync::{LazyLock, OnceLock};
@@ -12,6 +12,7 @@ const COLLATED_BIT: i32 = 1 << 30;
 const LENGTH_BITS: u32 = 20;
 const LENGTH_MASK: i32 = (1 << LENGTH_BITS) - 1;
 const NUMBERS: usize = 1 << 10;
+const RULES_BITS: i32 = i32::MAX & !LENGTH_MASK;
 
 // Column types store the numbers, so these lists may only grow at their ends.
 const BYTEWISE: &str = "default C POSIX ucs_basic C.utf8";
@@ -121,7 +122,7 @@ impl Collation {
         self.entry()?.locale.as_deref()
     }
 
-    fn collator(self) -> Option<&'static CollatorBorrowed<'static>> {
+    pub(super) fn collator(self) -> Option<&'static CollatorBorrowed<'static>> {
         let entry = self.entry()?;
         let load = || {
             let locale: Locale = entry.locale.as_ref()?.parse().ok()?;
@@ -129,27 +130,26 @@ impl Collation {
         };
         entry.collator.get_or_init(load).as_deref()
     }
-
-    /// Bytes that sort as the texts do. They change with the version of the locale data, so they are never stored.
-    pub(crate) fn sort_key(self, text: &[u8]) -> Vec<u8> {
-        let mut key: Vec<u8> = Vec::with_capacity(4 * text.len() + 8);
-        if let Some(collator) = self.collator() {
-            fiber::charge(100 + 50 * text.len());
-            let Ok(()) = collator.write_sort_key_utf8_to(text, &mut key);
-            // No sort key has a zero byte. The text itself breaks ties.
-            key.push(0);
-        }
-        key.extend_from_slice(text);
-        key
-    }
 }
 
 impl DataType {
     /// The collation that was declared or derived for it.
     #[inline]
     pub fn collation(&self) -> Option<Collation> {
-        let is_collated = self.modifier >= COLLATED_BIT && self.kind.is_collatable();
+        let is_collated = (COLLATED_BIT..RULES_BITS).contains(&self.modifier) && self.kind.is_collatable();
         is_collated.then_some(Collation(((self.modifier & !COLLATED_BIT) >> LENGTH_BITS) as u16))
+    }
+
+    /// The rules that [`DataType::with_rules`] has given it.
+    #[inline]
+    pub fn rules(&self) -> Option<TextRules> {
+        let has_rules = self.modifier >= RULES_BITS && (self.kind.is_collatable() || self.kind.is_citext());
+        has_rules.then(|| TextRules::from_bits((self.modifier & LENGTH_MASK) as u32))
+    }
+
+    /// The same string type with rules in place of its length and collation. No column has such a type.
+    pub fn with_rules(self, rules: TextRules) -> DataType {
+        self.with_modifier(RULES_BITS | rules.bits() as i32)
     }
 
     /// `attcollation` and `typcollation`.
@@ -173,6 +173,7 @@ impl DataType {
     #[inline]
     pub fn without_collation(self) -> DataType {
         match (self.collation(), self.modifier & LENGTH_MASK) {
+            (None, _) if self.rules().is_some() => self.with_modifier(-1),
             (None, _) => self,
             (Some(_), 0) => self.with_modifier(-1),
             (Some(_), length) => self.with_modifier(length),

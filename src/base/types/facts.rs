@@ -33,6 +33,17 @@ const ENUM: Facts = Facts {
     functions: &functions::ENUM,
 };
 
+const UNICODE_CITEXT: Facts = Facts {
+    oid: 13_700,
+    array_oid: 13_701,
+    length: -1,
+    category: b'S',
+    preferred: false,
+    name: "citext",
+    shown: "citext",
+    functions: &functions::UNICODE_CITEXT,
+};
+
 const COMPOSITE: Facts =
     Facts { length: -1, category: b'C', name: "record", shown: "record", functions: &functions::ROW, ..ENUM };
 
@@ -58,6 +69,7 @@ macro_rules! facts {
                         };
                         &ROW
                     })*
+                    TypeKind::UnicodeCitext => &UNICODE_CITEXT,
                     TypeKind::Enum(_) => &ENUM,
                     TypeKind::Composite(_) => &COMPOSITE,
                 }

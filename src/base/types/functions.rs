@@ -1,6 +1,6 @@
 //! How the values of each type are read, written, compared, hashed and encoded in keys.
 
-use super::{Collation, DataType, TypeKind};
+use super::{DataType, TextRules, TypeKind, unicode_lower};
 use crate::{
     base::{
         binary,
@@ -30,6 +30,7 @@ pub(super) const SCALAR: Functions = Functions {
 };
 pub(super) const PADDED: Functions = Functions { order: Order::Padded, ..SCALAR };
 pub(super) const CITEXT: Functions = Functions { order: Order::Caseless, ..SCALAR };
+pub(super) const UNICODE_CITEXT: Functions = Functions { order: Order::UnicodeCaseless, ..SCALAR };
 pub(super) const JSONB: Functions = Functions { order: Order::Jsonb, ..SCALAR };
 pub(super) const ENUM: Functions = Functions {
     input: user::parse_label,
@@ -84,10 +85,12 @@ pub(crate) enum Order {
     Padded,
     /// ASCII letters count in lower case.
     Caseless,
+    /// All letters count in lower case.
+    UnicodeCaseless,
     /// By the JSON value.
     Jsonb,
-    /// By a locale, and then by bytes.
-    Collated { collation: Collation, is_padded: bool },
+    /// By a locale, and then by bytes. Both see only what counts in a value of the kind.
+    Collated { rules: TextRules, kind: TypeKind },
     /// Each field of an anonymous row by its own type. `shape` is the modifier of the row's type.
     Fields { shape: i32 },
 }
@@ -96,11 +99,10 @@ impl Order {
     /// The order of a type, under its collation.
     #[inline]
     pub fn of(data_type: DataType) -> Order {
-        match data_type.collation() {
-            Some(collation) if collation.locale().is_some() => {
-                Order::Collated { collation, is_padded: data_type.kind == TypeKind::Bpchar }
-            }
-            _ => Order::uncollated(data_type),
+        let declared = data_type.collation().filter(|it| it.locale().is_some()).map(TextRules::order_of);
+        match declared.or_else(|| data_type.rules()?.order()) {
+            Some(rules) => Order::Collated { rules, kind: data_type.kind },
+            None => Order::uncollated(data_type),
         }
     }
 
@@ -121,7 +123,7 @@ impl Order {
             Order::Padded => trim_blanks(a).cmp(trim_blanks(b)),
             Order::Caseless => a.iter().map(u8::to_ascii_lowercase).cmp(b.iter().map(u8::to_ascii_lowercase)),
             _ if a == b => Ordering::Equal,
-            Order::Jsonb | Order::Collated { .. } => self.key(a).cmp(&self.key(b)),
+            Order::UnicodeCaseless | Order::Jsonb | Order::Collated { .. } => self.key(a).cmp(&self.key(b)),
         }
     }
 
@@ -133,9 +135,8 @@ impl Order {
             Order::Padded => Cow::Borrowed(trim_blanks(text)),
             Order::Caseless => Cow::Owned(text.to_ascii_lowercase()),
             Order::Jsonb => Cow::Owned(jsonb::sort_key(text)),
-            Order::Collated { collation, is_padded } => {
-                Cow::Owned(collation.sort_key(if is_padded { trim_blanks(text) } else { text }))
-            }
+            Order::UnicodeCaseless => Cow::Owned(unicode_lower(text)),
+            Order::Collated { rules, kind } => Cow::Owned(rules.sort_key(&kind.functions().order.key(text))),
         }
     }
 

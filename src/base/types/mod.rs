@@ -12,6 +12,7 @@ pub mod interval;
 mod names;
 mod row_order;
 mod shapes;
+mod text_rules;
 mod user;
 
 pub use collation::Collation;
@@ -20,6 +21,8 @@ pub use facts::KINDS;
 pub(crate) use functions::Order;
 pub use names::{format_modifier, kind_from_name};
 pub(crate) use row_order::{compare_fields, comparison_key};
+pub use text_rules::TextRules;
+pub(crate) use text_rules::{simple_lower, unicode_lower};
 pub(crate) use user::write_placeholder;
 pub use user::{DeclaredType, EnumLabel, RowField, TypeCatalog, Types, user_array_oid, user_element_oid};
 
@@ -102,6 +105,8 @@ pub enum TypeKind {
     Composite(u32),
     /// Text that compares without the case of ASCII letters. The extension of this name makes it visible.
     Citext,
+    /// `citext` in a database with Unicode case rules. It has the same oid and name, and is not among [`KINDS`].
+    UnicodeCitext,
 }
 
 /// A type as a column or expression has it. Arrays of any depth are one type, as in PostgreSQL.
@@ -238,6 +243,11 @@ impl TypeKind {
         matches!(self, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name)
     }
 
+    /// `citext`, under any case rules.
+    pub fn is_citext(self) -> bool {
+        matches!(self, TypeKind::Citext | TypeKind::UnicodeCitext)
+    }
+
     /// Integer types of any width.
     pub fn is_integer(self) -> bool {
         matches!(self, TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8)
@@ -266,6 +276,7 @@ impl TypeKind {
                 | TypeKind::Jsonpath
                 | TypeKind::Cstring
                 | TypeKind::Citext
+                | TypeKind::UnicodeCitext
         )
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn compare_fields(a: &Arc<[Value]>, b: &Arc<[Value]>, shape: i32) -> 
 pub(crate) fn comparison_key(value: Value, order: Order) -> Value {
     match (&value, order) {
         (_, Order::Natural) => value,
-        (Value::Text(text), Order::Padded | Order::Caseless) => {
+        (Value::Text(text), Order::Padded | Order::Caseless | Order::UnicodeCaseless) => {
             Value::text(String::from_utf8_lossy(&order.key(text.as_bytes())))
         }
         (Value::Text(text), _) => Value::bytea(order.key(text.as_bytes())),

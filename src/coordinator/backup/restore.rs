@@ -118,6 +118,9 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if backup.tables().flat_map(|table| &table.indexes).any(|index| index.is_inverted()) {
         kv.router().require_feature(Feature::InvertedIndexes)?;
     }
+    if crate::catalog::defaults::is_marked(backup) {
+        kv.router().require_feature(Feature::PostgresDefaults)?;
+    }
     if backup.tables().any(|table| table.needs_multi_leader_checks()) {
         kv.router().require_feature(Feature::MultiLeaderChecks)?;
     }
@@ -168,6 +171,9 @@ pub(super) fn prepare_target(
     }
     if backup.has_application_sql() {
         catalog.mark_application_sql();
+    }
+    if crate::catalog::defaults::is_marked(backup) {
+        crate::catalog::defaults::mark(catalog);
     }
     if kv.control().clock_may_lag() {
         catalog.raise_clock_floor(floor_millis);

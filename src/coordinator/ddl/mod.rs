@@ -35,7 +35,7 @@ pub(crate) mod temporary;
 
 use crate::{
     base::{features::Feature, sqlstate::SqlState, value::Value},
-    catalog::{Catalog, ObjectKind},
+    catalog::{Catalog, ObjectKind, defaults},
     coordinator::execution::{Execution, plan::CachedPlan, tables_in_use},
     error::{Error, Result},
     kv::CatalogAccess,
@@ -78,7 +78,9 @@ async fn attempt(
             }
         }
         Define::Access(statement) => access::change_access(execution, statement).await?,
-        Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
+        Define::CreateDatabase { name, owner, defaults, locale } => {
+            create_database(execution, name, *owner, (*defaults, locale))?
+        }
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
         Define::CreateSchema { name, if_not_exists, owner } => create_schema(execution, name, *if_not_exists, *owner)?,
         Define::CreateTable(create) => {
@@ -203,6 +205,10 @@ fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> R
     if is_shared && !catalog.has_application_sql() && catalog.needs_application_sql(before) {
         execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
         execution.connection.catalog_mut()?.mark_application_sql();
+    }
+    if is_shared && !defaults::is_marked(&catalog) && defaults::needs_mark(&catalog, before) {
+        execution.connection.core.shard.router().require_feature(Feature::PostgresDefaults)?;
+        defaults::mark(execution.connection.catalog_mut()?);
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::{
         ids::{DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
     },
-    catalog::{Database, Object, Schema},
+    catalog::{Database, Defaults, Locale, Object, Schema},
     coordinator::{
         execution::{Execution, nested, plan::CachedPlan},
         state::cluster_activity::ClusterActivity,
@@ -16,7 +16,12 @@ use crate::{
     sql::{names::quote, syntax::objects::SchemaScript, system},
 };
 
-pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId) -> Result<()> {
+pub fn create_database(
+    execution: &mut Execution<'_>,
+    name: &str,
+    owner: RoleId,
+    (defaults, locale): (Defaults, &Locale),
+) -> Result<()> {
     super::concurrent::check_alone(execution, "CREATE DATABASE")?;
     if execution.connection.catalog().database(name).is_some() {
         let message = format!("database \"{name}\" already exists");
@@ -24,7 +29,7 @@ pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId)
     }
     let catalog = execution.connection.catalog_mut()?;
     let database = DatabaseId(catalog.next_oid());
-    catalog.put_database(Database::new(database, name));
+    catalog.put_database(Database::new(database, name).with_locale(defaults, locale.clone()));
     let id = SchemaId(catalog.next_oid());
     catalog.put_schema(Schema { id, database, name: "public".into() });
     catalog.adopt(Object::Database(database), owner);

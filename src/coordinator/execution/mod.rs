@@ -37,6 +37,7 @@ pub mod sample;
 pub(crate) mod sequence_changes;
 pub(crate) mod sequences;
 mod server_views;
+pub(crate) mod shared_blocks;
 pub(crate) mod short;
 pub(crate) mod stages;
 pub mod stamp;

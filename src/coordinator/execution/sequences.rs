@@ -3,6 +3,7 @@
 //! Each change of a counter is a transaction of its own on the system tablet, so it outlasts a rollback of the statement. The
 //! values of temporary sequences are only in the memory of their session.
 
+use super::shared_blocks::{self, Run};
 use crate::{
     base::{
         features::Feature,
@@ -16,7 +17,7 @@ use crate::{
     catalog::{
         Catalog,
         sequence::{Sequence, SequenceValue},
-        sequence_blocks::{Block, Counter, CounterId, SequenceBlocks, Validity},
+        sequence_blocks::{Block, Claim, Counter, CounterId, SequenceBlocks, Validity},
         system_tablet,
     },
     coordinator::state::{cancel::Cancel, connection::Connection, shared::Core},
@@ -46,6 +47,7 @@ pub(super) fn blocks(shard: &Shard) -> &SequenceBlocks {
 pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Option<i64> {
     let validity = match core.shard.router().has_other_nodes() {
         false => Validity::Any,
+        true if sequence.options.is_ordered => return None,
         true if is_for_multi => Validity::LeasedOrCutOff(core.shard.env().now()),
         true => Validity::Leased(core.shard.env().now()),
     };
@@ -54,24 +56,33 @@ pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Optio
 
 /// What came of an attempt to get a block.
 enum Reserved {
-    /// The first value of a new block.
-    Value(i64),
+    /// The first value of a new block, or values of the block that an ordered sequence shares.
+    Values(Run),
     /// The node's block is to be looked at again.
     Nothing,
     /// Another transaction has altered the sequence in this epoch.
     Altered(u64),
 }
 
-/// The next value. It renews the lease or reserves a block if necessary, and waits for an ALTER SEQUENCE that is not committed.
-pub async fn next_value(connection: &Connection, mut sequence: Arc<Sequence>, is_for_multi: bool) -> Result<i64> {
+/// The next value, or up to `wanted` ones of an ordered sequence. It renews the lease or reserves a block if necessary, and waits
+/// for an ALTER SEQUENCE that is not committed.
+pub async fn next_values(
+    connection: &Connection,
+    mut sequence: Arc<Sequence>,
+    is_for_multi: bool,
+    wanted: u32,
+) -> Result<Run> {
     let (core, cancel) = (&*connection.core, &*connection.cancel);
     let (mut began, mut awaited) = (core.shard.env().now(), None);
     loop {
         super::pinned::check_sequence(connection, &sequence)?;
         if let Some(value) = take_value(core, &sequence, is_for_multi) {
-            return Ok(value);
+            return Ok(Run::of(value));
         }
         let attempt = async {
+            if shared_blocks::applies(&core.shard, &sequence) {
+                return draw_in_order(connection, &sequence, wanted, awaited).await;
+            }
             match cancel.race(renew(core, &sequence, is_for_multi)).await? {
                 true => Ok(Reserved::Nothing),
                 false => reserve(connection, &sequence, awaited).await,
@@ -79,7 +90,7 @@ pub async fn next_value(connection: &Connection, mut sequence: Arc<Sequence>, is
         };
         let outcome = attempt.await;
         match outcome {
-            Ok(Reserved::Value(value)) => return Ok(value),
+            Ok(Reserved::Values(run)) => return Ok(run),
             Ok(Reserved::Nothing) => {}
             Ok(Reserved::Altered(epoch)) => {
                 (sequence, awaited) = await_alter(connection, &sequence, epoch).await?;
@@ -126,7 +137,7 @@ async fn reserve(connection: &Connection, sequence: &Sequence, awaited: Option<u
     let Some(claim) = blocks(&core.shard).claim(id) else {
         return pause(core, cancel).await.map(|()| Reserved::Nothing);
     };
-    let (now, previous, node) = (core.shard.env().now(), blocks(&core.shard).get(id), core.shard.router().node());
+    let (now, previous) = (core.shard.env().now(), blocks(&core.shard).get(id));
     let records = core.shard.router().is_enabled(Feature::IntegrityChecks);
     // Another task has just reserved one.
     if previous.is_some_and(|it| it.left > 0 && it.options == sequence.options && it.is_recorded == records) {
@@ -136,16 +147,54 @@ async fn reserve(connection: &Connection, sequence: &Sequence, awaited: Option<u
     if is_altered_by_other(connection, &mut counter, awaited) {
         return Ok(Reserved::Altered(counter.epoch));
     }
+    next_block(core, sequence, claim, (transaction, counter), now).await
+}
+
+/// Draws from the newest block of an ordered sequence, or reserves the next one.
+async fn draw_in_order(
+    connection: &Connection,
+    sequence: &Sequence,
+    wanted: u32,
+    awaited: Option<u64>,
+) -> Result<Reserved> {
+    let (core, cancel) = (&*connection.core, &*connection.cancel);
+    let (now, (transaction, mut counter)) = (core.shard.env().now(), cancel.race(read(&core.shard, sequence)).await?);
+    let mark = counter.altered_by;
+    if is_altered_by_other(connection, &mut counter, awaited) {
+        return Ok(Reserved::Altered(counter.epoch));
+    }
+    // Only a new block removes the mark of an ALTER that has ended, which every call would otherwise wait for.
+    if counter.altered_by == mark {
+        let drawing = async { Ok(shared_blocks::draw(&core.shard, sequence, &counter, wanted).await) };
+        if let Some(run) = cancel.race(drawing).await? {
+            return Ok(Reserved::Values(run));
+        }
+    }
+    match blocks(&core.shard).claim(sequence.counter()) {
+        Some(claim) => next_block(core, sequence, claim, (transaction, counter), now).await,
+        None => pause(core, cancel).await.map(|()| Reserved::Nothing),
+    }
+}
+
+/// Reserves the block that follows the counter, which was read after `now`.
+async fn next_block(
+    core: &Core,
+    sequence: &Sequence,
+    claim: Claim<'_>,
+    (transaction, mut counter): (Transaction, Counter),
+    now: Duration,
+) -> Result<Reserved> {
+    let (previous, node) = (blocks(&core.shard).get(sequence.counter()), core.shard.router().node());
     let block = Block::reserve(&mut counter, previous, sequence.options, now);
     let mut block = block.ok_or_else(|| exhausted(sequence))?;
     if !counter.holders.contains(&node) {
         counter.holders.push(node);
     }
-    if records {
+    if core.shard.router().is_enabled(Feature::IntegrityChecks) {
         counter.record(node, sequence.generation, &mut block);
     }
     write(core, transaction, sequence, &counter).await?;
-    Ok(if claim.install(block) { Reserved::Value(block.value.last_value) } else { Reserved::Nothing })
+    Ok(if claim.install(block) { Reserved::Values(Run::of(block.value.last_value)) } else { Reserved::Nothing })
 }
 
 /// Whether the session must wait for another transaction's ALTER SEQUENCE. The mark of one that was awaited is removed.
@@ -197,7 +246,13 @@ pub async fn current_state(shard: &Shard, catalog: &Catalog, sequence: &Sequence
     }
     let (_, counter) = read(shard, sequence).await?;
     let own = blocks(shard).get(sequence.counter()).filter(|block| block.version == counter.version);
-    let (value, left) = own.map_or((counter.value, 0), |block| (block.value, block.left));
+    let (mut value, left) = own.map_or((counter.value, 0), |block| (block.value, block.left));
+    if own.is_none()
+        && shared_blocks::applies(shard, sequence)
+        && let Some((last_value, _)) = shared_blocks::ask(shard, sequence, &counter, 0).await
+    {
+        value.last_value = last_value;
+    }
     Ok((counter.furthest(&sequence.options, value), left))
 }
 

@@ -9,6 +9,7 @@ pub mod cancel;
 mod catalog_transaction;
 mod cleanup;
 mod core_load;
+pub mod defaults;
 pub mod hot_spots;
 pub mod load;
 mod load_splits;

@@ -9,7 +9,8 @@ use crate::{
     coordinator::{
         execution::{
             sequence_changes::set_value,
-            sequences::{current_state, exhausted, next_value, take_value},
+            sequences::{current_state, exhausted, next_values, take_value},
+            shared_blocks::Run,
         },
         state::{connection::Connection, drawn::SessionSequences},
     },
@@ -24,14 +25,20 @@ impl SessionSequences {
         let (core, cancel) = (&*connection.core, &*connection.cancel);
         let to_read = [Privileges::USAGE, Privileges::SELECT];
         Ok(match call {
-            SequenceCall::Next { oid, checks_privileges } => {
+            SequenceCall::Next { oid, checks_privileges, wanted } => {
                 let any_of = if checks_privileges { &[Privileges::USAGE, Privileges::UPDATE][..] } else { &[] };
                 let sequence = find_writable(connection, oid, any_of, "nextval()")?;
                 let value = match take_value(core, &sequence, is_for_multi) {
                     Some(value) => value,
                     None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
                     // Boxed: every value would have to have room for a transaction.
-                    None => Box::pin(next_value(connection, sequence, is_for_multi)).await?,
+                    None => match Box::pin(next_values(connection, sequence, is_for_multi, wanted)).await? {
+                        Run { first, count: 1, .. } => first,
+                        run => {
+                            self.remember((oid, run.last()), true, || connection.catalog());
+                            return Ok(Value::Record([run.first, run.count, run.increment].map(Value::Int8).into()));
+                        }
+                    },
                 };
                 self.remember((oid, value), true, || connection.catalog());
                 Value::Int8(value)

@@ -112,8 +112,10 @@ impl Connection {
         };
         catalog.require(principal.role(), Object::Database(database.id), Privileges::CONNECT)?;
         let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
-        let parameters = with_stored_settings(&startup, &catalog, principal.role(), database.id);
-        let (settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
+        let given = (startup.user.as_str(), startup.remote.as_str(), &startup.parameters[..]);
+        let parameters = super::settings::stored::with_stored_settings(given, &catalog, principal.role(), database);
+        let (mut settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
+        database.locale.iter().for_each(|locale| settings.show_locale(&locale.collate, &locale.ctype));
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(login.role);
@@ -549,24 +551,6 @@ impl Connection {
     pub fn preemptible(&self) -> Preemptible {
         Preemptible { cancel: self.cancel.clone(), core: self.core.clone() }
     }
-}
-
-/// The parameters of a connection, after the settings that are stored for its role and database. The node's own sessions, which have
-/// no address, get none of these.
-fn with_stored_settings(
-    startup: &Startup,
-    catalog: &Catalog,
-    role: RoleId,
-    database: DatabaseId,
-) -> Vec<(String, String)> {
-    let roles = catalog.roles();
-    // Without passwords every client acts as the administrator, under the name that it has given.
-    let named = roles.named(&startup.user).map_or(role, |role| role.id);
-    let stored = if startup.remote.is_empty() { Vec::new() } else { roles.settings_of(named, database) };
-    // A role that was dropped or revoked must not lock its former members out.
-    let is_allowed = |name: &str| roles.named(name).is_some_and(|target| roles.is_member(role, target.id));
-    let stored = stored.into_iter().filter(|setting| setting.name != "role" || is_allowed(&setting.value));
-    stored.map(|setting| (setting.name.clone(), setting.value.clone())).chain(startup.parameters.clone()).collect()
 }
 
 impl Drop for Connection {

@@ -329,6 +329,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::ListLocks),
         Request::of(calls::VoidSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
         Request::of(calls::ReleaseSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
+        Request::of(calls::ShareSequenceBlock { oid: 7, generation: 1, version: 2, count: 3 }),
         Request::of(calls::Notify { notifications: Vec::new() }),
         Request::of(calls::CancelWithKey { session: 1, key: vec![7; 32] }),
         Request::of(calls::GetActivity { request: Default::default() }),

@@ -104,6 +104,7 @@ choice!(TypeKind, "type":
     61 Enum(oid),
     62 Composite(oid),
     63 Citext,
+    90 UnicodeCitext,
 );
 
 record!(RowField { name, data_type, domain, dropped });

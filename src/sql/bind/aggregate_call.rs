@@ -4,7 +4,7 @@ use super::{
     Binder,
     anonymous_rows::comparable,
     call::{AGGREGATE_BASE, CallParts},
-    collation::{collate_keys, derived_type, require_equality},
+    collation::{collate_keys, derived_type, pass_rules, require_equality},
     position::Start,
     scope::{Clause, Scope},
 };
@@ -86,7 +86,11 @@ impl Binder<'_> {
         let trees = call.trees();
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
-        let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
+        let mut resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
+        if let ("min" | "max", [only @ DataType { kind: TypeKind::UnicodeCitext, .. }]) = (name, &types[..]) {
+            // The aggregates of text compare by the type of their result.
+            (resolved.arguments[0], resolved.result) = (*only, *only);
+        }
         self.context.need_built_in(name, resolved.declared);
         if let aggregate::AggregateFunction::Registered(registered) = resolved.function {
             self.context.require_known(registered.0)?;
@@ -121,8 +125,9 @@ impl Binder<'_> {
                 |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
             keys = arguments.iter().map(key).collect();
         }
-        collate_keys(self.context.catalog, &mut keys)?;
+        collate_keys(self.context, &mut keys)?;
         let data_type = derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
+        pass_rules(self.context, name, &mut arguments);
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
         }

@@ -26,6 +26,11 @@ fn named_fields(row: &Expr, catalog: &Catalog) -> Option<Arc<[RowField]>> {
 /// A row of a named type as an anonymous row of its live fields. Any other value stays as it is.
 pub(super) fn live_fields(row: Expr, catalog: &Catalog) -> Result<Expr> {
     let Some(fields) = named_fields(&row, catalog) else { return Ok(row) };
+    with_fields(row, &fields)
+}
+
+/// An anonymous row of the live ones among these fields, which differ from those of `row` at most in their modifiers.
+pub(super) fn with_fields(row: Expr, fields: &[RowField]) -> Result<Expr> {
     let local = Expr::Local { index: 0, data_type: row.data_type() };
     let live = || fields.iter().enumerate().filter(|(_, field)| !field.dropped);
     let data_type = DataType::record(live().map(|(_, field)| field.clone()).collect());
@@ -43,7 +48,7 @@ pub(super) fn comparable(row: Expr, is_ordering: bool, catalog: &Catalog) -> Res
         // Values of one declared length are padded alike.
         Order::Padded => field.data_type.length().is_none(),
         Order::Collated { .. } => is_ordering,
-        Order::Caseless | Order::Jsonb | Order::Fields { .. } => true,
+        Order::Caseless | Order::UnicodeCaseless | Order::Jsonb | Order::Fields { .. } => true,
     };
     let is_needed = named_fields(&row, catalog).is_some_and(|all| all.iter().any(|it| !it.dropped && needs_type(it)));
     if is_needed { live_fields(row, catalog) } else { Ok(row) }

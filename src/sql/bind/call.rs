@@ -2,7 +2,7 @@
 
 use super::{
     Binder, arguments,
-    collation::{require_ordering, with_derived_collation},
+    collation::{pass_rules, require_ordering, with_derived_collation},
     composite::Argument,
     position::Start,
     scope::{Clause, Scope, nearest},
@@ -335,8 +335,20 @@ impl Binder<'_> {
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
             converted.push(self.argument(argument, to, tree)?);
         }
-        let data_type = result_type(resolved.function, resolved.result, &converted);
-        with_derived_collation(Expr::Call { function: resolved.function, arguments: converted, data_type })
+        self.collated_call(name, resolved.function, converted, resolved.result)
+    }
+
+    /// A call that follows the collation of its arguments, and gives it to its result.
+    fn collated_call(
+        &self,
+        name: &str,
+        function: Function,
+        mut arguments: Vec<Expr>,
+        result: DataType,
+    ) -> Result<Expr> {
+        let data_type = result_type(function, result, &arguments);
+        pass_rules(self.context, name, &mut arguments);
+        with_derived_collation(Expr::Call { function, arguments, data_type })
     }
 
     fn type_named(&self, name: &str) -> Option<DeclaredType> {

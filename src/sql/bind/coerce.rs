@@ -257,6 +257,7 @@ impl Binder<'_> {
             self.parameters.resize(number, None);
         }
         let data_type = self.parameters[number - 1].unwrap_or(DataType::of(TypeKind::Unknown));
+        let data_type = self.context.catalog.type_in(self.context.database, data_type);
         Ok(Expr::Parameter { number: number - 1, data_type })
     }
 

@@ -1,19 +1,20 @@
 //! Collations, and the types that can be compared at all.
 //!
 //! Operators and indexes order text by its bytes. Where a locale applies, the binder has them order its sort keys instead. A column's
-//! collation is part of its type, and `COLLATE` is an explicit cast to such a type.
+//! collation is part of its type, and `COLLATE` is an explicit cast to such a type. Only the catalog knows what the default collation
+//! means, so a function that needs its rules gets them in the type of an argument.
 
 use super::{
-    anonymous_rows::comparable,
+    BindContext,
+    anonymous_rows::{comparable, with_fields},
     rows::{integer_literal, internal_call},
 };
 use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::{Collation, DataType, TypeKind},
+        types::{Collation, DataType, RowField, TextRules, TypeKind},
     },
-    catalog::Catalog,
     error::{Error, Result},
     sql::{
         expr::{Comparison, Expr, comparable::is_incomparable, function::type_name},
@@ -51,17 +52,69 @@ pub(super) fn collated(operand: Expr, collation: Collation) -> Expr {
 }
 
 /// What to sort by, for a `key` that has the value of `source`.
-pub(super) fn sort_key(catalog: &Catalog, key: Expr, source: &Expr) -> Result<Expr> {
-    match derive(source)?.decided()?.filter(|collation| collation.locale().is_some()) {
-        Some(collation) => collation_key(key, collation),
-        None => comparable(key, true, catalog),
+pub(super) fn sort_key(context: &BindContext<'_>, key: Expr, source: &Expr) -> Result<Expr> {
+    match order_of(context, derive(source)?.decided()?, &key) {
+        Some(order) => collation_key(key, order),
+        None => comparable(ordered_row(context, key)?, true, context.catalog),
+    }
+}
+
+/// The order of a value that has a collation, or else that of the database. `None` unless a locale orders it.
+fn order_of(context: &BindContext<'_>, collation: Option<Collation>, value: &Expr) -> Option<TextRules> {
+    let rules = context.catalog.rules_in(context.database, collation).or(collation.map(TextRules::of));
+    rules?.order().filter(|_| is_string(value.data_type()))
+}
+
+fn is_string(data_type: DataType) -> bool {
+    data_type.kind.is_collatable() || data_type.kind.is_citext()
+}
+
+/// A row whose fields have their orders in their types, where only the catalog knows those. Any other value stays as it is.
+fn ordered_row(context: &BindContext<'_>, row: Expr) -> Result<Expr> {
+    let data_type = row.data_type();
+    let fields = (data_type.kind.is_row() && !data_type.array).then(|| context.catalog.row_fields(data_type));
+    let Some(fields) = fields.flatten() else { return Ok(row) };
+    let order = |field: &RowField| {
+        let data_type = Some(field.data_type).filter(|it| is_string(*it) && it.kind != TypeKind::Name)?;
+        context.catalog.rules_in(context.database, data_type.collation())?.order()
+    };
+    if !fields.iter().any(|field| order(field).is_some()) {
+        return Ok(row);
+    }
+    let ordered = |field: &RowField| RowField {
+        data_type: order(field).map_or(field.data_type, |order| field.data_type.with_rules(order)),
+        ..field.clone()
+    };
+    with_fields(row, &Vec::from_iter(fields.iter().map(ordered)))
+}
+
+/// Passes the rules of the arguments' collation to a function, operator or aggregate of this name that follows them.
+pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut [Expr]) {
+    // Where there is a pattern it carries them, so that the optimizer still recognises the text as a column.
+    let (position, is_for_order) = match name {
+        "min" | "max" | "greatest" | "least" => (0, true),
+        "lower" | "upper" | "initcap" | "casefold" => (0, false),
+        "~~" | "!~~" if arguments.first().is_some_and(|text| text.data_type().kind.is_citext()) => (1, false),
+        "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*" | "substring" => (1, false),
+        _ if name.starts_with("regexp_") => (1, false),
+        _ => return,
+    };
+    let Some(data_type) = arguments.get(position).map(Expr::data_type).filter(|it| is_string(*it)) else {
+        return;
+    };
+    // Columns of different collations have always been allowed to meet here.
+    let collation = derive_from(&*arguments).and_then(Derivation::decided).unwrap_or_default();
+    let rules = context.catalog.rules_in(context.database, collation);
+    if let Some(rules) = rules.and_then(|rules| if is_for_order { rules.order() } else { Some(rules) }) {
+        let operand = Box::new(std::mem::replace(&mut arguments[position], integer_literal(0)));
+        arguments[position] = Expr::Cast { operand, to: data_type.with_rules(rules), explicit: false };
     }
 }
 
 /// Makes keys sort by the collations of their expressions.
-pub(super) fn collate_keys(catalog: &Catalog, keys: &mut [SortKey]) -> Result<()> {
+pub(super) fn collate_keys(context: &BindContext<'_>, keys: &mut [SortKey]) -> Result<()> {
     for key in keys {
-        key.expression = sort_key(catalog, key.expression.clone(), &key.expression)?;
+        key.expression = sort_key(context, key.expression.clone(), &key.expression)?;
     }
     Ok(())
 }
@@ -73,7 +126,7 @@ pub(super) fn derived_type<'e>(result: DataType, operands: impl IntoIterator<Ite
     }
     Ok(match derive_from(operands)? {
         Derivation::Implicit(collation) | Derivation::Explicit(collation) => with_collation(result, collation),
-        Derivation::Default | Derivation::Conflict => result,
+        Derivation::Default | Derivation::Name | Derivation::Conflict => result,
     })
 }
 
@@ -91,6 +144,7 @@ pub(super) fn with_derived_collation(mut expr: Expr) -> Result<Expr> {
 
 /// The sides of a comparison, or their sort keys if a locale orders them.
 pub(super) fn collated_sides(
+    context: &BindContext<'_>,
     source: &SourceText,
     comparison: Comparison,
     sides: [Expr; 2],
@@ -98,11 +152,13 @@ pub(super) fn collated_sides(
 ) -> Result<[Expr; 2]> {
     let derivation = derive_from(&sides).map_err(|error| source.at(error, span))?;
     let [left, right] = sides.map(without_collate);
-    let is_ordering = !matches!(super::compare::symbol(comparison), "=" | "<>");
-    let collation = if is_ordering { derivation.decided()? } else { None };
-    match collation.filter(|collation| collation.locale().is_some()) {
-        Some(collation) => Ok([collation_key(left, collation)?, collation_key(right, collation)?]),
-        None => Ok([left, right]),
+    if matches!(super::compare::symbol(comparison), "=" | "<>") {
+        return Ok([left, right]);
+    }
+    match order_of(context, derivation.decided()?, &left) {
+        Some(order) => Ok([collation_key(left, order)?, collation_key(right, order)?]),
+        None if right.data_type().array => Ok([left, right]),
+        None => Ok([ordered_row(context, left)?, ordered_row(context, right)?]),
     }
 }
 
@@ -128,6 +184,8 @@ fn require_operator(source: &SourceText, which: &str, data_type: DataType, span:
 #[derive(Clone, Copy)]
 enum Derivation {
     Default,
+    /// It is a `name`, which has the collation `C` whatever the default is.
+    Name,
     Implicit(Collation),
     Explicit(Collation),
     /// Columns of different collations meet in it, which matters only if it is ordered.
@@ -138,6 +196,7 @@ impl Derivation {
     fn decided(self) -> Result<Option<Collation>> {
         match self {
             Derivation::Default => Ok(None),
+            Derivation::Name => Ok(Some(Collation::C)),
             Derivation::Implicit(collation) | Derivation::Explicit(collation) => Ok(Some(collation)),
             Derivation::Conflict => {
                 let message = "could not determine which collation to use for string comparison";
@@ -156,6 +215,7 @@ impl Derivation {
             }
             (explicit @ Derivation::Explicit(_), _) | (_, explicit @ Derivation::Explicit(_)) => explicit,
             (Derivation::Default, any) | (any, Derivation::Default) => any,
+            (Derivation::Name, any) | (any, Derivation::Name) => any,
             (Derivation::Implicit(a), Derivation::Implicit(b)) if a == b => self,
             _ => Derivation::Conflict,
         })
@@ -175,6 +235,7 @@ fn derive(expr: &Expr) -> Result<Derivation> {
         _ => Ok(match (fiber::recurse(|| derive_from(expr.children()))?, own) {
             (explicit @ Derivation::Explicit(_), _) => explicit,
             (_, Some(collation)) if collation != Collation::DEFAULT => Derivation::Implicit(collation),
+            (Derivation::Default, _) if data_type.kind == TypeKind::Name => Derivation::Name,
             (derived, _) => derived,
         }),
     }
@@ -216,7 +277,7 @@ fn without_collate(expr: Expr) -> Expr {
     }
 }
 
-fn collation_key(text: Expr, collation: Collation) -> Result<Expr> {
+fn collation_key(text: Expr, order: TextRules) -> Result<Expr> {
     let data_type = DataType { array: text.data_type().array, ..DataType::of(TypeKind::Bytea) };
-    internal_call("collation_key", vec![text, integer_literal(collation.number().into())], data_type)
+    internal_call("collation_key", vec![text, integer_literal(order.bits() as usize)], data_type)
 }

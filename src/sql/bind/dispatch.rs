@@ -4,7 +4,7 @@ use super::{
     Binder, Bound,
     copy::bind_copy,
     ddl::{
-        database::{database_statement, owned_database},
+        database::{create_database, database_statement},
         edit::{catalog_edit, create_from_query, table_or_view},
         table::table_statement,
     },
@@ -27,8 +27,8 @@ use sqlparser::{ast, tokenizer::Span};
 pub(super) fn bind_tree(binder: &mut Binder<'_>, tree: &Tree) -> Result<Bound> {
     match tree {
         Tree::Sql(statement) => bind_sql(binder, statement),
-        Tree::OwnedDatabase(statement, owner) => {
-            owned_database(binder.context, binder.source, statement, owner).map(Bound::Define)
+        Tree::CreateDatabase(statement, options) => {
+            create_database(binder.context, binder.source, statement, options).map(Bound::Define)
         }
         Tree::Access(statement) => Ok(Bound::Define(Define::Access(statement.clone()))),
         Tree::Edit(statement) => Ok(catalog_edit(statement)),

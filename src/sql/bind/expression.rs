@@ -2,7 +2,7 @@
 
 use super::{
     Binder,
-    collation::{collated, collation_named},
+    collation::{collated, collation_named, pass_rules},
     compare::unnested,
     composite::Argument,
     literal::{UNKNOWN, constant, interval_type},
@@ -269,13 +269,15 @@ impl Binder<'_> {
         for ((operand, tree), &to) in operands.into_iter().zip(&resolved.arguments) {
             arguments.push(self.argument(operand, to, tree)?);
         }
+        pass_rules(self.context, symbol, &mut arguments);
         Ok(Expr::Call { function: resolved.function, arguments, data_type: resolved.result })
     }
 
     /// An argument in the type that resolution chose; its place is looked up only for an error.
     pub(super) fn argument(&mut self, bound: Expr, to: DataType, tree: &ast::Expr) -> Result<Expr> {
         let from = data_type(&bound);
-        if from.kind == to.kind && from.array == to.array && from.kind != TypeKind::Unknown {
+        let is_same_kind = from.kind == to.kind || (from.kind, to.kind) == (TypeKind::UnicodeCitext, TypeKind::Citext);
+        if is_same_kind && from.array == to.array && from.kind != TypeKind::Unknown {
             return Ok(bound);
         }
         self.implicit_or_text(bound, to, Span::empty()).map_err(|error| self.at(error, tree.start()))

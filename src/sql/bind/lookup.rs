@@ -203,7 +203,8 @@ impl<'a> Binder<'a> {
     /// The type that a type name means, built in or user-defined.
     pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
         let found = types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))?;
-        self.context.catalog.nameable_type(self.naming_role(), found)
+        let data_type = self.context.catalog.type_in(self.context.database, found.data_type);
+        self.context.catalog.nameable_type(self.naming_role(), DeclaredType { data_type, ..found })
     }
 
     /// The OID of the user's type of a name, or of the table or view whose row type it is.

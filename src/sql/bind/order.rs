@@ -263,7 +263,7 @@ impl Binder<'_> {
             require_ordering(self.source, data_type, span)?;
             // A column that is sorted by already decides nothing a second time.
             if keys.iter().all(|(other, _)| *other != position) {
-                let expression = sort_key(self.context.catalog, column(position, data_type), &projected[position])?;
+                let expression = sort_key(self.context, column(position, data_type), &projected[position])?;
                 keys.push((position, SortKey { expression, descending, nulls_first }));
             }
         }

@@ -217,15 +217,20 @@ impl Binder<'_> {
                 let text = DataType::of(TypeKind::Text);
                 (left, right) = (self.implicit(left, text, span)?, self.implicit(right, text, span)?);
             }
-            if common == DataType::of(TypeKind::Citext) {
+            if common.kind.is_citext() && !common.array {
                 // Rows compare text by its bytes.
                 let data_type = DataType::of(TypeKind::Text);
-                let lower =
-                    |text| Expr::Call { function: Function::of(&strings::LOWER), arguments: vec![text], data_type };
+                let lower = |mut text| {
+                    if common.kind == TypeKind::UnicodeCitext {
+                        let to = data_type.with_rules(crate::base::types::TextRules::UNICODE);
+                        text = Expr::Cast { operand: Box::new(text), to, explicit: false };
+                    }
+                    Expr::Call { function: Function::of(&strings::LOWER), arguments: vec![text], data_type }
+                };
                 left = lower(self.explicit(left, data_type, span)?);
                 right = lower(self.explicit(right, data_type, span)?);
             }
-            let [left, right] = collated_sides(self.source, comparison, [left, right], span)?;
+            let [left, right] = collated_sides(self.context, self.source, comparison, [left, right], span)?;
             lefts.push(left);
             rights.push(right);
         }

@@ -189,7 +189,7 @@ impl Binder<'_> {
         for key in order_by {
             definition.order.push(self.sort_key_of(key, scope)?);
         }
-        collate_keys(self.context.catalog, &mut definition.order)?;
+        collate_keys(self.context, &mut definition.order)?;
         if definition.partition.iter().chain(&definition.order).any(|key| has_call_of(&key.expression, WINDOW_BASE)) {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,

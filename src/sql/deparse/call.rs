@@ -95,6 +95,11 @@ impl Printer<'_> {
         let Some(slots) = slots.filter(|_| used.len() == trees.len()) else {
             return trees.iter().map(|tree| self.expression(tree, None)).collect();
         };
+        let used = used.iter().map(|used| match used {
+            // It only passes the rules of a locale to the function.
+            Expr::Cast { operand, to, .. } if to.rules().is_some() => &**operand,
+            other => other,
+        });
         let piece = |(position, (tree, used)): (usize, (&&ast::Expr, &Expr))| match (
             slots.get(position).or(slots.last()),
             used.data_type(),

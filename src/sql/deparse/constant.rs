@@ -117,7 +117,8 @@ impl Printer<'_> {
     /// The type that a type name meant when the text was stored.
     pub(super) fn written_type(&self, tree: &ast::DataType) -> Option<DeclaredType> {
         let lookup = |schema: Option<&str>, name: &str| recorded(&self.meanings.types, schema, name).first().copied();
-        types::resolve_with(self.names.catalog, tree, &lookup).ok()
+        let found = types::resolve_with(self.names.catalog, tree, &lookup).ok()?;
+        Some(DeclaredType { data_type: self.names.catalog.type_in(self.names.database, found.data_type), ..found })
     }
 
     /// `operand::type`

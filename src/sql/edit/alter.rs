@@ -42,9 +42,8 @@ impl CatalogEdit for AlterObject {
         match (&self.action, object) {
             (Action::Rename(name), _) if object.oid() != oid => rename_part(edit, object, oid, name),
             (Action::Rename(name), Object::Database(id)) => {
-                let old = edit.catalog.databases().find(|it| it.id == id);
-                let secured_functions = old.map(|it| it.secured_functions.clone()).unwrap_or_default();
-                rename_database(edit, Database { id, name: name.clone(), secured_functions })
+                let old = edit.catalog.database_by_id(id).map_or(Database::new(id, name), |it| Database::clone(it));
+                rename_database(edit, Database { name: name.clone(), ..old })
             }
             (Action::Rename(name), Object::Schema(id)) => rename_schema(edit, id, name),
             (Action::Rename(name), _) => rename(edit, object, name),

@@ -65,6 +65,7 @@ fn outermost(expr: &Expr, names: &[String]) -> String {
             text + " END"
         }
         Expr::Coalesce { operands, .. } => format!("COALESCE({})", list(operands, names)),
+        Expr::Cast { operand, to, .. } if to.rules().is_some() => expression(operand, names),
         Expr::Cast { operand, to, .. } => format!("({})::{}", expression(operand, names), to.name()),
         Expr::Call { function, arguments, .. } => call(*function, arguments, names),
         Expr::Chain { operands, links } => chain(operands, links, names),

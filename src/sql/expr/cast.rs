@@ -43,7 +43,7 @@ pub fn is_assignable(from: DataType, to: DataType) -> bool {
 }
 
 fn is_string(kind: TypeKind) -> bool {
-    matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name | TypeKind::Citext)
+    matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name) || kind.is_citext()
 }
 
 fn is_object(kind: TypeKind) -> bool {
@@ -87,7 +87,7 @@ fn listed_context(from: TypeKind, to: TypeKind) -> Option<CastContext> {
         (object, K::Int4 | K::Int8) if is_object(object) => Assignment,
         (K::PgNodeTree, K::Text) | (K::Cidr, K::Inet) | (K::Bit, K::Varbit) | (K::Varbit, K::Bit) => Implicit,
         (K::Macaddr, K::Macaddr8) | (K::Macaddr8, K::Macaddr) => Implicit,
-        (K::Citext, K::Text | K::Varchar) => Implicit,
+        (K::Citext | K::UnicodeCitext, K::Text | K::Varchar) => Implicit,
         (K::Inet, K::Cidr) => Assignment,
         (K::Int4 | K::Int8, K::Bit) | (K::Bit, K::Int4 | K::Int8) => Explicit,
         (K::Record, K::Composite(_)) | (K::Composite(_), K::Record) => Implicit,

@@ -157,7 +157,7 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
         return text::parse_with(text, bare, &context.style());
     }
     match to.kind {
-        TypeKind::Text | TypeKind::Varchar | TypeKind::Citext | TypeKind::Unknown => {
+        TypeKind::Text | TypeKind::Varchar | TypeKind::Citext | TypeKind::UnicodeCitext | TypeKind::Unknown => {
             // The blanks that pad char(n) are not part of the value elsewhere.
             Ok(Value::text(if from.kind == TypeKind::Bpchar { text.trim_end_matches(' ') } else { text }))
         }

@@ -41,8 +41,9 @@ pub enum HostCall {
 /// A function of sequences, which are named by their oids.
 #[derive(Clone, Copy, Debug)]
 pub enum SequenceCall {
-    /// `nextval`. That of an identity column needs no privilege.
-    Next { oid: u32, checks_privileges: bool },
+    /// `nextval`. That of an identity column needs no privilege. The caller will use `wanted` values, of which an ordered
+    /// sequence may give several at once: as a record of the first, their number and the increment.
+    Next { oid: u32, checks_privileges: bool, wanted: u32 },
     /// `currval`.
     Current(u32),
     /// `lastval`.

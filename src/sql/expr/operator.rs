@@ -10,7 +10,10 @@ use super::{
     resolve::{Failure, Resolved, Signature, select},
 };
 use crate::{
-    base::{sqlstate::SqlState, types::DataType},
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
     error::{Error, Result},
 };
 
@@ -23,6 +26,12 @@ pub fn candidates(name: &str) -> impl Iterator<Item = Signature<Function>> {
 
 /// The overload that an operator means; one argument for a prefix operator. Not for comparisons: see [`comparison`].
 pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<Function>> {
+    // The operators of `citext` get their case rules with the pattern, so one signature serves all databases.
+    if let [left @ DataType { kind: TypeKind::UnicodeCitext, .. }, right] = *arguments
+        && matches!(name, "~~" | "!~~" | "~" | "!~")
+    {
+        return resolve(name, &[DataType { kind: TypeKind::Citext, ..left }, right]);
+    }
     select(candidates(name), arguments, true).map_err(|failure| unresolved(name, arguments, failure))
 }
 

@@ -1,38 +1,32 @@
-//! The options of CREATE DATABASE. Those that ask for what distdb does anyway are accepted.
+//! The options of CREATE DATABASE. Of those without an effect, the values that ask for what distdb does anyway are accepted.
 
 use super::utility::Reader;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
+    sql::syntax::locale::DatabaseOptions,
 };
 use sqlparser::tokenizer::Token;
 
-const ONLY_C: &str = "Text is sorted and classified by the C locale.";
-
-/// Each option, the values that are accepted beside DEFAULT (in lower case), and the hint for others.
+/// Each option without an effect, the values that are accepted beside DEFAULT (in lower case), and the hint for others.
 const OPTIONS: &[(&str, &[&str], &str)] = &[
     ("encoding", &["utf8", "utf-8", "utf_8", "unicode", "6"], "Every database is in UTF8."),
     ("template", &["template0", "template1"], "A new database is empty."),
-    ("locale", &["c", "posix"], ONLY_C),
-    ("lc_collate", &["c", "posix"], ONLY_C),
-    ("lc_ctype", &["c", "posix"], ONLY_C),
-    ("locale_provider", &["libc"], ONLY_C),
-    ("icu_locale", &[], ONLY_C),
-    ("collation_version", &[], ONLY_C),
+    ("icu_rules", &[], "Choose an order with the keywords of ICU_LOCALE."),
+    ("collation_version", &[], "Leave it out: each index records the version of its collations."),
     ("tablespace", &["pg_default"], "Choose the folders with --data-dir and --wal-dir."),
     ("strategy", &["wal_log", "file_copy"], "Leave it out."),
     ("allow_connections", &["true", "on", "1"], "Every database takes connections."),
     ("connection limit", &["-1"], "Connections are limited for the whole node."),
     ("is_template", &["false", "off", "0"], "Databases cannot be copied."),
-    ("owner", &[], ""),
     ("oid", &[], "Leave it out."),
 ];
 
 impl Reader<'_, '_> {
-    /// What follows `CREATE DATABASE name`. Gives the owner, if one is named.
-    pub(super) fn create_database_options(&mut self) -> Result<Option<String>> {
+    /// What follows `CREATE DATABASE name`.
+    pub(super) fn create_database_options(&mut self) -> Result<DatabaseOptions> {
         self.accept("with");
-        let (mut seen, mut owner) = (Vec::new(), None);
+        let (mut seen, mut options) = (Vec::new(), DatabaseOptions::default());
         while self.parser.peek_token_ref().token != Token::EOF {
             let start = self.parser.peek_token_ref().span.start;
             let mut name = self.word()?;
@@ -41,27 +35,36 @@ impl Reader<'_, '_> {
             }
             let _ = self.parser.consume_token(&Token::Eq);
             let value = if self.accept("default") { None } else { Some(self.option_word()?) };
-            let error = match (OPTIONS.iter().find(|(known, ..)| *known == name), value) {
-                (None, _) => Error::new(SqlState::SYNTAX_ERROR, format!("option \"{name}\" not recognized")),
-                _ if seen.contains(&name) => Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options"),
-                (_, value) if name == "owner" => {
-                    owner = value.map(crate::sql::names::cut);
-                    seen.push(name);
-                    continue;
-                }
-                (Some((_, accepted, hint)), Some(value))
-                    if !accepted.contains(&value.to_ascii_lowercase().as_str()) =>
-                {
-                    Error::unsupported(format_args!("CREATE DATABASE with {} {value}", name.to_uppercase()))
-                        .with_hint(*hint)
-                }
-                _ => {
-                    seen.push(name);
-                    continue;
-                }
+            let outcome = match seen.contains(&name) {
+                true => Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options")),
+                false => set_option(&mut options, &name, value),
             };
-            return Err(error.with_position(self.source.position(start)));
+            outcome.map_err(|error| error.with_position(self.source.position(start)))?;
+            seen.push(name);
         }
-        Ok(owner)
+        Ok(options)
     }
+}
+
+fn set_option(options: &mut DatabaseOptions, name: &str, value: Option<String>) -> Result<()> {
+    match name {
+        "owner" => options.owner = value.map(crate::sql::names::cut),
+        "defaults" => options.defaults = value,
+        "locale_provider" => options.locale.provider = value,
+        "locale" => options.locale.locale = value,
+        "lc_collate" => options.locale.collate = value,
+        "lc_ctype" => options.locale.ctype = value,
+        "icu_locale" => options.locale.icu_locale = value,
+        "builtin_locale" => options.locale.builtin_locale = value,
+        _ => {
+            let Some((_, accepted, hint)) = OPTIONS.iter().find(|(known, ..)| *known == name) else {
+                return Err(Error::new(SqlState::SYNTAX_ERROR, format!("option \"{name}\" not recognized")));
+            };
+            if let Some(value) = value.filter(|value| !accepted.contains(&value.to_ascii_lowercase().as_str())) {
+                let name = name.to_uppercase();
+                return Err(Error::unsupported(format_args!("CREATE DATABASE with {name} {value}")).with_hint(*hint));
+            }
+        }
+    }
+    Ok(())
 }

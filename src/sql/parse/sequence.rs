@@ -75,6 +75,10 @@ pub(super) fn clause(reader: &mut Reader<'_, '_>, all: &mut SequenceClauses) -> 
         once(&mut all.cycle, true)
     } else if reader.accept_all(&["no", "cycle"]) {
         once(&mut all.cycle, false)
+    } else if reader.accept("order") {
+        once(&mut all.is_ordered, true)
+    } else if reader.accept_all(&["no", "order"]) {
+        once(&mut all.is_ordered, false)
     } else if reader.accept_all(&["owned", "by"]) {
         once(&mut all.owned_by, owning_column(reader)?)
     } else if reader.accept_all(&["sequence", "name"]) {

@@ -4,8 +4,8 @@ use super::Parsed;
 use crate::{
     error::Error,
     sql::syntax::{
-        Edit, access::AccessStatement, copy::CopyTree, name::QualifiedName, routine::RoutineTree,
-        table::TableStatement, utility::UtilityTree, view::AlterView,
+        Edit, access::AccessStatement, copy::CopyTree, locale::DatabaseOptions, name::QualifiedName,
+        routine::RoutineTree, table::TableStatement, utility::UtilityTree, view::AlterView,
     },
 };
 use sqlparser::ast;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub enum Tree {
     Sql(Box<ast::Statement>),
-    /// CREATE DATABASE with an OWNER, for which `sqlparser` has no place.
-    OwnedDatabase(Box<ast::Statement>, String),
+    /// CREATE DATABASE with its options, for which `sqlparser` has no place.
+    CreateDatabase(Box<ast::Statement>, Box<DatabaseOptions>),
     Access(Arc<AccessStatement>),
     /// A statement that only edits the catalog.
     Edit(Edit),

@@ -120,9 +120,7 @@ impl Reader<'_, '_> {
                 return super::objects::schema_elements(self, start);
             }
             ast::Statement::CreateDatabase { .. } => {
-                if let Some(owner) = self.create_database_options()? {
-                    return Ok(Tree::OwnedDatabase(statement, owner));
-                }
+                return Ok(Tree::CreateDatabase(statement, Box::new(self.create_database_options()?)));
             }
             _ => {}
         }

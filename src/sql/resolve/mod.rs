@@ -2,6 +2,7 @@
 //!
 //! The binder, the deparser, the system catalogs and catalog edits share it, so they agree on every name. It binds no expression.
 
+pub mod locale;
 mod names;
 pub mod objects;
 pub mod reg;

@@ -38,7 +38,8 @@ pub fn resolve(
     search_path: &[String],
     tree: &ast::DataType,
 ) -> Result<DeclaredType> {
-    resolve_with(catalog, tree, &|schema, name| find(catalog, database, search_path, schema, name))
+    let found = resolve_with(catalog, tree, &|schema, name| find(catalog, database, search_path, schema, name))?;
+    Ok(DeclaredType { data_type: catalog.type_in(database, found.data_type), ..found })
 }
 
 /// The type that a text such as `public.mood[]` or `varchar(20)` names.
@@ -105,7 +106,7 @@ pub fn format_type(catalog: &Catalog, database: DatabaseId, search_path: &[Strin
         if declared.data_type.kind == TypeKind::Bit && declared.data_type.modifier < 0 {
             return declared.data_type.to_string().replace("bit", "\"bit\"");
         }
-        let extension = Some(declared.data_type.kind).filter(|kind| *kind == TypeKind::Citext).and_then(|kind| {
+        let extension = Some(declared.data_type.kind).filter(|kind| kind.is_citext()).and_then(|kind| {
             let is_visible = find(catalog, database, search_path, None, kind.name()) == Some(kind.oid());
             catalog.schema(catalog.extension_named(database, kind.name()).filter(|_| !is_visible)?.schema)
         });

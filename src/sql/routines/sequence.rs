@@ -8,7 +8,7 @@ use crate::{
         types::{DataType, TypeKind},
     },
     catalog::{
-        Catalog, Object, Relation, Table,
+        Catalog, Defaults, Object, Relation, Table,
         sequence::{OwnedBy, Sequence, SequenceOptions, SequenceValue},
     },
     error::{Error, Result},
@@ -118,7 +118,9 @@ pub fn create_owned(
         Some(name) => name.name.clone(),
         None => free_name(catalog, table, &owner.name),
     };
-    let sequence = new(catalog, (table.schema, name), owner.data_type, clauses, generation)?;
+    let mut sequence = new(catalog, (table.schema, name), owner.data_type, clauses, generation)?;
+    // A multi-leader table takes inserts on a node that is cut off, which an ordered sequence does not serve.
+    sequence.options.is_ordered &= !table.is_multi() || clauses.is_ordered.is_some();
     let (oid, owned_by) = (sequence.oid, Some(OwnedBy { table: table.id, column, is_identity }));
     catalog.put_sequence(Sequence { owned_by, ..sequence });
     catalog.adopt(Object::Sequence(oid), catalog.owner(Object::Table(table.id)));
@@ -149,7 +151,9 @@ fn new(
     clauses: &SequenceClauses,
     generation: u64,
 ) -> Result<Sequence> {
-    let options = options(None, data_type, clauses)?;
+    let database = catalog.schema(schema).and_then(|schema| catalog.database_by_id(schema.database));
+    let is_ordered = clauses.is_ordered.unwrap_or(database.is_some_and(|it| it.defaults == Defaults::Postgres));
+    let options = SequenceOptions { is_ordered, ..options(None, data_type, clauses)? };
     let last_value = within("RESTART", clauses.restart.flatten().unwrap_or(options.start), &options)?;
     let initial = SequenceValue { last_value, is_called: false };
     Ok(Sequence { oid: catalog.next_oid_in(schema), schema, name, options, generation, initial, owned_by: None })
@@ -203,7 +207,8 @@ pub fn options(
         return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
     }
     let cycle = clauses.cycle.or(old.map(|old| old.cycle)).unwrap_or(false);
-    let options = SequenceOptions { data_type, start, increment, min, max, cache, cycle };
+    let is_ordered = clauses.is_ordered.or(old.map(|old| old.is_ordered)).unwrap_or(false);
+    let options = SequenceOptions { data_type, start, increment, min, max, cache, cycle, is_ordered };
     within("START", start, &options).map(|_| options)
 }
 

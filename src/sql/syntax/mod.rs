@@ -6,6 +6,7 @@ pub mod access;
 pub mod conditions;
 pub mod copy;
 mod edit;
+pub mod locale;
 pub mod name;
 pub mod objects;
 pub mod program;

@@ -31,6 +31,8 @@ pub struct SequenceClauses {
     pub restart: Option<Option<i64>>,
     pub cache: Option<i64>,
     pub cycle: Option<bool>,
+    /// ORDER or NO ORDER.
+    pub is_ordered: Option<bool>,
     pub owned_by: Option<Option<(QualifiedName, String)>>,
     /// SEQUENCE NAME, of an identity column.
     pub name: Option<QualifiedName>,

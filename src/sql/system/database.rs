@@ -32,17 +32,19 @@ pub(super) const ROWS: &[Provider] = &[
 ];
 
 fn database(viewer: &Viewer<'_>, database: &Database) -> Row {
+    let locale = database.shown_locale();
     row! {
         oid: database.id.0,
         datname: &database.name,
         datdba: viewer.catalog.owner(Object::Database(database.id)),
         encoding: ENCODING_UTF8,
-        datlocprovider: 'c',
+        datlocprovider: locale.provider.code(),
         datallowconn: true,
         datconnlimit: -1,
         dattablespace: TABLESPACES[0].0,
-        datcollate: "C",
-        datctype: "C",
+        datcollate: &locale.collate,
+        datctype: &locale.ctype,
+        daticulocale: locale.name.as_deref(),
         datacl: viewer.acl(Object::Database(database.id)),
     }
 }

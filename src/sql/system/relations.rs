@@ -91,7 +91,9 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
         Source::View(view) => {
             row! { relhasrules: true, relhastriggers: !view.triggers.is_empty(), reloptions: non_empty(view.options()) }
         }
-        Source::Sequence(_) => row! { relpages: 1, reltuples: 1 },
+        Source::Sequence(sequence) => {
+            row! { relpages: 1, reltuples: 1, reloptions: sequence.options.is_ordered.then(|| vec!["order=true"]) }
+        }
         Source::System(_) | Source::Composite(_) => Row::default(),
     })
 }

@@ -112,7 +112,7 @@ impl Listed<'_> {
 
 /// The schema of a built-in type. `citext` lies with its extension, where drivers look for it.
 pub(super) fn schema_of(viewer: &Viewer<'_>, kind: TypeKind) -> SchemaId {
-    let extension = (kind == TypeKind::Citext).then(|| viewer.catalog.extension_named(viewer.database, kind.name()));
+    let extension = kind.is_citext().then(|| viewer.catalog.extension_named(viewer.database, kind.name()));
     extension.flatten().map_or(SchemaId(PG_CATALOG_OID), |extension| extension.schema)
 }
 

@@ -29,6 +29,12 @@ pub(super) fn publish(
     let saved = names::find(backup, &choice.name)?;
     let staged = target.staged_table(restore, saved.id)?.clone();
     let (schema, name) = names::destination(backup, target, saved, choice.new_name.as_deref())?;
+    let rules = backup.schema(saved.schema).and_then(|it| backup.rules_in(it.database, None));
+    if rules != target.rules_in(schema.database, None) {
+        // Its keys, constraints and generated columns were computed under the rules of its own database.
+        return Err(Error::unsupported("restoring a table into a database with another locale")
+            .with_hint("Restore it into a database that has the locale of its own, and copy the rows from there."));
+    }
     let (id, keyspace, storage, multi) = (staged.id, staged.keyspace, staged.storage, staged.multi.clone());
     let version = staged.version.saturating_add(1);
     let mut table = Table { id, schema: schema.id, name, keyspace, storage, version, multi, ..saved.clone() };

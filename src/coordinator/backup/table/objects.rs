@@ -121,7 +121,7 @@ impl<'c> Importer<'c> {
     pub fn data_type(&mut self, data_type: &mut DataType, domain: &mut Option<u32>) -> Result<()> {
         match &mut data_type.kind {
             TypeKind::Enum(oid) | TypeKind::Composite(oid) => *oid = self.oid(*oid)?,
-            TypeKind::Citext => _ = self.extension(TypeKind::Citext.name())?,
+            TypeKind::Citext | TypeKind::UnicodeCitext => _ = self.extension(TypeKind::Citext.name())?,
             _ => {}
         }
         *domain = domain.map(|oid| self.oid(oid)).transpose()?;

@@ -5,6 +5,7 @@
 
 mod groups;
 mod planner;
+pub(super) mod stored;
 
 pub use groups::{Consistency, Limits, MemoryLimits};
 pub use planner::PlannerSettings;
@@ -463,6 +464,12 @@ impl Settings {
             self.initial.insert("is_superuser".into(), shown.into());
             self.version += 1;
         }
+    }
+
+    /// Sets what `lc_collate` and `lc_ctype` show.
+    pub fn show_locale(&mut self, collate: &str, ctype: &str) {
+        self.initial.extend([("lc_collate".into(), collate.into()), ("lc_ctype".into(), ctype.into())]);
+        self.version += 1;
     }
 
     /// RESET ALL. It leaves the modes of the transaction and the session's roles alone.

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
+    catalog::Defaults,
     error::{Error, Result},
     sql::{
         bind::{
@@ -11,7 +12,8 @@ use crate::{
         define::Define,
         names,
         parse::SourceText,
-        syntax::access::RoleName,
+        resolve::locale,
+        syntax::{access::RoleName, locale::DatabaseOptions},
     },
 };
 use sqlparser::{
@@ -49,24 +51,34 @@ pub(in crate::sql::bind) fn database_statement(
             reject_clauses(source, &format!("DROP {object_type}"), &foreign, Span::empty())?;
             drop_database(source, *object_type, names, *if_exists)
         }
-        other => {
-            create_database(source, other, context.actor.role).unwrap_or_else(|| Err(unsupported_statement(other)))
-        }
+        other => Err(unsupported_statement(other)),
     }
 }
 
-pub(in crate::sql::bind) fn owned_database(
+pub(in crate::sql::bind) fn create_database(
     context: &BindContext<'_>,
     source: &SourceText,
     statement: &ast::Statement,
-    owner: &str,
+    options: &DatabaseOptions,
 ) -> Result<Define> {
-    let owner = context.scope().holder(context.catalog, &RoleName::Named(owner.into()))?;
-    create_database(source, statement, owner).unwrap_or_else(|| Err(unsupported_statement(statement)))
+    let name = database_name(source, statement).unwrap_or_else(|| Err(unsupported_statement(statement)))?;
+    let owner = match &options.owner {
+        Some(owner) => context.scope().holder(context.catalog, &RoleName::Named(owner.clone()))?,
+        None => context.actor.role,
+    };
+    let defaults = match &options.defaults {
+        Some(written) => Defaults::named(written).ok_or_else(|| {
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("there are no defaults \"{written}\""))
+                .with_hint("Write DEFAULTS postgres or DEFAULTS distdb.")
+        })?,
+        None => crate::catalog::defaults::chosen(context.catalog).unwrap_or_default(),
+    };
+    let locale = Box::new(locale::resolve(&options.locale, &defaults.locale())?);
+    Ok(Define::CreateDatabase { name, owner, defaults, locale })
 }
 
-/// `None` for any other statement.
-fn create_database(source: &SourceText, statement: &ast::Statement, owner: RoleId) -> Option<Result<Define>> {
+/// `None` for any other statement than CREATE DATABASE.
+fn database_name(source: &SourceText, statement: &ast::Statement) -> Option<Result<String>> {
     #[rustfmt::skip]
     let ast::Statement::CreateDatabase {
         db_name, if_not_exists, location, managed_location, or_replace, transient, clone,
@@ -91,7 +103,7 @@ fn create_database(source: &SourceText, statement: &ast::Statement, owner: RoleI
         (with_tags.is_some() || with_contacts.is_some(), "tags or contacts"),
     ];
     let name = reject_clauses(source, "CREATE DATABASE", &foreign, db_name.span());
-    Some(name.and_then(|()| plain_name(source, db_name)).map(|name| Define::CreateDatabase { name, owner }))
+    Some(name.and_then(|()| plain_name(source, db_name)))
 }
 
 fn create_schema(

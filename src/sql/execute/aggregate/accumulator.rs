@@ -106,7 +106,10 @@ impl Accumulator {
             (A::Average, Some(TypeKind::Numeric)) => Accumulator::NumericSums(NumericSums::average(result)),
             (A::Sum, Some(TypeKind::Interval)) => Accumulator::IntervalSums(IntervalSums::sum(result)),
             (A::Average, Some(TypeKind::Interval)) => Accumulator::IntervalSums(IntervalSums::average(result)),
-            (A::Minimum | A::Maximum, _) => Accumulator::extremes(aggregate.function == A::Maximum, result),
+            (A::Minimum | A::Maximum, _) => {
+                let compared = argument.filter(|it| it.rules().is_some()).unwrap_or(result);
+                Accumulator::extremes(aggregate.function == A::Maximum, compared)
+            }
             (A::BoolAnd | A::BoolOr, Some(TypeKind::Bool)) => {
                 Accumulator::Flags(Flags::new(aggregate.function == A::BoolOr))
             }
@@ -147,7 +150,9 @@ impl Accumulator {
             _ if data_type.array => Accumulator::Extremes(Extremes::new(greatest, data_type)),
             _ if word => Accumulator::WordExtremes(WordExtremes::new(greatest, data_type)),
             TypeKind::Numeric => Accumulator::NumericExtremes(NumericExtremes::new(greatest, data_type)),
-            TypeKind::Text if data_type.collation().is_none() => Accumulator::TextExtremes(TextExtremes::new(greatest)),
+            TypeKind::Text if data_type == data_type.without_collation() => {
+                Accumulator::TextExtremes(TextExtremes::new(greatest))
+            }
             _ => Accumulator::Extremes(Extremes::new(greatest, data_type)),
         }
     }

@@ -88,6 +88,7 @@ impl<'a> Evaluator<'a, '_> {
         let mut bytes = 0;
         for row in 0..rows {
             gather(operands, row, &mut values);
+            scratch.repeats.set(if constant { rows - row - 1 } else { 0 });
             fiber::charge(NODE_UNITS + values.iter().map(reading_units).sum::<usize>());
             if strict && values.iter().any(Value::is_null) {
                 column.push_null();

@@ -2,7 +2,7 @@
 //!
 //! A pattern is cut at its `%` into pieces. The first piece stands at the start of the text and the last at its end;
 //! those between are found one after the other, each at the first place it fits. That never goes back to an earlier
-//! piece. Letters without regard to case are ASCII ones, as the C collation has it.
+//! piece. Only ASCII letters match without regard to case; callers lower the others.
 
 use crate::{
     base::{batch::Strings, fiber, limits::LIKE_WILDCARDS_MAX, sqlstate::SqlState},

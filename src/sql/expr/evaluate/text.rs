@@ -7,7 +7,10 @@ use crate::{
         types::TypeKind,
         value::{Value, trim_blanks},
     },
-    sql::expr::{function::Function, functions::strings::has_locale},
+    sql::expr::{
+        function::Function,
+        functions::strings::{case_rules, passed_rules},
+    },
 };
 
 /// The first operand if it is a column of text, and the others.
@@ -30,9 +33,10 @@ pub(crate) fn octet_length(call: &Vectors<'_>) -> Option<ColumnData> {
     Some(counts(text_and_rest(call)?.0, <[u8]>::len))
 }
 
-/// Only ASCII letters have a case in the C collation, so lengths stay.
+/// Where only ASCII letters change, so that lengths stay.
 pub(crate) fn change_case(call: &Vectors<'_>, change: fn(&[u8]) -> Vec<u8>) -> Option<ColumnData> {
-    let (strings, _) = text_and_rest(call).filter(|_| !has_locale(call.result))?;
+    let (strings, _) =
+        text_and_rest(call).filter(|(it, _)| case_rules(call.types, call.result).is_like_ascii(&it.bytes))?;
     Some(ColumnData::Text(Strings { ends: strings.ends.clone(), bytes: change(&strings.bytes) }))
 }
 
@@ -49,7 +53,15 @@ pub(crate) fn trim(call: &Vectors<'_>, start: bool, end: bool) -> Option<ColumnD
 pub(crate) fn like(call: &Vectors<'_>) -> Option<ColumnData> {
     let (strings, [Operand::Constant(Value::Text(pattern))]) = text_and_rest(call)? else { return None };
     let insensitive = matches!(call.function, Function::InsensitiveLike | Function::NotInsensitiveLike);
-    let mut matches = Pattern::new(pattern, Some('\\'), insensitive).ok()?.matches_each(strings);
+    let rules = passed_rules(call.types, 1);
+    let mut matches = if !insensitive || rules.is_like_ascii(&strings.bytes) && rules.is_like_ascii(pattern.as_bytes())
+    {
+        Pattern::new(pattern, Some('\\'), insensitive).ok()?.matches_each(strings)
+    } else {
+        let compiled = Pattern::new(&rules.lower(pattern), Some('\\'), false).ok()?;
+        let lowered = strings.iter_bytes().map(|text| rules.lower(&String::from_utf8_lossy(text)));
+        lowered.map(|text| compiled.matches(text.as_bytes())).collect()
+    };
     if matches!(call.function, Function::NotLike | Function::NotInsensitiveLike) {
         matches.iter_mut().for_each(|found| *found = !*found);
     }

@@ -335,7 +335,8 @@ fn power(x: f64, exponent: f64) -> Result<f64> {
 /// GREATEST and LEAST: NULLs do not take part.
 fn extreme(call: &Call<'_>, arguments: &[Value], wanted: Ordering) -> Value {
     let known = arguments.iter().filter(|value| !value.is_null());
-    let found = known.reduce(|best, value| if value.compare_as(best, call.result) == wanted { value } else { best });
+    let data_type = call.types.first().copied().filter(|it| it.rules().is_some()).unwrap_or(call.result);
+    let found = known.reduce(|best, value| if value.compare_as(best, data_type) == wanted { value } else { best });
     found.cloned().unwrap_or(Value::Null)
 }
 

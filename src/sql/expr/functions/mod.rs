@@ -71,6 +71,10 @@ pub(crate) struct Call<'a> {
 #[derive(Default)]
 pub(crate) struct Scratch {
     pub regexp: regexp::Cache,
+    /// How many calls with the same arguments follow this one, as far as that is known.
+    pub repeats: std::cell::Cell<usize>,
+    /// The values of a sequence that were drawn for those calls: the last one used, how many are left, and the increment.
+    pub drawn: std::cell::Cell<(i64, i64, i64)>,
 }
 
 /// Computes a function. Strict functions do not get NULLs.

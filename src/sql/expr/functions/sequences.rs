@@ -19,14 +19,14 @@ const IDENTITY_VALUE: &str = "identity_value";
 const SEQUENCE_COLUMN: &str = "sequence_column";
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("nextval", &[REGCLASS], INT8, |_, values| next(values, true)).volatile().on_coordinator(),
+    scalar("nextval", &[REGCLASS], INT8, |call, values| next(call, values, true)).volatile().on_coordinator(),
     scalar("currval", &[REGCLASS], INT8, |_, values| ask(SequenceCall::Current(oid(values)?)))
         .volatile()
         .on_coordinator(),
     scalar("lastval", &[], INT8, |_, _| ask(SequenceCall::Last)).volatile().on_coordinator(),
     scalar("setval", &[REGCLASS, INT8, BOOL], INT8, set).optional(1).volatile().on_coordinator(),
     scalar("pg_sequence_last_value", &[REGCLASS], INT8, last_value).volatile().on_coordinator(),
-    internal(IDENTITY_VALUE, |_, values| next(values, false)).volatile().on_coordinator(),
+    internal(IDENTITY_VALUE, |call, values| next(call, values, false)).volatile().on_coordinator(),
     internal(SEQUENCE_COLUMN, column).volatile().on_coordinator(),
 ];
 
@@ -55,8 +55,23 @@ fn oid(values: &[Value]) -> Result<u32> {
     Ok(*oid)
 }
 
-fn next(values: &[Value], checks_privileges: bool) -> Result<Value> {
-    ask(SequenceCall::Next { oid: oid(values)?, checks_privileges })
+fn next(call: &Call<'_>, values: &[Value], checks_privileges: bool) -> Result<Value> {
+    let (last, left, increment) = call.scratch.drawn.get();
+    if left > 0 {
+        call.scratch.drawn.set((last + increment, left - 1, increment));
+        return Ok(Value::Int8(last + increment));
+    }
+    let wanted = u32::try_from(call.scratch.repeats.get() + 1).unwrap_or(1);
+    match ask(SequenceCall::Next { oid: oid(values)?, checks_privileges, wanted })? {
+        Value::Record(run) => {
+            let [Value::Int8(first), Value::Int8(count), Value::Int8(increment)] = run[..] else {
+                return Err(misused());
+            };
+            call.scratch.drawn.set((first, count - 1, increment));
+            Ok(Value::Int8(first))
+        }
+        value => Ok(value),
+    }
 }
 
 fn set(_: &Call<'_>, values: &[Value]) -> Result<Value> {

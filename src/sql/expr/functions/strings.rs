@@ -2,7 +2,13 @@
 
 use super::{Call, append, bytea, charged, check_length, format, integer, text};
 use crate::{
-    base::{convert::out_of_range, fiber, sqlstate::SqlState, types::TypeKind, value::Value},
+    base::{
+        convert::out_of_range,
+        fiber,
+        sqlstate::SqlState,
+        types::{DataType, TextRules, TypeKind},
+        value::Value,
+    },
     error::{Error, Result},
     sql::expr::{
         convert::to_text,
@@ -19,8 +25,7 @@ use std::{
 };
 
 pub(crate) const LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
-    let text = text(arguments, 0)?;
-    Ok(Value::text(if has_locale(call.result) { text.to_lowercase() } else { text.to_ascii_lowercase() }))
+    Ok(Value::text(case_rules(call.types, call.result).lower(text(arguments, 0)?)))
 })
 .vectorized(|call| kernel::change_case(call, <[u8]>::to_ascii_lowercase));
 
@@ -55,7 +60,7 @@ pub(crate) static LIKE: Entry = overloaded(
         symbol(141, "~~", &[NAME, TEXT], BOOL),
         symbol(142, "~~", &[BYTEA, BYTEA], BOOL),
     ],
-    |call, arguments| like(call.function, arguments),
+    like,
 )
 .vectorized(kernel::like);
 
@@ -68,7 +73,7 @@ pub(crate) static NOT_LIKE: Entry = overloaded(
         symbol(145, "!~~", &[NAME, TEXT], BOOL),
         symbol(146, "!~~", &[BYTEA, BYTEA], BOOL),
     ],
-    |call, arguments| like(call.function, arguments),
+    like,
 )
 .vectorized(kernel::like);
 
@@ -79,7 +84,7 @@ pub(crate) static INSENSITIVE_LIKE: Entry = overloaded(
         symbol(148, "~~*", &[BPCHAR, TEXT], BOOL),
         symbol(149, "~~*", &[NAME, TEXT], BOOL),
     ],
-    |call, arguments| like(call.function, arguments),
+    like,
 )
 .vectorized(kernel::like);
 
@@ -90,7 +95,7 @@ pub(crate) static NOT_INSENSITIVE_LIKE: Entry = overloaded(
         symbol(151, "!~~*", &[BPCHAR, TEXT], BOOL),
         symbol(152, "!~~*", &[NAME, TEXT], BOOL),
     ],
-    |call, arguments| like(call.function, arguments),
+    like,
 )
 .vectorized(kernel::like);
 
@@ -158,8 +163,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     .vectorized(kernel::starts_with),
     LOWER,
     overloaded("Upper", &[overload(86, "upper", &[TEXT], TEXT)], |call, arguments| {
-        let text = text(arguments, 0)?;
-        Ok(Value::text(if has_locale(call.result) { text.to_uppercase() } else { text.to_ascii_uppercase() }))
+        Ok(Value::text(case_rules(call.types, call.result).upper(text(arguments, 0)?)))
     })
     .vectorized(|call| kernel::change_case(call, <[u8]>::to_ascii_uppercase)),
     overloaded(
@@ -186,8 +190,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
         &[overload(83, "bit_length", &[TEXT], INT4), overload(84, "bit_length", &[BYTEA], INT4)],
         |_, arguments| Ok(Value::Int4(octets(arguments)?.saturating_mul(8))),
     ),
-    overloaded("InitialCapitals", &[overload(87, "initcap", &[TEXT], TEXT)], |_, arguments| {
-        Ok(Value::text(initial_capitals(text(arguments, 0)?)))
+    overloaded("InitialCapitals", &[overload(87, "initcap", &[TEXT], TEXT)], |call, arguments| {
+        Ok(Value::text(passed_rules(call.types, 0).capitalized(text(arguments, 0)?)))
     }),
     overloaded("Replace", &[overload(99, "replace", &[TEXT, TEXT, TEXT], TEXT)], |_, arguments| replace(arguments)),
     overloaded("Concat", &[overload(103, "concat", &[ANY], TEXT).variadic().nullable().stable()], |call, arguments| {
@@ -257,20 +261,16 @@ fn octets(arguments: &[Value]) -> Result<i32> {
     })
 }
 
-/// Whether a collation other than C applies, under which all letters have a case.
-pub(crate) fn has_locale(data_type: crate::base::types::DataType) -> bool {
-    data_type.collation().is_some_and(|collation| collation.locale().is_some())
+/// The rules that the binder has passed in the type of an argument, or else those of the `C` locale.
+pub(crate) fn passed_rules(types: &[DataType], position: usize) -> TextRules {
+    types.get(position).and_then(DataType::rules).unwrap_or_default()
 }
 
-/// Words are runs of letters and digits.
-fn initial_capitals(text: &str) -> String {
-    let mut inside = false;
-    let change = |character: char| {
-        let changed = if inside { character.to_ascii_lowercase() } else { character.to_ascii_uppercase() };
-        inside = character.is_ascii_alphanumeric();
-        changed
-    };
-    charged(text.chars(), 3).map(change).collect()
+/// The rules of `lower` and `upper`. In a database without a locale, they follow the collation of the result.
+pub(crate) fn case_rules(types: &[DataType], result: DataType) -> TextRules {
+    let has_locale = || result.collation().is_some_and(|collation| collation.locale().is_some());
+    let of_result = || if has_locale() { TextRules::FULL_UNICODE } else { TextRules::default() };
+    types.first().and_then(DataType::rules).unwrap_or_else(of_result)
 }
 
 /// The window that SUBSTRING means, as how many units to skip and how many to take.
@@ -495,7 +495,8 @@ fn overlay(arguments: &[Value]) -> Result<Value> {
     Ok(Value::text(pieces.concat()))
 }
 
-fn like(function: F, arguments: &[Value]) -> Result<Value> {
+fn like(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (function, rules) = (call.function, passed_rules(call.types, 1));
     let insensitive = matches!(function, F::InsensitiveLike | F::NotInsensitiveLike);
     let negated = matches!(function, F::NotLike | F::NotInsensitiveLike);
     let escape = match arguments.get(2) {
@@ -506,6 +507,12 @@ fn like(function: F, arguments: &[Value]) -> Result<Value> {
         (Value::Bytea(whole), Value::Bytea(pattern)) => (latin(whole).into(), latin(pattern).into()),
         _ => (text(arguments, 0)?.into(), text(arguments, 1)?.into()),
     };
+    if insensitive && !(rules.is_like_ascii(whole.as_bytes()) && rules.is_like_ascii(pattern.as_bytes())) {
+        // The escape character may be a letter.
+        let pattern = like_escape(&pattern, &String::from_iter(escape))?;
+        let is_match = like::matches(rules.lower(&whole).as_bytes(), &rules.lower(&pattern), Some('\\'), false)?;
+        return Ok(Value::Bool(is_match != negated));
+    }
     Ok(Value::Bool(like::matches(whole.as_bytes(), &pattern, escape, insensitive)? != negated))
 }
 

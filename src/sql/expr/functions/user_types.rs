@@ -6,7 +6,7 @@ use crate::{
         limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
         text::char_text,
-        types::{Collation, DataType, Order, TypeKind, describe},
+        types::{Collation, DataType, Order, TextRules, TypeKind, describe},
         value::{Array, Value},
     },
     error::{Error, Result},
@@ -145,11 +145,10 @@ fn name_byte(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(index.map_or(Value::Null, |index| Value::text(char_text(name.get(index).copied().unwrap_or(0)))))
 }
 
-/// Arguments: a string or an array of strings, and the number of a collation. The result is `bytea`, or an array of it.
+/// Arguments: a string or an array of strings, and the bits of an order. The result is `bytea`, or an array of it.
 fn collation_key(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let collation = Collation::numbered(integer(arguments, 1)? as u16);
-    let is_padded = call.types.first().is_some_and(|data_type| data_type.kind == TypeKind::Bpchar);
-    let order = Order::Collated { collation, is_padded };
+    let rules = TextRules::from_bits(integer(arguments, 1)? as u32);
+    let order = Order::Collated { rules, kind: call.types.first().map_or(TypeKind::Text, |it| it.kind) };
     let key = |value: &Value| value.as_text().map_or(Value::Null, |text| Value::bytea(order.key(text.as_bytes())));
     Ok(match arguments.first() {
         Some(Value::Array(array)) => {

@@ -16,7 +16,7 @@ use crate::{
         ids::{RoleId, TableId},
         text::Style,
     },
-    catalog::{Address, Node, Object, Privileges, Schema},
+    catalog::{Address, Database, Node, Object, Privileges, Schema},
     error::{Error, Result},
     sql::{
         expr::{Context, SessionFacts},
@@ -61,6 +61,9 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
     let viewer = &Viewer::new(catalog, database, &neutral);
     let dump = &mut Dump { viewer, session: &context.session, contents, items: Vec::new(), roles: BTreeSet::new() };
     dump.add(Phase::Start, &[], set_time_zone(dump.time_zone()));
+    if let Some(found) = catalog.database_by_id(database).filter(|it| !it.is_as_released()) {
+        dump.warn(format!("restore it into a database that was created with {}", creation_options(found)));
+    }
     if catalog.resolve_schema(database, "public").is_none() {
         dump.add(Phase::Schemas, &[], "DROP SCHEMA IF EXISTS public".into());
     }
@@ -73,6 +76,14 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
     members.into_iter().try_for_each(|oid| add_member(dump, oid))?;
     access::database(dump);
     order::sorted(std::mem::take(&mut dump.items), catalog)
+}
+
+/// The options of CREATE DATABASE that a script cannot set, since it runs in a database that exists.
+fn creation_options(database: &Database) -> String {
+    let (defaults, locale) = (database.defaults.name(), database.shown_locale());
+    let (provider, collate, ctype) = (locale.provider.name(), literal(&locale.collate), literal(&locale.ctype));
+    let own = locale.name.map(|name| format!(" LOCALE_PROVIDER {provider} LOCALE {}", literal(&name)));
+    format!("DEFAULTS {defaults} LC_COLLATE {collate} LC_CTYPE {ctype}{}", own.unwrap_or_default())
 }
 
 fn add_schema(dump: &mut Dump<'_>, schema: &Schema) {

@@ -8,8 +8,8 @@ use super::{
 use crate::{
     base::{ids::RoleId, types::DeclaredType},
     catalog::{
-        Address, BodyForm, Dependency, Domain, Extension, Object, Routine, Sequence, SequenceOptions, TypeDefinition,
-        UserType, View,
+        Address, BodyForm, Defaults, Dependency, Domain, Extension, Object, Routine, Sequence, SequenceOptions,
+        TypeDefinition, UserType, View,
     },
     error::{Error, Result},
     sql::{
@@ -99,9 +99,15 @@ pub fn sequence(dump: &mut Dump<'_>, sequence: &Sequence) {
     let (viewer, oid) = (dump.viewer, sequence.oid);
     let name = viewer.qualified(sequence.schema, &sequence.name);
     let target = format!("SEQUENCE {name}");
-    let SequenceOptions { data_type, start, increment, min, max, cache, cycle } = sequence.options;
+    let SequenceOptions { data_type, start, increment, min, max, cache, cycle, is_ordered } = sequence.options;
+    let is_default = viewer.catalog.database_by_id(viewer.database).is_some_and(|it| it.defaults == Defaults::Postgres);
+    let order = match (is_ordered, is_default) {
+        (true, _) => " ORDER",
+        (false, true) => " NO ORDER",
+        (false, false) => "",
+    };
     let options = format!(
-        "AS {} START WITH {start} INCREMENT BY {increment} MINVALUE {min} MAXVALUE {max} CACHE {cache}{}",
+        "AS {} START WITH {start} INCREMENT BY {increment} MINVALUE {min} MAXVALUE {max} CACHE {cache}{}{order}",
         viewer.type_name(DeclaredType { data_type, domain: None }),
         if cycle { " CYCLE" } else { "" }
     );

@@ -49,7 +49,7 @@ pub(super) fn identity(viewer: &Viewer<'_>, declared: DeclaredType) -> (SchemaId
 pub(super) fn standard_name(declared: DeclaredType) -> &'static str {
     match declared.data_type {
         DataType { array: true, .. } => "ARRAY",
-        data_type if declared.dependency().is_some() || data_type.kind == TypeKind::Citext => "USER-DEFINED",
+        data_type if declared.dependency().is_some() || data_type.kind.is_citext() => "USER-DEFINED",
         data_type => data_type.kind.shown(),
     }
 }

@@ -4,7 +4,10 @@ use super::{
     too_complex,
     tree::{Kind, NodeId, Repeat, Tree},
 };
-use crate::{base::fiber, error::Result};
+use crate::{
+    base::{fiber, types::simple_lower},
+    error::Result,
+};
 use regex_syntax::hir::Look;
 use std::ops::Range;
 
@@ -89,7 +92,11 @@ impl<'a> Backtracker<'a> {
             Kind::BackReference { index, ignores_case } => {
                 let Some(wanted) = self.groups[*index].clone().map(|group| &self.text[group]) else { return Ok(false) };
                 fiber::charge(wanted.len());
-                let is_same = |next: &str| next == wanted || *ignores_case && next.eq_ignore_ascii_case(wanted);
+                let folded =
+                    |letter: char| if tree.unicode { simple_lower(letter) } else { letter.to_ascii_lowercase() };
+                let is_same = |next: &str| {
+                    next == wanted || *ignores_case && next.chars().map(folded).eq(wanted.chars().map(folded))
+                };
                 let end = at + wanted.len();
                 Ok(self.text.get(at..end).is_some_and(is_same) && rest(self, end)?)
             }
@@ -145,7 +152,7 @@ impl<'a> Backtracker<'a> {
         let next = self.text[at..].chars().next()?;
         let is_match = match &self.tree.nodes[node].kind {
             Kind::Character(wanted) => next == *wanted,
-            Kind::Set(set) => set.0.ranges().iter().any(|range| (range.start()..=range.end()).contains(&next)),
+            Kind::Set(set) => set.contains(next),
             _ => false,
         };
         is_match.then(|| at + next.len_utf8())
@@ -162,14 +169,15 @@ impl<'a> Backtracker<'a> {
     }
 
     fn holds(&self, look: Look, at: usize) -> bool {
-        let bytes = self.text.as_bytes();
-        let (before, after) = (at.checked_sub(1).map(|before| bytes[before]), bytes.get(at).copied());
-        let is_word = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        let (before, after) = (self.text[..at].chars().next_back(), self.text[at..].chars().next());
+        let is_word = |next: Option<char>| {
+            next.is_some_and(|it| it.is_ascii_alphanumeric() || it == '_' || self.tree.unicode && it.is_alphabetic())
+        };
         match look {
             Look::Start => before.is_none(),
             Look::End => after.is_none(),
-            Look::StartLF => before.is_none_or(|byte| byte == b'\n'),
-            Look::EndLF => after.is_none_or(|byte| byte == b'\n'),
+            Look::StartLF => before.is_none_or(|it| it == '\n'),
+            Look::EndLF => after.is_none_or(|it| it == '\n'),
             Look::WordStartAscii => !is_word(before) && is_word(after),
             Look::WordEndAscii => is_word(before) && !is_word(after),
             Look::WordAsciiNegate => is_word(before) == is_word(after),

@@ -1,4 +1,4 @@
-//! Sets of characters: bracket expressions and the character classes of the C locale.
+//! Sets of characters: bracket expressions and character classes.
 
 use super::{
     cursor::{Cursor, Escape, bad_escape},
@@ -9,7 +9,8 @@ use crate::{
     base::fiber,
     error::{Error, Result},
 };
-use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
+use std::sync::LazyLock;
 
 #[derive(Clone)]
 pub(super) struct Set(pub ClassUnicode);
@@ -32,6 +33,27 @@ const CLASSES: &[(&str, &str)] = &[
     ("xdigit", "09AFaf"),
 ];
 
+/// The classes that have more members under Unicode rules, in the syntax of the `regex` crate.
+const UNICODE_CLASSES: [(&str, &str); 10] = [
+    ("alnum", r"[\p{Alphabetic}0-9]"),
+    ("alpha", r"\p{Alphabetic}"),
+    ("blank", r"[\p{Zs}\t]"),
+    ("graph", r"[^\p{White_Space}\p{Cc}\p{Cn}]"),
+    ("lower", r"\p{Lowercase}"),
+    ("print", r"[^\p{Cc}\p{Cn}\p{Zl}\p{Zp}]"),
+    ("punct", r"[[\p{P}\p{S}]--\p{Alphabetic}]"),
+    ("space", r"\p{White_Space}"),
+    ("upper", r"\p{Uppercase}"),
+    ("word", r"[\p{Alphabetic}0-9_]"),
+];
+
+static UNICODE_SETS: LazyLock<[Option<ClassUnicode>; UNICODE_CLASSES.len()]> = LazyLock::new(|| {
+    UNICODE_CLASSES.map(|(_, pattern)| match regex_syntax::parse(pattern).ok()?.into_kind() {
+        HirKind::Class(Class::Unicode(class)) => Some(class),
+        _ => None,
+    })
+});
+
 /// POSIX's names for `[.name.]`, in runs of consecutive characters; `|` separates synonyms.
 const CHARACTER_NAMES: &[(u32, &str)] = &[
     (0x00, "NUL SOH STX ETX EOT ENQ ACK BEL|alert BS|backspace HT|tab LF|newline VT|vertical-tab FF|form-feed"),
@@ -47,23 +69,34 @@ const CHARACTER_NAMES: &[(u32, &str)] = &[
 
 impl Set {
     /// `\d`, `\s`, `\w` and their complements.
-    pub fn shorthand(letter: char) -> Option<Set> {
-        let mut set = Set::named(match letter.to_ascii_lowercase() {
+    pub fn shorthand(letter: char, options: Options) -> Option<Set> {
+        let name = match letter.to_ascii_lowercase() {
             'd' => "digit",
             's' => "space",
             'w' => "word",
             _ => return None,
-        })?;
+        };
+        let mut set = Set::named(name, options)?;
         if letter.is_ascii_uppercase() {
             set.0.negate();
         }
         Some(set)
     }
 
-    fn named(name: &str) -> Option<Set> {
+    fn named(name: &str, options: Options) -> Option<Set> {
+        if let Some(place) = UNICODE_CLASSES.iter().position(|(known, _)| options.unicode && *known == name) {
+            fiber::charge(5000);
+            return UNICODE_SETS[place].clone().map(Set);
+        }
         let (_, pairs) = CLASSES.iter().find(|(known, _)| *known == name)?;
         let ranges = pairs.chars().step_by(2).zip(pairs.chars().skip(1).step_by(2));
         Some(Set(ClassUnicode::new(ranges.map(|(first, last)| ClassUnicodeRange::new(first, last)))))
+    }
+
+    /// Whether it has a character.
+    pub fn contains(&self, character: char) -> bool {
+        let ranges = self.0.ranges();
+        ranges.get(ranges.partition_point(|range| range.end() < character)).is_some_and(|it| it.start() <= character)
     }
 
     /// `.`
@@ -85,6 +118,10 @@ impl Set {
             ranges.push(ClassUnicodeRange::new('\n', '\n'));
         }
         let mut class = ClassUnicode::new(ranges);
+        if options.ignore_case && options.unicode {
+            fiber::charge(class.ranges().iter().map(|range| range.len().min(100_000)).sum());
+            class.case_fold_simple();
+        }
         if negated {
             class.negate();
         }
@@ -169,9 +206,9 @@ fn item(cursor: &mut Cursor<'_>, is_first: bool) -> Result<Item> {
             let code = collating_element(name(cursor, "=]")?)?;
             Item::Class(Set::single(code, cursor.options))
         }
-        '[' if cursor.take(":") => {
-            Item::Class(Set::named(name(cursor, ":]")?).ok_or_else(|| invalid("invalid character class"))?)
-        }
+        '[' if cursor.take(":") => Item::Class(
+            Set::named(name(cursor, ":]")?, cursor.options).ok_or_else(|| invalid("invalid character class"))?,
+        ),
         other => Item::Code(u32::from(other)),
     })
 }

@@ -64,7 +64,7 @@ impl Cursor<'_> {
             return self.numbered_escape();
         }
         let letter = self.next().ok_or_else(bad_escape)?;
-        if let Some(class) = Set::shorthand(letter) {
+        if let Some(class) = Set::shorthand(letter, self.options) {
             return Ok(Escape::Class(class));
         }
         Ok(match letter {

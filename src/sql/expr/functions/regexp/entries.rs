@@ -1,6 +1,6 @@
 //! The functions on regular expressions that return sets, and the long forms that select a match and a group.
 
-use super::{Matches, Options, Regex, captured, check_global, nth, optional_text, ordinal, replace, split, start};
+use super::{Matches, Regex, captured, check_global, nth, optional_text, options_of, ordinal, replace, split, start};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -30,7 +30,7 @@ fn with_regex<T>(
     flags: usize,
     work: impl FnOnce(&mut Regex) -> Result<T>,
 ) -> Result<T> {
-    call.scratch.regexp.with(&arguments[1], Options::from_flags(optional_text(arguments, flags)?)?, work)
+    call.scratch.regexp.with(&arguments[1], options_of(call, arguments, optional_text(arguments, flags)?)?, work)
 }
 
 fn matches(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {

@@ -32,9 +32,9 @@ use matcher::{Matches, Regex};
 use options::Options;
 use std::{cell::Cell, ops::Range, sync::Arc};
 
-/// The expression compiled last: patterns are nearly always the same for all rows.
+/// The expression compiled last, without and with Unicode rules: patterns are nearly always the same for all rows.
 #[derive(Default)]
-pub(crate) struct Cache(Cell<Option<Box<Compiled>>>);
+pub(crate) struct Cache([Cell<Option<Box<Compiled>>>; 2]);
 
 struct Compiled {
     pattern: Arc<str>,
@@ -46,7 +46,8 @@ impl Cache {
     /// Runs `work` with the compiled pattern, which is out of the cache meanwhile.
     fn with<T>(&self, pattern: &Value, options: Options, work: impl FnOnce(&mut Regex) -> Result<T>) -> Result<T> {
         let Value::Text(pattern) = pattern else { return Err(Error::internal("a pattern is not text")) };
-        let mut compiled = match self.0.take() {
+        let place = &self.0[usize::from(options.unicode)];
+        let mut compiled = match place.take() {
             Some(last) if last.options == options && last.pattern == *pattern => last,
             _ => {
                 let regex = Regex::new(parse::parse(pattern, options)?);
@@ -54,7 +55,7 @@ impl Cache {
             }
         };
         let result = work(&mut compiled.regex);
-        self.0.set(Some(compiled));
+        place.set(Some(compiled));
         result
     }
 }
@@ -119,7 +120,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
         &[overload(92, "substring", &[TEXT, TEXT, TEXT], TEXT).optional(1)],
         |call, arguments| {
             let pattern = if arguments.len() == 3 { similar_to_escape(&arguments[1..])? } else { arguments[1].clone() };
-            call.scratch.regexp.with(&pattern, Options::from_flags("")?, |regex| {
+            call.scratch.regexp.with(&pattern, options_of(call, arguments, "")?, |regex| {
                 Ok(groups(regex, text(arguments, 0)?)?.and_then(|mut groups| groups.next()).unwrap_or(Value::Null))
             })
         },
@@ -187,6 +188,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
     ),
 ];
 
+/// The options for the text and the pattern of a call. Unicode classes make large automata, and mean nothing else for ASCII.
+fn options_of(call: &Call<'_>, arguments: &[Value], flags: &str) -> Result<Options> {
+    let is_ascii = |value: &Value| value.as_text().is_some_and(|text| text.is_ascii());
+    let unicode =
+        super::strings::passed_rules(call.types, 1).has_unicode_case() && !arguments.iter().take(2).all(is_ascii);
+    Ok(Options { unicode, ..Options::from_flags(flags)? })
+}
+
 /// Runs `work` with the pattern, which is the second argument, and the text, which is the first.
 fn search(
     call: &Call<'_>,
@@ -194,7 +203,9 @@ fn search(
     flags: &str,
     work: impl FnOnce(&mut Regex, &str) -> Result<Value>,
 ) -> Result<Value> {
-    call.scratch.regexp.with(&arguments[1], Options::from_flags(flags)?, |regex| work(regex, text(arguments, 0)?))
+    call.scratch
+        .regexp
+        .with(&arguments[1], options_of(call, arguments, flags)?, |regex| work(regex, text(arguments, 0)?))
 }
 
 fn test_match(call: &Call<'_>, arguments: &[Value], flags: &str, wanted: bool) -> Result<Value> {

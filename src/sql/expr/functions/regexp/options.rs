@@ -21,8 +21,9 @@ pub(super) enum Flavor {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub flavor: Flavor,
-    /// Applies to ASCII letters only, as the locale is C.
     pub ignore_case: bool,
+    /// Characters outside ASCII have a case and belong to classes.
+    pub unicode: bool,
     /// `.` and `[^…]` do not match a newline.
     pub newline_stops: bool,
     /// `^` and `$` also match at each newline.

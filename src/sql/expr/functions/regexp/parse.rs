@@ -19,6 +19,8 @@ use regex_syntax::hir::Look;
 
 /// The largest count in `{m,n}`, as in PostgreSQL.
 const COUNT_MAX: u32 = 255;
+/// The most ranges of characters for which an automaton is built under Unicode rules. `\w` has about 800.
+const UNICODE_RANGES_MAX: usize = 10_000;
 
 pub(super) fn parse(pattern: &str, options: Options) -> Result<Tree> {
     if pattern.len() > REGEX_PATTERN_BYTES_MAX {
@@ -35,9 +37,17 @@ pub(super) fn parse(pattern: &str, options: Options) -> Result<Tree> {
     };
     parser.advance()?;
     let root = parser.alternation(0)?;
-    let needs_backtracking =
-        parser.nodes.iter().any(|node| matches!(node.kind, Kind::BackReference { .. } | Kind::LookAround { .. }));
-    Ok(Tree { nodes: parser.nodes, root, groups: parser.cursor.groups, needs_backtracking })
+    let unicode = options.unicode;
+    let is_beyond_automata = |node: &Node| match node.kind {
+        Kind::BackReference { .. } | Kind::LookAround { .. } => true,
+        // An automaton sees one byte on each side of a word's boundary.
+        Kind::Assertion(look) => unicode && !matches!(look, Look::Start | Look::End | Look::StartLF | Look::EndLF),
+        _ => false,
+    };
+    let needs_backtracking = parser.nodes.iter().any(is_beyond_automata);
+    let mut tree = Tree { nodes: parser.nodes, root, groups: parser.cursor.groups, needs_backtracking, unicode };
+    tree.needs_backtracking |= unicode && tree.ranges(root) > UNICODE_RANGES_MAX;
+    Ok(tree)
 }
 
 /// Reads the director (`***:`, `***=`) and the embedded options that a pattern may start with.
@@ -332,8 +342,9 @@ impl Parser<'_> {
 
     fn code(&mut self, code: u32) -> NodeId {
         let options = self.cursor.options;
+        let may_have_case = |it: char| it.is_ascii_alphabetic() || options.unicode && !it.is_ascii();
         let kind = match char::from_u32(code) {
-            Some(character) if !(options.ignore_case && character.is_ascii_alphabetic()) => Kind::Character(character),
+            Some(character) if !(options.ignore_case && may_have_case(character)) => Kind::Character(character),
             _ => Kind::Set(Set::single(code, options)),
         };
         self.add(kind, Traits::default())

@@ -12,11 +12,26 @@ pub(super) struct Tree {
     pub root: NodeId,
     /// The number of capturing groups.
     pub groups: usize,
-    /// It has a back reference or look-around.
+    /// No automaton can match it, for example because it has a back reference or look-around.
     pub needs_backtracking: bool,
+    /// See [`Options::unicode`](super::options::Options::unicode).
+    pub unicode: bool,
 }
 
 impl Tree {
+    /// How many ranges of characters an automaton for a node has, in which counted repetitions are written out.
+    pub fn ranges(&self, node: NodeId) -> usize {
+        fiber::charge(10);
+        let inner = |node: &NodeId| fiber::recurse(|| self.ranges(*node));
+        match &self.nodes[node].kind {
+            Kind::Set(set) => set.0.ranges().len(),
+            Kind::Character(_) | Kind::Assertion(_) | Kind::BackReference { .. } => 0,
+            Kind::Sequence(parts) | Kind::Alternation(parts) => parts.iter().map(inner).fold(0, usize::saturating_add),
+            Kind::Repeat(Repeat { body, min, max }) => inner(body).saturating_mul(max.unwrap_or(*min).max(1) as usize),
+            Kind::Group { body, .. } | Kind::LookAround { body, .. } => inner(body),
+        }
+    }
+
     /// The most bytes that a node can match.
     pub fn bytes_max(&self, node: NodeId) -> usize {
         fiber::charge(10);

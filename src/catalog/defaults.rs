@@ -1,0 +1,140 @@
+//! The defaults and the locale of a database, and the row that says which defaults new databases get.
+
+use super::{Catalog, Database, objects::Entry};
+use crate::base::types::TextRules;
+use serde::{Deserialize, Serialize};
+
+/// How a database behaves where its users have not chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Defaults {
+    /// `REPEATABLE READ`, the locale `C`, and sequences that each node draws from by itself.
+    #[default]
+    Distdb,
+    /// `READ COMMITTED`, the locale `C.UTF-8`, and sequences that increase across nodes.
+    Postgres,
+}
+
+impl Defaults {
+    /// The value of `--defaults`, and of the option of CREATE DATABASE.
+    pub fn name(self) -> &'static str {
+        match self {
+            Defaults::Distdb => "distdb",
+            Defaults::Postgres => "postgres",
+        }
+    }
+
+    /// The inverse of [`Defaults::name`], in any case.
+    pub fn named(name: &str) -> Option<Defaults> {
+        [Defaults::Distdb, Defaults::Postgres].into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The locale of a database that names none.
+    pub fn locale(self) -> Locale {
+        let (name, rules) = match self {
+            Defaults::Distdb => ("C", TextRules::default()),
+            Defaults::Postgres => ("C.UTF-8", TextRules::UNICODE),
+        };
+        Locale { provider: Provider::Libc, collate: name.into(), ctype: name.into(), name: None, rules }
+    }
+}
+
+/// Whose names of locales apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Provider {
+    Libc,
+    Icu,
+    Builtin,
+}
+
+impl Provider {
+    /// Its name in SQL. The system catalogs show [`Provider::code`].
+    pub fn name(self) -> &'static str {
+        match self {
+            Provider::Libc => "libc",
+            Provider::Icu => "icu",
+            Provider::Builtin => "builtin",
+        }
+    }
+
+    /// `datlocprovider` and `collprovider`.
+    pub fn code(self) -> char {
+        match self {
+            Provider::Libc => 'c',
+            Provider::Icu => 'i',
+            Provider::Builtin => 'b',
+        }
+    }
+}
+
+/// A locale as it was declared, and what it means.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Locale {
+    pub provider: Provider,
+    /// `LC_COLLATE` and `LC_CTYPE`. They decide the rules only with [`Provider::Libc`].
+    pub collate: String,
+    pub ctype: String,
+    /// The locale of another provider.
+    pub name: Option<String>,
+    pub rules: TextRules,
+}
+
+/// The row of a catalog that has needed `Feature::PostgresDefaults`. Builds without it refuse the row, and so the catalog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DefaultsRow {
+    /// What `--defaults` has said.
+    pub chosen: Option<Defaults>,
+}
+
+impl Database {
+    /// This database with other defaults and another locale.
+    pub fn with_locale(self, defaults: Defaults, locale: Locale) -> Database {
+        let is_c = locale.provider == Provider::Libc && locale.rules == TextRules::default();
+        Database { defaults, locale: Some(locale).filter(|_| !is_c), ..self }
+    }
+
+    /// Whether it has the defaults and the locale that every database had in the first releases.
+    pub fn is_as_released(&self) -> bool {
+        self.defaults == Defaults::Distdb && self.locale.is_none()
+    }
+
+    /// The settings that its clients' sessions begin with, below all stored ones.
+    pub fn settings(&self) -> Option<(String, String)> {
+        (self.defaults == Defaults::Postgres).then(|| ("default_transaction_isolation".into(), "read committed".into()))
+    }
+
+    /// Its locale, also if that is `C`.
+    pub fn shown_locale(&self) -> Locale {
+        self.locale.clone().unwrap_or_else(|| Defaults::Distdb.locale())
+    }
+}
+
+/// What `--defaults` has said, if it was ever stored.
+pub fn chosen(catalog: &Catalog) -> Option<Defaults> {
+    catalog.defaults_row?.chosen
+}
+
+/// Gives all databases, and those to come, these defaults. The caller has checked that nothing depends on their locales.
+pub fn choose(catalog: &mut Catalog, defaults: Defaults) {
+    for database in Vec::from_iter(catalog.databases().map(|it| Database::clone(it))) {
+        catalog.put_database(database.with_locale(defaults, defaults.locale()));
+    }
+    catalog.defaults_row = Some(DefaultsRow { chosen: Some(defaults) });
+}
+
+/// Whether builds without `Feature::PostgresDefaults` refuse a catalog.
+pub fn is_marked(catalog: &Catalog) -> bool {
+    catalog.defaults_row.is_some()
+}
+
+/// Whether a catalog has got something since `base` that such builds would ignore.
+pub fn needs_mark(catalog: &Catalog, base: &Catalog) -> bool {
+    let mut databases = base.databases.changes(&catalog.databases).filter_map(|(_, _, new)| new);
+    let mut entries = base.objects.entries.changes(&catalog.objects.entries).filter_map(|(_, _, new)| new);
+    databases.any(|it| !it.is_as_released())
+        || entries.any(|entry| matches!(entry, Entry::Sequence(it) if it.options.is_ordered))
+}
+
+/// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
+pub fn mark(catalog: &mut Catalog) {
+    catalog.defaults_row.get_or_insert_default();
+}
