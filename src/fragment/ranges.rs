@@ -12,7 +12,7 @@ use crate::{
     error::Result,
     sql::{
         expr::Context,
-        plan::{Bound as PlanBound, Scan},
+        plan::{Scan, bounds::fixed_columns},
         spans::{KeyColumn, Range, Span, check_room, key_columns, spans},
     },
 };
@@ -28,7 +28,7 @@ pub fn ranges<'p>(
 ) -> Result<Vec<(usize, Range)>> {
     let columns = key_columns(&scan.table, scan.index)?;
     let Some(spans) = spans(&scan.bounds, &columns, context)? else { return Ok(Vec::new()) };
-    let equalities = scan.bounds.iter().take_while(|bound| !matches!(bound, PlanBound::Range { .. })).count();
+    let equalities = fixed_columns(&scan.bounds);
     let is_placed = placing_columns(&scan.table, scan.index, &columns).is_some_and(|count| equalities >= count);
     // Hashed rows in one bucket have the same key ranges at any positions.
     let is_shared = !is_placed && !partitioner.is_ordered() && partitioner.buckets() == 1;
@@ -100,11 +100,8 @@ fn clipped((low, high): Range, keys: &std::ops::Range<Vec<u8>>) -> Option<Range>
 
 /// Whether a scan's bounds give whole primary keys: each of its ranges begins with one.
 pub fn has_whole_keys(scan: &Scan) -> Result<bool> {
-    let equal = scan.bounds.iter().all(|bound| matches!(bound, PlanBound::Equal(_) | PlanBound::In(_)));
-    Ok(scan.index == IndexId::PRIMARY
-        && equal
-        && !scan.bounds.is_empty()
-        && scan.bounds.len() == key_columns(&scan.table, scan.index)?.len())
+    let fixed = fixed_columns(&scan.bounds);
+    Ok(scan.index == IndexId::PRIMARY && fixed > 0 && fixed == key_columns(&scan.table, scan.index)?.len())
 }
 
 /// How many leading columns of an index decide on an entry's position; `None` for a local index.

@@ -575,7 +575,8 @@ fn is_one_value(bound: &plan::Bound) -> bool {
     match bound {
         plan::Bound::Equal(value) => is_leaf(value),
         plan::Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_leaf(value)),
-        plan::Bound::In(_) | plan::Bound::Search(_) => false,
+        plan::Bound::Null => true,
+        plan::Bound::In(_) | plan::Bound::Search(_) | plan::Bound::Any(_) | plan::Bound::ForEach { .. } => false,
     }
 }
 

@@ -4,7 +4,10 @@ use super::{
     access::Need,
     bind::{self, BindContext, Bound, BoundStatement, planning::WithCatalog, write::BoundWrite},
     expr::Expr,
-    optimize,
+    optimize::{
+        self,
+        parameters::{self, Sensitivity},
+    },
     own_rows::{self, OwnRows},
     parse::Parsed,
     plan::{
@@ -44,6 +47,12 @@ pub fn prepare_with_own_rows(
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
+        let (values, mut has_switches) = (bind.state.values.borrow(), false);
+        let plans = bound.input_mut().into_iter().chain(subplans.iter_mut().map(|subplan| &mut subplan.plan));
+        for plan in plans.filter(|_| !parameters.is_empty()) {
+            parameters::substitute(plan, &values);
+            has_switches |= parameters::has_switches(plan);
+        }
         let reads = subplans.iter().map(|subplan| prelude::reads_of(&subplan.plan)).collect();
         let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
@@ -56,8 +65,30 @@ pub fn prepare_with_own_rows(
         let (catalog, has_programs) = (bind.catalog, (bind.settings)("distdb.row_programs").as_deref() != Some("off"));
         let whole =
             Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
-        whole.statement(bound, known)
+        let mut statement = whole.statement(bound, known)?;
+        if values.is_empty() && !statement.parameters.is_empty() {
+            statement.sensitivity = sensitivity(&statement, has_switches).map(Arc::new);
+        }
+        Ok(statement)
     })
+}
+
+/// Whether the values of its parameters may give a statement a better plan.
+fn sensitivity(statement: &Statement, has_switches: bool) -> Option<Sensitivity> {
+    let estimate = &statement.estimate;
+    let main = match &statement.body {
+        Body::Explain(explain) => return sensitivity(&explain.statement, has_switches),
+        Body::Query(node) => Some((node, estimate)),
+        Body::Insert(Insert { input, .. }) | Body::ChangeFound(ChangeFound { input, .. }) => Some((input, estimate)),
+        Body::Write(write) => Some((&write.input, estimate)),
+        Body::Update(Update { input, .. }) | Body::Delete(Delete { input, .. }) => {
+            estimate.inputs.first().map(|estimate| (&*input.input, estimate))
+        }
+        Body::PointRead(_) => None,
+        Body::Define(_) | Body::Utility(_) => return None,
+    };
+    let subplans = statement.subplans.iter().map(|subplan| (&subplan.plan, &subplan.estimate));
+    Sensitivity::of(main.into_iter().chain(subplans), has_switches)
 }
 
 /// Whether it is a query, a change of rows or a COPY.
@@ -112,6 +143,7 @@ impl Whole<'_> {
             estimate,
             needs,
             program,
+            sensitivity: None,
         };
         if has_programs || matches!(statement.body, Body::PointRead(_)) {
             statement.program = Program::of(&statement, catalog);

@@ -4,7 +4,7 @@
 
 use super::{
     expr::{self, Context, Expr},
-    plan::Bound as PlanBound,
+    plan::{Bound as PlanBound, expressions::change},
 };
 use crate::{
     base::{
@@ -68,11 +68,18 @@ pub struct Span {
     pub equal: Vec<u8>,
     /// Start and end of the next column's bytes.
     next: Option<(Bound<Vec<u8>>, Bound<Vec<u8>>)>,
+    /// Where it starts, if an earlier span has its first keys.
+    floor: Option<Vec<u8>>,
 }
 
 impl Span {
     /// The keys of the span behind a prefix.
     pub fn range(&self, prefix: &[u8]) -> Range {
+        let (low, high) = self.whole_range(prefix);
+        (self.floor.as_ref().map_or(low, |floor| Bound::Included([prefix, &floor[..]].concat())), high)
+    }
+
+    fn whole_range(&self, prefix: &[u8]) -> Range {
         let start = [prefix, &self.equal].concat();
         let end = |bytes: &[u8]| key::prefix_end(bytes).map_or(Bound::Unbounded, Bound::Excluded);
         let Some((low, high)) = &self.next else { return (Bound::Included(start.clone()), end(&start)) };
@@ -105,6 +112,10 @@ pub fn check_room(times: usize, count: usize, context: &Context) -> Result<()> {
 
 /// All combinations of values that the bounds allow, in key order; `None` if there is none.
 pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<Option<Vec<Span>>> {
+    if let [prefix @ .., last @ (PlanBound::Any(_) | PlanBound::ForEach { .. })] = bounds {
+        let spans = disjoint(spans_of_lists(prefix, last, columns, context)?);
+        return Ok((!spans.is_empty()).then_some(spans));
+    }
     let Some(rows) = bounds.iter().zip(columns).find_map(|(bound, column)| key_rows(bound, column)) else {
         return spans_of_row(bounds, columns, &[], context);
     };
@@ -121,6 +132,71 @@ pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> 
     Ok((!spans.is_empty()).then_some(spans))
 }
 
+/// The spans of each list that the last bound stands for. They may overlap.
+fn spans_of_lists(
+    prefix: &[PlanBound],
+    last: &PlanBound,
+    columns: &[KeyColumn],
+    context: &Context,
+) -> Result<Vec<Span>> {
+    let mut all = Vec::new();
+    let mut add = |list: Vec<PlanBound>| {
+        let bounds: Vec<PlanBound> = prefix.iter().cloned().chain(list).collect();
+        all.extend(fiber::recurse(|| spans(&bounds, columns, context))?.into_iter().flatten());
+        check_room(1, all.len(), context)
+    };
+    match last {
+        PlanBound::Any(lists) => lists.iter().cloned().try_for_each(&mut add)?,
+        PlanBound::ForEach { records, bounds } => {
+            let Value::Array(records) = expr::constant(records, context)? else { return Ok(Vec::new()) };
+            for record in &records.values {
+                if let Value::Record(fields) = record {
+                    add(with_fields(bounds, fields))?;
+                }
+            }
+        }
+        _ => {}
+    }
+    Ok(all)
+}
+
+/// The bounds of a [`PlanBound::ForEach`] for one record.
+fn with_fields(bounds: &[PlanBound], fields: &[Value]) -> Vec<PlanBound> {
+    let mut bounds = bounds.to_vec();
+    for value in bounds.iter_mut().flat_map(PlanBound::values_mut) {
+        change(value, &mut |part| {
+            if let Expr::Column { position, data_type } = *part {
+                *part = Expr::Literal { value: fields.get(position).cloned().unwrap_or(Value::Null), data_type };
+            }
+        });
+    }
+    bounds
+}
+
+/// Sorts spans, and takes from each the keys that an earlier one has. They are not merged, so each keeps its partition key.
+fn disjoint(spans: Vec<Span>) -> Vec<Span> {
+    let with_ends = |span: Span| {
+        fiber::charge(200);
+        let (Bound::Included(start), end) = span.range(&[]) else { return None };
+        // No key begins with this byte.
+        let end = if let Bound::Excluded(end) = end { end } else { vec![u8::MAX] };
+        (start < end).then_some((start, end, span))
+    };
+    let mut spans: Vec<_> = spans.into_iter().filter_map(with_ends).collect();
+    spans.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| other.1.cmp(&one.1)));
+    let (mut kept, mut reached) = (Vec::with_capacity(spans.len()), Vec::new());
+    for (start, end, mut span) in spans {
+        if end > reached {
+            let before = std::mem::replace(&mut reached, end);
+            if start < before {
+                span.floor = Some(before);
+            }
+            kept.push(span);
+        }
+    }
+    kept
+}
+
 /// The array of records of which a bound takes a field: the keys of a lookup by several columns.
 fn key_rows<'b>(bound: &'b PlanBound, column: &KeyColumn) -> Option<&'b Expr> {
     let PlanBound::In(list) = bound else { return None };
@@ -135,7 +211,7 @@ fn spans_of_row(
     fields: &[Value],
     context: &Context,
 ) -> Result<Option<Vec<Span>>> {
-    let (mut spans, mut fields) = (vec![Span { equal: Vec::new(), next: None }], fields.iter());
+    let (mut spans, mut fields) = (vec![Span { equal: Vec::new(), next: None, floor: None }], fields.iter());
     for (place, (bound, column)) in bounds.iter().zip(columns).enumerate() {
         match bound {
             PlanBound::In(_) if key_rows(bound, column).is_some() => {
@@ -162,11 +238,20 @@ fn spans_of_row(
                 check_room(spans.len(), values.len(), context)?;
                 let with = |span: &Span, bytes: &Vec<u8>| {
                     fiber::charge(20);
-                    Span { equal: [&span.equal[..], bytes].concat(), next: None }
+                    Span { equal: [&span.equal[..], bytes].concat(), next: None, floor: None }
                 };
                 spans = spans.iter().flat_map(|span| values.iter().map(move |bytes| with(span, bytes))).collect();
             }
             PlanBound::Search(_) => return Err(Error::internal("a search is no range of keys")),
+            PlanBound::Null => {
+                let KeyColumn { data_type, descending, nulls_first, .. } = *column;
+                for span in &mut spans {
+                    key::encode_value(&Value::Null, data_type, descending, nulls_first, &mut span.equal);
+                }
+            }
+            PlanBound::Any(_) | PlanBound::ForEach { .. } => {
+                return Err(Error::internal("bounds follow a list of alternatives"));
+            }
             PlanBound::Range { low, high } => {
                 let Some(mut next) = range_of(low, high, column, context)? else { return Ok(None) };
                 refine(&mut next, &bounds[place + 1..], &columns[place + 1..], context)?;

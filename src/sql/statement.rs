@@ -28,6 +28,16 @@ pub struct Statement {
     pub needs: Vec<crate::sql::actor::Need>,
     /// What runs in place of the plan in `body` whenever it can.
     pub program: Option<super::program::Program>,
+    /// Set if the values of its parameters may give it a better plan.
+    pub sensitivity: Option<Arc<super::optimize::parameters::Sensitivity>>,
+}
+
+impl Statement {
+    /// Whether it is to be planned again with the values of the next run.
+    #[inline]
+    pub fn wants_values(&self) -> bool {
+        self.sensitivity.as_ref().is_some_and(|sensitivity| sensitivity.is_due())
+    }
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.

@@ -1,13 +1,17 @@
 """Compares the answers to random queries with PostgreSQL's, and with their own ternary logic partitions."""
+import re
 import sys
 from collections import Counter
 from typing import Any
 
 import psycopg
+from indexed import PLANS, Indexed
 from queries import Generator, Query
 
 # How many queries run over one set of tables.
 QUERIES_PER_SEED = 250
+# One in so many is on the large table.
+INDEXED_PERIOD = 4
 
 Connection = psycopg.Connection[Any]
 # The rows as the server writes them, or a single row with the error.
@@ -52,6 +56,23 @@ def load(connection: Connection, seed: int, is_distdb: bool) -> Generator:
     return generator
 
 
+def load_indexed(connection: Connection, seed: int, is_distdb: bool) -> Indexed:
+    indexed = Indexed(seed)
+    for statement in indexed.setup(is_distdb):
+        connection.execute(statement.encode())
+    return indexed
+
+
+def unreached_plans(distdb: Connection) -> set[str]:
+    """The kinds of plans that the statements on the large table are made for, and that a sample of them does not get."""
+    indexed, missing = load_indexed(distdb, 0, True), set(PLANS)
+    for _ in range(QUERIES_PER_SEED):
+        if (text := indexed.query().text).startswith('SELECT') and missing:
+            plan = '|'.join((row[0] or b'').decode() for row in rows_of(distdb, f'EXPLAIN {text}'))
+            missing = {name for name in missing if not re.search(PLANS[name], plan)}
+    return missing
+
+
 def control_fails(distdb: Connection, postgres: Connection) -> bool:
     """Both oracles must notice a wrong answer: one changed row, and partitions that leave out the NULLs."""
     load(postgres, 0, False)
@@ -65,13 +86,17 @@ def check_queries(distdb: Connection, postgres: Connection, first_seed: int, cou
     """Returns how many queries have passed and failed."""
     if not control_fails(distdb, postgres):
         sys.exit('the control was not noticed, so the comparison proves nothing')
+    if missing := unreached_plans(distdb):
+        sys.exit(f'no query gets these plans, so the comparison says nothing of them: {sorted(missing)}')
     failed = 0
     for done in range(0, count, QUERIES_PER_SEED):
         seed = first_seed + done // QUERIES_PER_SEED
         load(postgres, seed, False)
         generator = load(distdb, seed, True)
-        for _ in range(min(QUERIES_PER_SEED, count - done)):
-            query = generator.query()
+        load_indexed(postgres, seed, False)
+        indexed = load_indexed(distdb, seed, True)
+        for number in range(min(QUERIES_PER_SEED, count - done)):
+            query = generator.query() if number % INDEXED_PERIOD else indexed.query()
             if problem := difference(distdb, postgres, query):
                 failed += 1
                 print(f'FAIL seed {seed}: {query.text}\n  {problem}', flush=True)

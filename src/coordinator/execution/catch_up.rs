@@ -52,6 +52,9 @@ pub async fn current_plan(
 ) -> Result<Arc<Statement>> {
     let mut statement = visible_plan(execution, plan).await?;
     for _ in 0..PLAN_TRIES_MAX {
+        if statement.wants_values() {
+            statement = Box::pin(plan.for_values(execution.connection, statement, values)).await?;
+        }
         catch_up(execution, &statement, values).await?;
         // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
         if execution.connection.core.shard.control().has_missed_catalog()
@@ -84,7 +87,8 @@ pub fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Optio
     if connection.transaction.as_ref().is_some_and(|open| open.kv.snapshot().is_some() && !open.made.is_of(version)) {
         return None;
     }
-    let statement = plan.cached_at(connection, version).filter(|statement| statement.multi_use == MultiUse::None)?;
+    let statement =
+        plan.cached_at(connection, version).filter(|it| it.multi_use == MultiUse::None && !it.wants_values())?;
     (execution.state.planned_with, execution.state.closed, execution.state.reads_followers) = (version, None, false);
     note_plan(execution, &statement);
     (!needs_clock(execution, &statement)).then_some(statement)

@@ -106,7 +106,8 @@ fn is_short_plan(node: &Node, left: &mut usize) -> bool {
         // The statement has no subqueries, so that is the slot of a lookup.
         Bound::In(values) => values.iter().all(|value| matches!(value, Expr::Subplan { .. }) || is_plain(value)),
         Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_plain(value)),
-        Bound::Search(_) => false,
+        Bound::Null => true,
+        Bound::Search(_) | Bound::Any(_) | Bound::ForEach { .. } => false,
     };
     let is_plain_node = match node {
         // A limit that is a parameter counts as small.
@@ -139,6 +140,9 @@ impl ExpectedQuery {
     /// `None` unless the query can run ahead. So the session has the privileges for it.
     pub fn of(connection: &Connection, plan: &CachedPlan, values: Vec<Value>) -> Option<ExpectedQuery> {
         let statement = plan.cached(connection).filter(|it| plan.is_short() && reads_raft_only(connection, it))?;
+        if statement.wants_values() {
+            return None;
+        }
         Some(ExpectedQuery { statement, values })
     }
 }

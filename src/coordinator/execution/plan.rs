@@ -3,14 +3,17 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::{multi, past::PastCatalogs, pipelined, stamp::CatalogStamp, tables_in_use::is_followed};
+use super::{
+    multi, past::PastCatalogs, pipelined, plan_size::plans_of, stamp::CatalogStamp, tables_in_use::is_followed,
+};
 use crate::{
     base::{
         features::Feature,
-        ids::{RoleId, TableId},
+        ids::{IndexId, RoleId, TableId},
         sqlstate::SqlState,
         text::Style,
         types::{DataType, TypeCatalog, TypeKind},
+        value::Value,
     },
     catalog::{Catalog, Index, Privileges, Table, TableStatistics, past::PastCatalog},
     cluster::tablet_count,
@@ -175,6 +178,32 @@ impl CachedPlan {
         Ok(statement)
     }
 
+    /// A plan for one run with these values, in place of `general`, which is current and [wants them](Statement::wants_values).
+    pub async fn for_values(
+        &self,
+        connection: &Connection,
+        general: Arc<Statement>,
+        values: &[Value],
+    ) -> Result<Arc<Statement>> {
+        let is_current = || self.cached(connection).is_some_and(|cached| Arc::ptr_eq(&cached, &general));
+        let mode = connection.settings.get("plan_cache_mode");
+        if mode.as_deref() == Some("force_generic_plan") || values.len() != self.parameters.len() || !is_current() {
+            return Ok(general);
+        }
+        let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
+        let prepare = |bind: &sql::BindContext| {
+            bind.state.values.replace(values.to_vec());
+            sql::prepare(&self.parsed, &sql::BindContext { fixes_clock: self.fixes_clock, ..*bind }, &types)
+        };
+        let statement = bind_with_history(connection, &connection.catalog(), &self.style, prepare).await?;
+        if let Some(sensitivity) = &general.sensitivity {
+            sensitivity
+                .note(mode.as_deref() == Some("force_custom_plan") || scans_of(&statement) != scans_of(&general));
+        }
+        // It was bound with the same catalog and role, so it needs the privileges that were checked for the other.
+        Ok(if is_current() { Arc::new(statement) } else { general })
+    }
+
     /// A plan for one run, which contains the transaction's writes to multi-leader tables.
     async fn with_own_rows(&self, connection: &Connection) -> Result<Arc<Statement>> {
         let (catalog, own) = (connection.catalog(), connection.replicas().own);
@@ -307,6 +336,15 @@ impl Plan {
     }
 }
 
+/// The table, the index and the number of bounds of each scan.
+fn scans_of(statement: &Statement) -> Vec<(TableId, IndexId, usize)> {
+    let mut scans = Vec::new();
+    for plan in plans_of(statement) {
+        multi::each_scan(plan, &mut |scan| scans.push((scan.table.id, scan.index, scan.bounds.len())));
+    }
+    scans
+}
+
 /// The error after [`PLAN_TRIES_MAX`] plans were each out of date before they could run.
 pub fn catalog_keeps_changing() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog kept changing while the statement was planned")
@@ -381,6 +419,10 @@ impl Statistics for Known<'_> {
 
     fn catalog_at(&self, micros: i64) -> Result<Arc<PastCatalog>> {
         self.past.get(micros)
+    }
+
+    fn has_index_plans(&self) -> bool {
+        self.connection.core.shard.router().is_enabled(Feature::IndexPlans)
     }
 
     fn is_filled(&self, index: &Index) -> bool {

@@ -203,6 +203,7 @@ pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool
                 && !kv.control().is_clock_current()
                 && program.range().is_none_or(|range| range.may_skip_oracle() && may_read_ranges(execution))
         })
+        && !statement.wants_values()
         && connection.settings.consistency().max_staleness.is_none()
         && reads_raft_only(connection, statement)
         && reads::is_available(kv)

@@ -46,24 +46,33 @@ pub(super) fn is_short(mut plan: &Node, context: &Context) -> bool {
 }
 
 fn reads_little(scan: &Scan, is_limited: bool, context: &Context) -> bool {
+    // A small first batch without a limit means that the coordinator stops reading when it has enough.
+    let is_bounded = scan.first_rows >= BATCH_ROWS && are_narrow(&scan.bounds, context);
+    // A search may read many entries before it has one row.
+    let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_)]);
+    (is_limited || is_bounded) && !scan.table.is_multi() && !scan.filter.iter().any(is_volatile)
+}
+
+/// Whether bounds give few spans, each with both ends.
+fn are_narrow(bounds: &[Bound], context: &Context) -> bool {
+    let is_closed = match bounds.first() {
+        Some(Bound::Range { low, high }) => low.is_some() && high.is_some(),
+        Some(Bound::Any(lists)) => lists.iter().take(KEYS_MAX).all(|list| are_narrow(list, context)),
+        Some(Bound::ForEach { bounds, .. }) => are_narrow(bounds, context),
+        first => first.is_some(),
+    };
     let keys = |expression: &Expr| match known_value(expression, context) {
         Some(Value::Array(array)) => array.values.len(),
         _ => 1,
     };
     let is_few = |bound: &Bound| match bound {
         Bound::In(list) => list.len() <= KEYS_MAX && list.iter().map(keys).sum::<usize>() <= KEYS_MAX,
-        Bound::Equal(_) | Bound::Range { .. } => true,
+        Bound::Any(lists) => lists.len() <= KEYS_MAX,
+        Bound::ForEach { records, .. } => keys(records) <= KEYS_MAX,
+        Bound::Equal(_) | Bound::Range { .. } | Bound::Null => true,
         Bound::Search(_) => false,
     };
-    let is_closed = match scan.bounds.first() {
-        Some(Bound::Range { low, high }) => low.is_some() && high.is_some(),
-        first => first.is_some(),
-    };
-    // A small first batch without a limit means that the coordinator stops reading when it has enough.
-    let is_bounded = is_closed && scan.first_rows >= BATCH_ROWS && scan.bounds.iter().all(is_few);
-    // A search may read many entries before it has one row.
-    let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_)]);
-    (is_limited || is_bounded) && !scan.table.is_multi() && !scan.filter.iter().any(is_volatile)
+    is_closed && bounds.iter().all(is_few)
 }
 
 /// The value of an expression that takes no computing.

@@ -5,7 +5,7 @@
 
 use super::open_cursors::CursorUse;
 use crate::{
-    base::{batch::Batch, ids::TableId, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, fiber, ids::TableId, sqlstate::SqlState, value::Value},
     catalog::Table,
     error::{Error, Result},
     sql::{
@@ -122,6 +122,13 @@ fn scanned_tables(plan: &Node) -> Vec<TableId> {
     while let Some(node) = pending.pop() {
         if let Node::Scan(scan) = node {
             tables.push(scan.table.id);
+        }
+        // A union of indexes reads its table once.
+        if let Node::Append { inputs } = node {
+            let mut own: Vec<TableId> = inputs.iter().flat_map(|it| fiber::recurse(|| scanned_tables(it))).collect();
+            own.dedup();
+            tables.extend(own);
+            continue;
         }
         pending.extend(node.inputs());
     }

@@ -132,10 +132,13 @@ choice!(Generator, "set-returning function":
     5 Domain { rows, expected },
 );
 
-choice!(Bound, "bound":
+choice!(nested Bound, "bound":
     1 Equal(value),
     2 In(values),
     3 Range { low, high },
+    4 Null,
+    5 Any(lists),
+    6 ForEach { records, bounds },
     9 Search(condition),
 );
 

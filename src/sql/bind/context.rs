@@ -5,7 +5,7 @@
 //! cannot start them again. Leaving a privilege unchecked takes a call of [`BindState::unevaluated`].
 
 use crate::{
-    base::{fiber, ids::DatabaseId, text::Style},
+    base::{fiber, ids::DatabaseId, text::Style, value::Value},
     catalog::Catalog,
     error::Result,
     sql::{
@@ -66,6 +66,8 @@ pub struct BindState {
     definition_depth: Cell<usize>,
     /// The plan holds for no other session or time: a literal may contain the clock, or it depends on an unusual setting.
     pub is_private: Cell<bool>,
+    /// The values of the statement's parameters, if it is planned for one run.
+    pub values: RefCell<Vec<Value>>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
     /// See [`count_implied`](super::size::count_implied).

@@ -180,6 +180,15 @@ impl Bound {
             Bound::Update { .. } | Bound::Delete { .. } | Bound::Define(_) | Bound::Utility(_) => None,
         }
     }
+
+    /// The same, or the scan of a change that runs in fragments.
+    pub fn input_mut(&mut self) -> Option<&mut Logical> {
+        match self {
+            Bound::Update { input, .. } | Bound::Delete { input, .. } => Some(input),
+            Bound::Explain { statement, .. } => statement.input_mut(),
+            other => other.plan_mut(),
+        }
+    }
 }
 
 /// A bound query.

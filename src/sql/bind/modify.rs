@@ -5,6 +5,7 @@ use super::{
     from::Source,
     key_shift::{KeyShift, key_shift},
     locking::{in_key_order, is_one_row},
+    planning,
     refusal::{no_such_clause, reject_clauses},
     relation::located,
     row_identity::with_row_identity,
@@ -319,6 +320,7 @@ impl Binder<'_> {
             && !is_under_cursor
             && change.key_shift(table).is_none()
             && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
+            && !planning::unites_indexes(&change.rows, &change.condition, self.context)
     }
 
     /// What must hold for a row to be changed.

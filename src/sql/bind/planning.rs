@@ -28,6 +28,11 @@ pub(super) fn plan_lookup(plan: Logical, bind: &BindContext<'_>) -> Node {
     optimize::query(plan, &WithCatalog { bind, is_lookup: true }).0
 }
 
+/// Whether the rows of a scan for which a condition holds are best read through several indexes.
+pub(super) fn unites_indexes(scan: &Logical, condition: &[Expr], bind: &BindContext<'_>) -> bool {
+    optimize::unites_indexes(scan, condition, &bind.state.values.borrow(), &WithCatalog::new(bind))
+}
+
 /// Adds to statistics what the catalog says about partitioning and indexes.
 pub(in crate::sql) struct WithCatalog<'a> {
     bind: &'a BindContext<'a>,
@@ -64,6 +69,10 @@ impl Statistics for WithCatalog<'_> {
 
     fn has_bound_definitions(&self) -> bool {
         self.bind.statistics.has_bound_definitions()
+    }
+
+    fn has_index_plans(&self) -> bool {
+        self.bind.statistics.has_index_plans()
     }
 
     fn is_filled(&self, index: &Index) -> bool {

@@ -7,7 +7,7 @@
 
 use super::{
     Step,
-    joined::{Joiner, Pass},
+    joined::{Joiner, Pass, Stretch},
     operator::{Environment, Operator},
     parts::{Part, Parts},
     passes::Passes,
@@ -36,6 +36,11 @@ pub(crate) trait Candidates {
 
     /// The first candidate of each row of a left batch.
     fn starts(&mut self, joiner: &Joiner, batch: &Batch, context: &Context) -> Result<Vec<u32>>;
+
+    /// All candidates of that batch, if it has sorted the right rows.
+    fn take_stretches(&mut self) -> Vec<Stretch> {
+        Vec::new()
+    }
 
     /// About how many bytes it holds beside the rows.
     fn bytes(&self) -> usize;
@@ -360,6 +365,7 @@ impl<C: Candidates> Join<C> {
             Step::Batch(batch) => {
                 let starts = self.candidates.starts(&self.joiner, &batch, &context)?;
                 self.joiner.probe(batch, starts);
+                self.joiner.follow(self.candidates.take_stretches());
                 None
             }
             Step::Done => {

@@ -35,7 +35,12 @@ pub(crate) enum Successors {
     /// None: the keys are unique.
     Single,
     Chains(Vec<u32>),
+    /// The right rows in some order. The candidates of a left row are [`Stretch`]es of it.
+    Sorted(Vec<u32>),
 }
+
+/// A left row with some of its candidates, as places in [`Successors::Sorted`].
+pub(crate) type Stretch = (u32, std::ops::Range<u32>);
 
 /// What a join computes.
 struct Definition {
@@ -85,6 +90,8 @@ struct Probe {
     /// The row and its next candidate.
     row: usize,
     candidate: u32,
+    /// In place of those two, if the right rows are sorted. The next one is last.
+    stretches: Vec<Stretch>,
     matched: Vec<bool>,
     /// The longest pair, about: each has a copy of both rows.
     pair_bytes_max: usize,
@@ -163,7 +170,7 @@ impl Joiner {
     /// About how many bytes it holds.
     pub fn bytes(&self) -> usize {
         let links = match &self.successors {
-            Successors::Chains(successors) => successors.capacity() * size_of::<u32>(),
+            Successors::Chains(rows) | Successors::Sorted(rows) => rows.capacity() * size_of::<u32>(),
             Successors::Consecutive | Successors::Single => 0,
         };
         // A row may have a match.
@@ -216,7 +223,15 @@ impl Joiner {
             (0, left.row_bytes_max() + self.right_row_bytes)
         };
         let candidate = starts.get(row).copied().unwrap_or(NONE);
-        self.probe = Some(Probe { left, starts, row, candidate, matched, pair_bytes_max });
+        self.probe = Some(Probe { left, starts, row, candidate, stretches: Vec::new(), matched, pair_bytes_max });
+    }
+
+    /// Gives the left batch at work its candidates among sorted right rows, in the order of its rows.
+    pub fn follow(&mut self, mut stretches: Vec<Stretch>) {
+        if let Some(probe) = &mut self.probe {
+            stretches.reverse();
+            probe.stretches = stretches;
+        }
     }
 
     /// The next rows from the left batch at work; after its last rows it is dropped.
@@ -260,6 +275,10 @@ impl Joiner {
         if are_short && matches!(self.successors, Successors::Single) && self.null_row.is_none() {
             return single_pairs(probe, most);
         }
+        if let Successors::Sorted(order) = &self.successors {
+            let most = batch_bytes.div_ceil(probe.pair_bytes_max.max(1)).clamp(1, BATCH_ROWS);
+            return sorted_pairs(probe, order, most, !self.has_right_columns());
+        }
         let (needs_one, pads) = (!self.has_right_columns(), self.null_row.is_some());
         let (mut pairs, mut rows, mut bytes) = (Pairs::default(), 0, 0);
         while probe.row < probe.left.rows && rows < most && bytes < batch_bytes {
@@ -278,7 +297,7 @@ impl Joiner {
             probe.candidate = match &self.successors {
                 Successors::Chains(successors) => successors[probe.candidate as usize],
                 Successors::Consecutive if (probe.candidate as usize) + 1 < self.right.rows => probe.candidate + 1,
-                Successors::Consecutive | Successors::Single => NONE,
+                Successors::Consecutive | Successors::Single | Successors::Sorted(_) => NONE,
             };
         }
         fiber::charge(bytes);
@@ -364,6 +383,27 @@ fn single_pairs(probe: &mut Probe, most: usize) -> Pairs {
     lefts.truncate(count);
     rights.truncate(count);
     Pairs { lefts, rights }
+}
+
+/// Up to `most` pairs from the next stretches. With `needs_one`, a left row that has a match gets no more.
+fn sorted_pairs(probe: &mut Probe, order: &[u32], most: usize, needs_one: bool) -> Pairs {
+    let mut pairs = Pairs::default();
+    while pairs.lefts.len() < most {
+        let Some((row, places)) = probe.stretches.last_mut() else {
+            probe.row = probe.left.rows;
+            break;
+        };
+        match places.next().filter(|_| !(needs_one && probe.matched[*row as usize])) {
+            Some(place) => {
+                pairs.lefts.push(*row);
+                pairs.rights.push(order[place as usize]);
+            }
+            None => {
+                probe.stretches.pop();
+            }
+        }
+    }
+    pairs
 }
 
 /// The pairs, with one of `null_row` for each left row from `first_row` on that is finished without a match.

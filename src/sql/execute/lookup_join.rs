@@ -7,6 +7,7 @@ use super::{
     hash_join::HashJoin,
     inner::Inner,
     operator::{Environment, Operator},
+    search_join::SearchJoin,
     sort::Sort,
 };
 use crate::{
@@ -69,7 +70,7 @@ impl LookupJoin {
         self.waiting = self.waiting.slice(batch.rows, self.waiting.rows);
         self.batch_rows = (4 * self.batch_rows).min(BATCH_ROWS);
 
-        let Lookup { key, kind, keys, residual, order, .. } = &self.lookup;
+        let Lookup { key, kind, keys, residual, search, order, .. } = &self.lookup;
         let values = distinct_keys(key, &batch, &environment.context)?;
         match values.is_empty() {
             true => self.inner.skip(environment),
@@ -78,7 +79,16 @@ impl LookupJoin {
 
         let left = (Box::new(Operator::Halves(Halves::only(batch))), self.outer_types.clone());
         let right = (Box::new(self.inner.reader()), self.inner.types.clone());
-        let join = Operator::HashJoin(Box::new(HashJoin::new(left, right, *kind, keys, residual.clone())));
+        let join = match search {
+            None => Operator::HashJoin(Box::new(HashJoin::new(left, right, *kind, keys, residual.clone()))),
+            Some(search) => Operator::SearchJoin(Box::new(SearchJoin::new(
+                left,
+                right,
+                *kind,
+                (&keys[..], search),
+                residual.clone(),
+            ))),
+        };
         // Batches follow each other in order, but a hash join may reorder the rows of one.
         self.joining = Some(match order.is_empty() {
             true => join,

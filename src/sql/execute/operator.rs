@@ -26,6 +26,7 @@ use super::{
     row_by_row::RowByRow,
     runtime_filter::FilteredJoin,
     sample::Sample,
+    search_join::SearchJoin,
     set_functions::Unfold,
     sort::Sort,
     source::Read,
@@ -118,6 +119,8 @@ pub(crate) enum Operator {
     Distinct(Box<Distinct>),
     HashJoin(Box<HashJoin>),
     LoopJoin(Box<LoopJoin>),
+    /// Only within a lookup join.
+    SearchJoin(Box<SearchJoin>),
     MergeJoin(Box<MergeJoin>),
     /// Rows that another operator has spilled.
     Spilled(Run),
@@ -366,6 +369,7 @@ impl Operator {
             Operator::Distinct(operator) => operator.next(environment),
             Operator::HashJoin(operator) => operator.next(environment),
             Operator::LoopJoin(operator) => operator.next(environment),
+            Operator::SearchJoin(operator) => operator.next(environment),
             Operator::MergeJoin(operator) => operator.next(environment),
             Operator::Spilled(run) => environment.spill.read(run).map(Step::from),
             Operator::Append(operator) => operator.next(environment),

@@ -3,7 +3,7 @@
 use super::{
     describe::{aggregate_text, expression, list},
     shown::Detail,
-    words::{join_name, sort_keys},
+    words::{bound_text, join_name, sort_keys},
 };
 use crate::sql::expr::Expr;
 use crate::sql::plan::{
@@ -69,6 +69,10 @@ pub(super) fn nesting(nesting: &Nesting, names: &[String], left_width: usize) ->
         }
         Nesting::Lookup(lookup) => {
             let mut details = conditions(&lookup.keys, &lookup.residual);
+            if let Some(search) = &lookup.search {
+                let searched = bound_text(&search.among, &[expression(&search.operand, right)], names);
+                details.splice(..usize::from(lookup.keys.is_empty()), [("Search Cond", Detail::Text(searched))]);
+            }
             details.push(("Lookup Keys", Detail::Text(slot(lookup.slot, expression(&lookup.key, names)))));
             if !lookup.order.is_empty() {
                 details.push(("Presorted Key", Detail::List(sort_keys(&lookup.order, names))));

@@ -7,9 +7,12 @@ use crate::{
     sql::{
         execute::spill::Usage,
         expr::Aggregate,
-        plan::{AggregateMode, Bound, JoinKind, Node, SortKey},
+        plan::{AggregateMode, Bound, JoinKind, Node, SortKey, expressions::columns_of},
     },
 };
+
+/// Values or alternatives of a bound that are shown.
+const LISTED_MAX: usize = 16;
 
 /// Aggregate calls; final ones are called as the partial ones whose states they take.
 pub(super) fn shown_calls(
@@ -48,47 +51,61 @@ pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Op
     };
     let name = |position| field.clone().or_else(|| computed(position)).unwrap_or_else(|| column_name(table, position));
     let names: Vec<String> = positions.into_iter().map(name).collect();
-    if let [Bound::Search(condition)] = bounds {
-        return Some(expression(condition, &names));
-    }
+    (!bounds.is_empty()).then(|| conjunction_text(bounds, &names, &[]))
+}
+
+/// Bounds on the columns of these names. `fields` names those of the record that they may read.
+fn conjunction_text(bounds: &[Bound], names: &[String], fields: &[String]) -> String {
     let fixed = bounds.iter().take_while(|bound| !matches!(bound, Bound::Range { .. })).count();
     let single = if bounds.len() > fixed + 1 { fixed } else { bounds.len() };
-    let each = bounds[..single].iter().zip(&names).map(|(bound, name)| bound_text(bound, name));
-    let each = each.chain(
-        [true, false].into_iter().filter_map(|is_low| row_limit(&bounds[single..], names.get(single..)?, is_low)),
-    );
-    (!bounds.is_empty()).then(|| each.collect::<Vec<_>>().join(" AND "))
+    let each = (0..single.min(names.len())).map(|place| bound_text(&bounds[place], &names[place..], fields));
+    let limit = |is_low| row_limit(&bounds[single..], names.get(single..)?, fields, is_low);
+    each.chain([true, false].into_iter().filter_map(limit)).collect::<Vec<_>>().join(" AND ")
 }
 
 /// One side of a run of ranges, which come from a comparison of rows.
-fn row_limit(ranges: &[Bound], names: &[String], is_low: bool) -> Option<String> {
+fn row_limit(ranges: &[Bound], names: &[String], fields: &[String], is_low: bool) -> Option<String> {
     let limits = ranges.iter().map_while(|bound| match bound {
         Bound::Range { low, high } => (if is_low { low } else { high }).as_ref(),
         _ => None,
     });
     let (values, included): (Vec<_>, Vec<bool>) = limits.cloned().unzip();
     let operator = format!("{}{}", if is_low { ">" } else { "<" }, if *included.first()? { "=" } else { "" });
-    Some(format!("(ROW({}) {operator} ROW({}))", names.get(..values.len())?.join(", "), list(&values, &[])))
+    Some(format!("(ROW({}) {operator} ROW({}))", names.get(..values.len())?.join(", "), list(&values, fields)))
 }
 
-fn bound_text(bound: &Bound, name: &str) -> String {
+/// `names` begins with that of the bound's column.
+pub(super) fn bound_text(bound: &Bound, names: &[String], fields: &[String]) -> String {
+    let name = &names[0];
     match bound {
-        Bound::Equal(value) => format!("({name} = {})", expression(value, &[])),
+        Bound::Equal(value) => format!("({name} = {})", expression(value, fields)),
         Bound::In(values) if values.len() == 1 && values[0].data_type().array => {
-            format!("({name} = ANY ({}))", expression(&values[0], &[]))
+            format!("({name} = ANY ({}))", expression(&values[0], fields))
         }
-        Bound::In(values) if values.len() > 16 => format!("({name} IN ({} values))", values.len()),
-        Bound::In(values) => format!("({name} IN ({}))", list(values, &[])),
-        Bound::Search(condition) => expression(condition, &[name.to_owned()]),
+        Bound::In(values) if values.len() > LISTED_MAX => format!("({name} IN ({} values))", values.len()),
+        Bound::In(values) => format!("({name} IN ({}))", list(values, fields)),
+        Bound::Null => format!("({name} IS NULL)"),
+        Bound::Search(condition) => expression(condition, names),
         Bound::Range { low: None, high: None } => format!("({name} IS NOT NULL)"),
         Bound::Range { low, high } => {
             let low = low.as_ref().map(|(value, included)| {
-                format!("({name} {} {})", if *included { ">=" } else { ">" }, expression(value, &[]))
+                format!("({name} {} {})", if *included { ">=" } else { ">" }, expression(value, fields))
             });
             let high = high.as_ref().map(|(value, included)| {
-                format!("({name} {} {})", if *included { "<=" } else { "<" }, expression(value, &[]))
+                format!("({name} {} {})", if *included { "<=" } else { "<" }, expression(value, fields))
             });
             low.into_iter().chain(high).collect::<Vec<_>>().join(" AND ")
+        }
+        Bound::Any(lists) => {
+            let each = lists.iter().take(LISTED_MAX).map(|list| conjunction_text(list, names, fields));
+            let more = (lists.len() > LISTED_MAX).then(|| format!("{} more", lists.len() - LISTED_MAX));
+            format!("({})", each.chain(more).collect::<Vec<_>>().join(" OR "))
+        }
+        Bound::ForEach { records, bounds } => {
+            let last = bounds.iter().flat_map(Bound::values).flat_map(columns_of).max().unwrap_or(0);
+            let records = expression(records, &[]);
+            let fields: Vec<String> = (1..=last + 1).map(|number| format!("{records}.f{number}")).collect();
+            conjunction_text(bounds, names, &fields)
         }
     }
 }

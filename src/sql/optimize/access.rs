@@ -2,12 +2,13 @@
 //! any; the cheapest by estimate.
 
 use super::{
-    candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, range},
+    candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, null, range},
     cost, estimate,
     expression_index::{self, Predicate},
     field_index::field_candidates,
     order::{KeyPart, Order, key_parts},
     row_bounds::row_limits,
+    unions,
 };
 use crate::{
     base::ids::IndexId,
@@ -16,6 +17,7 @@ use crate::{
         expr::Expr,
         plan::{
             Bound, Pruning, Targets,
+            bounds::{fixed_columns, leading},
             expressions::columns_of,
             statistics::{self, Statistics},
         },
@@ -40,6 +42,8 @@ pub struct Access {
     pub rows: f64,
     /// Of reading all there is, without what it takes to sort.
     pub cost: f64,
+    /// Ways that together give each row once, and are cheaper than this one. If there are any, `cost` is theirs.
+    pub union: Vec<Access>,
 }
 
 /// What is to be done with the rows, as far as the way to them may help.
@@ -51,23 +55,35 @@ pub struct Wanted<'a> {
 }
 
 /// A table with what is asked of it.
-struct Question<'a> {
-    table: &'a Arc<Table>,
-    columns: &'a [usize],
-    filter: &'a [Expr],
-    wanted: Wanted<'a>,
-    known: &'a dyn Statistics,
+#[derive(Clone, Copy)]
+pub(super) struct Question<'a> {
+    pub table: &'a Arc<Table>,
+    pub columns: &'a [usize],
+    pub filter: &'a [Expr],
+    pub wanted: Wanted<'a>,
+    pub known: &'a dyn Statistics,
     /// Rows of the table, and those that the whole filter leaves.
-    all: f64,
-    kept: f64,
+    pub all: f64,
+    pub kept: f64,
 }
 
 /// A way with the conjuncts that its bounds serve in full.
-struct Way {
-    access: Access,
-    whole: Vec<usize>,
+pub(super) struct Way {
+    pub access: Access,
+    pub whole: Vec<usize>,
     /// With sorting, if that is needed after it.
-    total: f64,
+    pub total: f64,
+    /// Places to start reading at, and entries within the bounds.
+    pub seeks: f64,
+    pub found: f64,
+}
+
+impl Way {
+    /// With those conjuncts of its question that are left to check.
+    pub fn filtered(self, filter: Vec<Expr>) -> Access {
+        let left = filter.into_iter().enumerate().filter(|(conjunct, _)| !self.whole.contains(conjunct));
+        Access { filter: left.map(|(_, part)| part).collect(), ..self.access }
+    }
 }
 
 /// Chooses the way to the rows of a table for which `filter` holds (over `columns`).
@@ -78,33 +94,74 @@ pub fn access(
     wanted: Wanted<'_>,
     known: &dyn Statistics,
 ) -> Access {
-    let mut candidates = candidates(&filter, columns);
-    candidates.extend(field_candidates(table, &filter, columns));
-    let all = statistics::rows(known, table);
-    let mut question = Question { table, columns, filter: &filter, wanted, known, all, kept: 1.0 };
-    let mut best = question.best(&candidates);
-    if !best.access.point {
-        best.access.targets = question.targets(&best.access, &candidates);
-    }
-    drop(candidates);
-    let Way { mut access, whole, .. } = best;
-    let left = filter.into_iter().enumerate().filter(|(conjunct, _)| !whole.contains(conjunct));
-    access.filter = left.map(|(_, part)| part).collect();
-    access
+    let mut question = Question::new(table, columns, &filter, wanted, known);
+    let best = question.routed();
+    let best = if best.access.point { best } else { unions::improved(&question, best) };
+    best.filtered(filter)
+}
+
+/// The same among the ways that have one bound for each column, for a caller that rewrites the bounds.
+pub(super) fn plain_access(
+    table: &Arc<Table>,
+    columns: &[usize],
+    filter: Vec<Expr>,
+    wanted: Wanted<'_>,
+    known: &dyn Statistics,
+) -> Access {
+    let best = Question::new(table, columns, &filter, wanted, known).routed();
+    best.filtered(filter)
 }
 
 /// What the bounds on a prefix of an index say.
 #[derive(Default)]
-struct Prefix {
-    bounds: Vec<Bound>,
-    from: Vec<usize>,
-    whole: Vec<usize>,
-    seeks: f64,
+pub(super) struct Prefix {
+    pub bounds: Vec<Bound>,
+    pub from: Vec<usize>,
+    pub whole: Vec<usize>,
+    pub seeks: f64,
+    /// Entries within the bounds, if the conjuncts of `from` do not tell.
+    pub found: Option<f64>,
 }
 
-impl Question<'_> {
+impl<'a> Question<'a> {
+    pub fn new(
+        table: &'a Arc<Table>,
+        columns: &'a [usize],
+        filter: &'a [Expr],
+        wanted: Wanted<'a>,
+        known: &'a dyn Statistics,
+    ) -> Question<'a> {
+        Question { table, columns, filter, wanted, known, all: statistics::rows(known, table), kept: 1.0 }
+    }
+
+    pub fn candidates(&self) -> Vec<Candidate<'a>> {
+        let mut candidates = candidates(self.filter, self.columns);
+        candidates.extend(field_candidates(self.table, self.filter, self.columns));
+        candidates
+    }
+
+    /// The cheapest way without alternatives, with its tablets.
+    pub fn routed(&mut self) -> Way {
+        let candidates = self.candidates();
+        let mut best = self.best(&candidates);
+        if !best.access.point {
+            best.access.targets = self.targets(&best.access, &candidates);
+        }
+        best
+    }
+
+    /// The way through one index; `None` if that may lack wanted rows.
+    pub fn way_by(&self, index: IndexId) -> Option<Way> {
+        let candidates = self.candidates();
+        match self.table.index(index) {
+            Some(index) if index.is_inverted() => None,
+            Some(index) => self.way_through(index, &candidates),
+            None => Some(self.way(index, &key_parts(self.table, index), true, &candidates, &Predicate::default())),
+        }
+    }
+
     /// The cheapest way. Nothing beats the whole primary key, so what else there is need not be looked at then.
-    fn best(&mut self, candidates: &[Candidate<'_>]) -> Way {
+    pub fn best(&mut self, candidates: &[Candidate<'_>]) -> Way {
         let primary = self.table.primary_key.as_ref().map(|_| key_parts(self.table, IndexId::PRIMARY));
         let by_key = |question: &Self, parts: &[KeyPart]| {
             question.way(IndexId::PRIMARY, parts, true, candidates, &Predicate::default())
@@ -136,12 +193,15 @@ impl Question<'_> {
     /// The way through a GIN index, if it serves a condition.
     fn search(&self, index: &Index) -> Option<Way> {
         let (bound, cost) = super::inverted::search(self.table, index, (self.filter, self.columns), self.known)?;
-        let Way { access, whole, .. } = self.way(IndexId::PRIMARY, &[], false, &[], &Predicate::default());
+        let Way { access, whole, seeks, found, .. } =
+            self.way(IndexId::PRIMARY, &[], false, &[], &Predicate::default());
         let total = cost + self.wanted.order.map_or(0.0, |order| cost::sort(access.rows, order.limit));
         Some(Way {
             access: Access { index: index.id, bounds: vec![bound], in_order: None, cost, ..access },
             whole,
             total,
+            seeks,
+            found,
         })
     }
 
@@ -160,10 +220,8 @@ impl Question<'_> {
     }
 
     /// The tablets that a way has to visit, unless it reads one row by its primary key.
-    fn targets(&self, access: &Access, candidates: &[Candidate<'_>]) -> Targets {
-        let fixes = |bounds: &[Bound], columns: usize| {
-            columns > 0 && bounds.len() == columns && !bounds.iter().any(|bound| matches!(bound, Bound::Range { .. }))
-        };
+    pub fn targets(&self, access: &Access, candidates: &[Candidate<'_>]) -> Targets {
+        let fixes = |bounds: &[Bound], columns: usize| columns > 0 && fixed_columns(bounds) == columns;
         let pruning = |index, bounds| Arc::new(Pruning { table: self.table.clone(), index, bounds });
         if let Some(index) = self.table.index(access.index).filter(|index| index.is_global()) {
             return match fixes(&access.bounds, index.columns.len()) {
@@ -175,7 +233,7 @@ impl Question<'_> {
         let columns = self.table.partition_positions().count();
         let is_by_key = access.index == IndexId::PRIMARY;
         let bounds = match is_by_key && !access.bounds.is_empty() {
-            true => access.bounds.iter().take(columns).cloned().collect(),
+            true => leading(&access.bounds, columns),
             false => self.prefix(&key_parts(self.table, IndexId::PRIMARY)[..columns], candidates).bounds,
         };
         let is_range = self.known.is_range_partitioned(self.table);
@@ -203,14 +261,22 @@ impl Question<'_> {
         let own = parts.iter().filter(|part| part.own).count();
         let mut prefix = self.prefix(&parts[..own], candidates);
         let further = self.add_row_limits(&mut prefix, &parts[..own]);
-        let Prefix { mut bounds, mut from, mut whole, seeks } = prefix;
-        add_new(&mut from, &predicate.implying);
-        add_new(&mut whole, &predicate.redundant);
+        add_new(&mut prefix.from, &predicate.implying);
+        add_new(&mut prefix.whole, &predicate.redundant);
+        let mut way = self.way_within(index, parts, unique, prefix);
+        way.access.bounds.extend(further);
+        way
+    }
+
+    /// The way through an index within bounds.
+    pub fn way_within(&self, index: IndexId, parts: &[KeyPart], unique: bool, prefix: Prefix) -> Way {
+        let own = parts.iter().filter(|part| part.own).count();
+        let Prefix { bounds, from, whole, seeks, found } = prefix;
         let equals = bounds.iter().filter(|bound| matches!(bound, Bound::Equal(_))).count();
         let is_whole = own > 0 && equals == own;
         let bounded: Vec<Expr> = from.iter().filter_map(|&conjunct| self.filter.get(conjunct).cloned()).collect();
         let selectivity = estimate::selectivity(&bounded, self.table, self.columns, self.known);
-        let found = if is_whole && unique { 1.0 } else { (self.all * selectivity).max(1.0) };
+        let found = if is_whole && unique { 1.0 } else { found.unwrap_or(self.all * selectivity).max(1.0) };
         let is_primary = index == IndexId::PRIMARY;
         let covered = !is_primary && self.is_covered(index, parts, &whole);
         let checks = (self.filter.len() - whole.len()) as f64 * cost::CHECK;
@@ -235,9 +301,9 @@ impl Question<'_> {
         };
         let point = is_whole && is_primary;
         let targets = if point { Targets::PartitionOf(equal_values(&bounds)) } else { Targets::All };
-        bounds.extend(further);
-        let access = Access { index, bounds, filter: Vec::new(), targets, point, in_order, covered, rows, cost };
-        Way { access, whole, total }
+        let (filter, union) = (Vec::new(), Vec::new());
+        let access = Access { index, bounds, filter, targets, point, in_order, covered, rows, cost, union };
+        Way { access, whole, total, seeks, found }
     }
 
     /// Limits the first column without an equality by comparisons of rows. Gives the ranges that refine those limits.
@@ -265,9 +331,11 @@ impl Question<'_> {
             if !data_type.has_ordered_keys() {
                 break;
             }
-            if let Some(Served { bound, from, whole, seeks }) = equality(part.column, data_type, candidates) {
+            let is_null = || null(part.column, candidates).filter(|_| self.known.has_index_plans());
+            let fixed = equality(part.column, data_type, candidates).or_else(is_null);
+            if let Some(Served { bound, from, whole, seeks }) = fixed {
                 // Lists multiply: what would become too many seeks stays in the filter.
-                let lists = !matches!(bound, Bound::Equal(_)) && prefix.seeks > 1.0;
+                let lists = matches!(bound, Bound::In(_)) && prefix.seeks > 1.0;
                 let arrays = has_array(&bound) || prefix.bounds.iter().any(has_array);
                 if lists && (arrays || prefix.seeks * seeks > LIST_MAX as f64) {
                     break;

@@ -36,6 +36,7 @@ pub enum Kind<'f> {
     /// A text that begins so.
     Begins(String),
     NotNull,
+    Null,
 }
 
 /// All predicates of a filter (over `columns`) that an index could serve.
@@ -61,6 +62,11 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             };
             let kind = match operator {
                 Comparison::Equal => Kind::Equal(value),
+                Comparison::NotDistinctFrom if !value.data_type().kind.is_row() => match value {
+                    Expr::Literal { value: Value::Null, .. } => Kind::Null,
+                    Expr::Literal { .. } => Kind::Equal(value),
+                    _ => return None,
+                },
                 Comparison::Less => Kind::Less(value, false),
                 Comparison::LessOrEqual => Kind::Less(value, true),
                 Comparison::Greater => Kind::Greater(value, false),
@@ -84,9 +90,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
                 Some((column_of(operand)?, Kind::In(array.values.iter().map(element).collect())))
             }
             // An array that is known when the statement runs: a parameter or a subquery's rows.
-            [operand @ Expr::Column { .. }, array] if is_constant(array) => {
-                Some((column_of(operand)?, Kind::In(vec![array.clone()])))
-            }
+            [operand, array] if is_constant(array) => Some((column_of(operand)?, Kind::In(vec![array.clone()]))),
             _ => None,
         },
         Expr::Call { function: Function::Like, arguments, .. } => match arguments.as_slice() {
@@ -97,6 +101,11 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             _ => None,
         },
         Expr::IsNull { operand, negated: true } => Some((column_of(operand)?, Kind::NotNull)),
+        // A row whose fields are all NULL is NULL too, but has another key.
+        Expr::IsNull { operand, negated: false } if !operand.data_type().kind.is_row() => {
+            Some((column_of(operand)?, Kind::Null))
+        }
+        Expr::IsBool { operand, is, negated: false } => Some((column_of(operand)?, Kind::Is(*is))),
         Expr::Or(parts) => any_of_equals(parts),
         Expr::Column { position, data_type } if *data_type == BOOL => Some((*position, Kind::Is(true))),
         Expr::Not(operand) => match &**operand {
@@ -174,6 +183,12 @@ pub fn equality(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -
         return Some(Served { bound: Bound::In(values), from, whole, seeks: count });
     }
     None
+}
+
+/// The bound of `IS NULL` on a column.
+pub fn null(key: usize, candidates: &[Candidate<'_>]) -> Option<Served> {
+    let conjunct = candidates.iter().find(|it| it.column == key && matches!(it.kind, Kind::Null))?.conjunct;
+    Some(Served { bound: Bound::Null, from: vec![conjunct], whole: vec![conjunct], seeks: 1.0 })
 }
 
 /// Whether a bound has an array whose elements are known only when the statement runs.

@@ -37,6 +37,8 @@ pub const HASHED: f64 = 0.8;
 pub const PROBED: f64 = 0.4;
 /// A pair of rows that a loop tries.
 pub const PAIR: f64 = 0.05;
+/// The same as measured against a scan, which checks rows much faster than a loop makes pairs.
+pub const PAIR_BESIDE_SCANS: f64 = 3.0 * PAIR;
 /// A row that an operator passes on.
 pub const PASSED: f64 = 0.05;
 

@@ -2,10 +2,13 @@
 //!
 //! An expression whose evaluation fails (1/0) is left as it is, so that the error comes only if a row needs it.
 
-use super::tree::{Operator, Plan};
+use super::tree::{Operator, Plan, Scan};
 use crate::{
     base::{fiber, value::Value},
-    sql::expr::{Context, Expr, function::Volatility},
+    sql::{
+        expr::{Context, Expr, function::Volatility},
+        plan::expressions::conjuncts,
+    },
 };
 
 /// Folds every expression of a plan.
@@ -13,6 +16,17 @@ pub fn rule(plan: &mut Plan) {
     let context = Context::default();
     plan.bottom_up(&mut |plan| {
         plan.operator.expressions_mut().into_iter().for_each(|expr| one(expr, &context));
+        if let Operator::Filter(list)
+        | Operator::Join { condition: list, .. }
+        | Operator::Scan(Scan { filter: list, .. }) = &mut plan.operator
+            && list.iter().any(|part| matches!(part, Expr::And(_)))
+        {
+            // An OR may have become its only remaining branch.
+            *list = std::mem::take(list).into_iter().flat_map(conjuncts).collect();
+        }
+        if let Operator::Scan(scan) = &mut plan.operator {
+            scan.filter.retain(|part| !is_true(part));
+        }
         if let Operator::Filter(predicate) = &mut plan.operator {
             predicate.retain(|part| !is_true(part));
             if predicate.is_empty() {

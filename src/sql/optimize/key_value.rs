@@ -28,7 +28,7 @@ pub fn column_of(expr: &Expr) -> Option<usize> {
     }
 }
 
-fn is_integer(data_type: DataType) -> bool {
+pub fn is_integer(data_type: DataType) -> bool {
     matches!(data_type.kind, TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8) && !data_type.array
 }
 
@@ -48,9 +48,10 @@ pub fn key_value(value: &Expr, column: DataType, equality: bool) -> Option<Expr>
         return None;
     }
     if from.array {
-        // Elements are taken as they are, so they must be of the column's kind.
+        // Elements are taken as they are, so they must be of the column's kind. An integer that does not fit has no key.
         let text = |kind| matches!(kind, TypeKind::Text | TypeKind::Varchar);
         let same = from.kind == column.kind || (text(from.kind) && text(column.kind));
+        let same = same || (from.kind.is_integer() && column.kind.is_integer());
         return (same && equality).then(|| value.clone());
     }
     match (from.kind, column.kind) {

@@ -4,7 +4,7 @@
 //! records, and each bound of the scan takes the next field (see [`spans`](crate::sql::spans)).
 
 use super::{
-    access::{Access, Wanted, access},
+    access::{Access, Wanted, plain_access},
     candidates::ARRAY_GUESS,
     equality::equal,
     order::Order,
@@ -63,7 +63,7 @@ impl Target<'_> {
     fn access(&self, conditions: Vec<Expr>, order: Option<Order<'_>>) -> Access {
         let read: BTreeSet<usize> = (0..self.columns.len()).collect();
         let wanted = Wanted { read: (!self.with_key).then_some(&read), order };
-        access(self.table, self.columns, [self.filter.to_vec(), conditions].concat(), wanted, self.known)
+        plain_access(self.table, self.columns, [self.filter.to_vec(), conditions].concat(), wanted, self.known)
     }
 
     fn by_one(&self, key: &Key) -> Way {

@@ -26,6 +26,7 @@ mod exists;
 pub(crate) mod expression_index;
 mod field_index;
 mod fold;
+mod for_each;
 pub(crate) mod implication;
 mod import;
 mod in_subquery;
@@ -43,6 +44,7 @@ mod numbering_limit;
 mod or_factors;
 mod or_restrictions;
 mod order;
+pub mod parameters;
 mod physical;
 mod properties;
 mod push_down;
@@ -55,6 +57,7 @@ mod subquery_uses;
 mod substitution;
 mod system_estimates;
 mod tree;
+mod unions;
 mod unnest;
 mod unnest_lateral;
 mod unused_joins;
@@ -65,12 +68,12 @@ use super::{
     plan::{
         Gather, Node, Subplan,
         estimate::Estimate,
-        expressions::column,
+        expressions::{any, column},
         logical::{BoundSubplan, Logical},
         statistics::Statistics,
     },
 };
-use crate::base::{fiber, types::DataType};
+use crate::base::{fiber, types::DataType, value::Value};
 use estimate::{Estimator, Rows};
 use tree::{Id, Operator, Plan};
 use work::Work;
@@ -133,6 +136,22 @@ pub fn here(optimized: Optimized, statistics: &dyn Statistics) -> (Node, Estimat
 /// The fragment of an UPDATE or DELETE, if the plan is a scan.
 pub fn fragment_of_rows(optimized: Optimized, statistics: &dyn Statistics) -> Option<(Gather, Estimate)> {
     physical::fragment_of_rows(optimized.plan, statistics)
+}
+
+/// Whether the rows of a scan for which a condition holds are best read through several indexes, which no one fragment does.
+pub(crate) fn unites_indexes(
+    scan: &Logical,
+    condition: &[Expr],
+    values: &[Value],
+    statistics: &dyn Statistics,
+) -> bool {
+    if !condition.iter().any(|part| any(part, &|part| matches!(part, Expr::Or(_)))) {
+        return false;
+    }
+    let mut plan = scan.clone().filtered(condition.to_vec());
+    parameters::substitute(&mut plan, values);
+    let Logical::Scan { table, columns, filter, .. } = logical(plan, statistics).plan else { return false };
+    !access(&table, &columns, filter, Wanted::default(), statistics).union.is_empty()
 }
 
 /// An expression with its constant parts computed.

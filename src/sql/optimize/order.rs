@@ -106,7 +106,10 @@ impl Order<'_> {
     /// Whether the keys of an index within bounds come in this order: read backwards if the answer is `true`.
     pub fn served(&self, parts: &[KeyPart], bounds: &[Bound]) -> Option<bool> {
         let single = |column: usize| {
-            parts.iter().zip(bounds).any(|(part, bound)| part.column == column && matches!(bound, Bound::Equal(_)))
+            parts
+                .iter()
+                .zip(bounds)
+                .any(|(part, bound)| part.column == column && matches!(bound, Bound::Equal(_) | Bound::Null))
         };
         let mut wanted = self.keys.iter().filter(|key| !single(key.column)).peekable();
         let mut reverse = None;

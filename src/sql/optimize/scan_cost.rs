@@ -2,7 +2,7 @@
 
 use super::{
     access::{Access, Wanted, access},
-    cost,
+    cost, descend,
     order::{Order, order_keys},
     tree::{Id, Operator, Plan},
 };
@@ -10,7 +10,7 @@ use crate::sql::{
     expr::Expr,
     plan::{
         SortKey, Targets,
-        expressions::{column, move_columns},
+        expressions::{change, column, move_columns},
         statistics::Statistics,
     },
 };
@@ -39,9 +39,37 @@ pub fn of_all(plan: &Plan, known: &dyn Statistics) -> f64 {
 
 /// Of reading the rows of a scan that have one value in each of these columns, as a lookup join weighs it.
 pub fn of_lookup(plan: &Plan, keys: &[Id], known: &dyn Statistics) -> Option<f64> {
-    let way = way(plan.below_computes(), keys, None, known).filter(|_| !keys.is_empty())?;
+    let plan = plan.below_computes();
+    if let Operator::Append { sources } = &plan.operator {
+        let places: Vec<usize> = keys.iter().filter_map(|key| plan.ids.iter().position(|id| id == key)).collect();
+        let of_input = |(input, source): (&Plan, &Vec<Id>)| {
+            let keys: Vec<Id> = places.iter().map(|&place| source[place]).collect();
+            descend(|| of_lookup(input, &keys, known)).unwrap_or_else(|| of_all(input, known))
+        };
+        let is_possible = !places.is_empty() && known.has_index_plans();
+        return is_possible.then(|| plan.inputs.iter().zip(sources).map(of_input).sum());
+    }
+    let way = way(plan, keys, None, known).filter(|_| !keys.is_empty())?;
     let elsewhere = if matches!(way.targets, Targets::All) { known.cores().saturating_sub(1) } else { 0 };
     Some(cost::LOOKUP_MARGIN * (way.cost + elsewhere as f64 * cost::SEEK))
+}
+
+/// The same for other conditions than equalities, in which the columns of other plans have one value each.
+pub fn of_search(plan: &Plan, conditions: &[&Expr], known: &dyn Statistics) -> Option<f64> {
+    let mut plan =
+        Some(plan.below_computes()).filter(|plan| plan.inputs.is_empty() && known.has_index_plans())?.clone();
+    let Plan { operator: Operator::Scan(scan), ids, .. } = &mut plan else { return None };
+    for mut condition in conditions.iter().copied().cloned() {
+        change(&mut condition, &mut |part| {
+            if let Expr::Column { position, data_type } = *part
+                && !ids.contains(&position)
+            {
+                *part = Expr::Parameter { number: position, data_type };
+            }
+        });
+        scan.filter.push(condition);
+    }
+    way(&plan, &[], None, known).map(|way| way.cost + known.cores() as f64 * cost::SEEK)
 }
 
 /// Of reading all rows of a scan in an order, if an index has that order and is the best way to the first `wanted` rows.

@@ -6,9 +6,6 @@ use crate::{
     sql::plan::{Node, coordinated::Nesting, estimate::Estimate},
 };
 
-/// How many times more a loop join spends on a pair than a scan on checking a row.
-const PAIR_FACTOR: f64 = 3.0;
-
 /// In the unit of [`cost`].
 #[derive(Default)]
 pub struct Work {
@@ -44,7 +41,7 @@ impl Work {
             let part = estimate.cost / below;
             return Work { total: work.total * part, scanning: work.scanning * part, ..work };
         }
-        let factor = if matches!(node, Node::LoopJoin { .. }) { PAIR_FACTOR } else { 1.0 };
+        let factor = if matches!(node, Node::LoopJoin { .. }) { cost::PAIR_BESIDE_SCANS / cost::PAIR } else { 1.0 };
         Work { total: work.total + factor * (estimate.cost - below), ..work }
     }
 }

@@ -1,6 +1,6 @@
 //! Operators that run on the coordinator, except for partitioned windows. Logical and physical plans share them.
 
-use super::{JoinKind, Node, SortKey, estimate::Estimate, window::Window};
+use super::{Bound, JoinKind, Node, SortKey, estimate::Estimate, window::Window};
 use crate::{
     base::{
         types::{DataType, TypeKind},
@@ -164,10 +164,21 @@ pub struct Lookup {
     /// As in [`Node::HashJoin`](super::Node::HashJoin).
     pub keys: Vec<(Expr, Expr)>,
     pub residual: Option<Expr>,
+    /// One more condition. With it the inner rows are sorted and searched, and not hashed.
+    pub search: Option<Search>,
     /// The order of the outer rows, if it must be kept.
     pub order: Vec<SortKey>,
     /// Outer rows in the first batch: few where few are wanted. Later batches grow.
     pub first_rows: usize,
+}
+
+/// A condition of a join that gives each left row a list or a range of values.
+#[derive(Clone, Debug)]
+pub struct Search {
+    /// Over the right row.
+    pub operand: Expr,
+    /// `In` or `Range`, over the left row.
+    pub among: Bound,
 }
 
 /// Rows of a small side up to which their keys filter the large one.

@@ -1,5 +1,6 @@
 //! The physical plan: a tree of operators, cut at [`Node::Gather`] into fragments that run on the cores that hold rows.
 
+pub mod bounds;
 pub mod coordinated;
 mod dml;
 pub mod estimate;
@@ -213,7 +214,7 @@ impl Scan {
     }
 }
 
-/// A restriction on one index column. Bounds stand in column order: any number of `Equal`, then at most one `Range`.
+/// A restriction on one index column. Bounds stand in column order: any number of `Equal`, `In` and `Null`, then at most one other.
 #[derive(Clone, Debug)]
 pub enum Bound {
     /// Column = expression (constant for the statement: literals, parameters, stable functions).
@@ -226,6 +227,12 @@ pub enum Bound {
     /// The only bound of a GIN index: a condition over its key columns. The scan finds at least the rows that meet it, in no order.
     /// Needs `inverted_indexes`, as such an index does.
     Search(Expr),
+    /// Column IS NULL. This and the following need the feature `index_plans`.
+    Null,
+    /// The keys within any of several lists of bounds, each on this column and the following ones. No key is read twice.
+    Any(Vec<Vec<Bound>>),
+    /// The same with one list for each record of an array. In `bounds`, an `Expr::Column` is a field of that record.
+    ForEach { records: Expr, bounds: Vec<Bound> },
 }
 
 /// Where a fragment runs.

@@ -36,6 +36,10 @@ pub trait Statistics {
     fn catalog_at(&self, _: i64) -> Result<Arc<PastCatalog>> {
         Err(Error::unsupported("AS OF SYSTEM TIME in this statement"))
     }
+    /// Whether all nodes know the bounds and operators of the feature `index_plans`.
+    fn has_index_plans(&self) -> bool {
+        true
+    }
     /// Whether an index has entries for all rows that the statement is to see.
     fn is_filled(&self, _: &Index) -> bool {
         true

@@ -11,6 +11,8 @@
 //! Start with [`run`]; a failed run is read from its trace.
 
 #[cfg(test)]
+mod access_tests;
+#[cfg(test)]
 mod autocommit_tests;
 #[cfg(test)]
 mod backup_tests;

@@ -114,6 +114,7 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
         Expr::Literal { .. } => return true,
         Expr::Column { .. } | Expr::Local { .. } => return false,
         Expr::And(_) | Expr::Or(_) => fold_junction(expr),
+        Expr::Case { .. } | Expr::Coalesce { .. } if !all => fold_choice(expr),
         Expr::Call { function, arguments, data_type }
             if function::is_strict(*function) && !function.returns_set() && arguments.iter().any(is_null) =>
         {
@@ -193,6 +194,27 @@ fn fold_junction(expr: &mut Expr) {
         *expr = Expr::Literal { value: Value::Bool(decided == decisive), data_type: DataType::of(TypeKind::Bool) };
     } else if list.len() == 1 {
         *expr = list.remove(0);
+    }
+}
+
+/// Replaces CASE or COALESCE by the result that its leading literals choose.
+fn fold_choice(expr: &mut Expr) {
+    let own = expr.data_type();
+    let is_passed = |test: &Expr| matches!(test, Expr::Literal { value: Value::Null | Value::Bool(false), .. });
+    let chosen = match expr {
+        Expr::Case { branches, otherwise, .. } => match branches.iter_mut().find(|(test, _)| !is_passed(test)) {
+            Some((Expr::Literal { .. }, result)) => Some(result),
+            Some(_) => None,
+            None => otherwise.as_deref_mut(),
+        },
+        // A single operand is a row that is given a type.
+        Expr::Coalesce { operands, .. } if operands.len() > 1 => {
+            operands.iter_mut().find(|operand| !is_null(operand)).filter(|it| matches!(it, Expr::Literal { .. }))
+        }
+        _ => None,
+    };
+    if let Some(chosen) = chosen.filter(|chosen| chosen.data_type() == own && !own.kind.is_row()) {
+        *expr = std::mem::replace(chosen, Expr::Row(Vec::new()));
     }
 }
 

@@ -86,10 +86,18 @@ impl Graph {
             }
             if is_thorough {
                 let of_edges = edges.iter().filter(|_| *kind == JoinKind::Inner).map(|edge| &edge.condition);
-                let keys = keys_by_relation(condition.iter().chain(of_edges), place, &owners).into_iter();
+                let conditions: Vec<&Expr> = condition.iter().chain(of_edges).collect();
+                let keys = keys_by_relation(conditions.iter().copied(), place, &owners).into_iter();
                 let lookup =
                     |(other, keys): (usize, Vec<Id>)| Some((other, scan_cost::of_lookup(plan, &keys, planner.known)?));
                 (node.cost, node.lookups) = (scan_cost::of_all(plan, planner.known), keys.filter_map(lookup).collect());
+                for (other, conditions) in searches_by_relation(&conditions, place, &owners) {
+                    if let Some(cost) = scan_cost::of_search(plan, &conditions, planner.known)
+                        && cost < node.cost
+                    {
+                        node.lookups.entry(other).or_insert(cost);
+                    }
+                }
             }
             node
         };
@@ -160,4 +168,22 @@ fn keys_by_relation<'e>(
         }
     }
     keys
+}
+
+/// By other relation, the conditions other than equalities that read only that one and the relation at `place`.
+fn searches_by_relation<'e>(
+    conditions: &[&'e Expr],
+    place: usize,
+    owners: &BTreeMap<Id, usize>,
+) -> BTreeMap<usize, Vec<&'e Expr>> {
+    let mut searches: BTreeMap<usize, Vec<&Expr>> = BTreeMap::new();
+    for &condition in conditions.iter().filter(|condition| operands(condition).is_none()) {
+        let mut others = read_by(condition, owners);
+        if others.remove(&place)
+            && let [other] = Vec::from_iter(others)[..]
+        {
+            searches.entry(other).or_default().push(condition);
+        }
+    }
+    searches
 }

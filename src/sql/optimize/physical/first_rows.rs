@@ -90,7 +90,7 @@ pub fn choice(inner: &Logical, lateral: &Lateral, outer_rows: f64, known: &dyn S
         (scan.ordered, scan.rows_per_key) = (false, Some(Box::new(count.clone())));
     }
     let (kind, order) = (JoinKind::Inner, Vec::new());
-    let lookup = Lookup { slot, key: way.key, kind, keys, residual: None, order, first_rows: BATCH_ROWS };
+    let lookup = Lookup { slot, key: way.key, kind, keys, residual: None, search: None, order, first_rows: BATCH_ROWS };
     Some(Choice { outer: 0, inner: gathered(project(rows, output), None), lookup, cost: outer_rows * of_key })
 }
 

@@ -3,7 +3,7 @@
 //! The join keeps the order of its outer rows and reads them as it needs them. So under ORDER BY and LIMIT it is chosen by the
 //! outer rows that the first results take, if an index has those in order.
 
-use super::{Place, Placed, gathered, join::equi_keys, project, scan, sort};
+use super::{Place, Placed, gathered, join::equi_keys, project, scan, search, sort};
 use crate::{
     base::{ids::IndexId, limits::BATCH_ROWS},
     sql::{
@@ -60,11 +60,25 @@ impl Join<'_> {
 
     /// A lookup for so many rows of one side, if it costs less than reading the other side. Stopping early saves `saved` more.
     fn starting_from(&self, outer: usize, outer_rows: f64, saved: f64, known: &dyn Statistics) -> Option<Choice> {
-        let kind = match (self.kind, outer) {
-            (JoinKind::Inner, _) | (JoinKind::Left | JoinKind::Semi | JoinKind::Anti, 0) => self.kind,
-            (JoinKind::Right, 1) => JoinKind::Left,
-            _ => return None,
-        };
+        match (self.by_keys(outer, outer_rows, saved, known), search::choice(self, outer, outer_rows, saved, known)) {
+            // Only the first can become a row program.
+            (Some(by_keys), Some(other)) if other.cost * cost::LOOKUP_MARGIN < by_keys.cost => Some(other),
+            (by_keys, other) => by_keys.or(other),
+        }
+    }
+
+    /// The kind of the join with one side on the left; `None` if each row of the other side must be read.
+    pub(super) fn kind_from(&self, outer: usize) -> Option<JoinKind> {
+        match (self.kind, outer) {
+            (JoinKind::Inner, _) | (JoinKind::Left | JoinKind::Semi | JoinKind::Anti, 0) => Some(self.kind),
+            (JoinKind::Right, 1) => Some(JoinKind::Left),
+            _ => None,
+        }
+    }
+
+    /// The lookup in one scan by equal values of its columns.
+    fn by_keys(&self, outer: usize, outer_rows: f64, saved: f64, known: &dyn Statistics) -> Option<Choice> {
+        let kind = self.kind_from(outer)?;
         let (scanned, projection) = match self.sides[1 - outer] {
             Logical::Project { input, expressions } => (&**input, Some(expressions)),
             scanned => (scanned, None),
@@ -118,12 +132,12 @@ impl Join<'_> {
             Some(expressions) => project(inner, expressions.clone()),
         };
         let (residual, order, first_rows) = (conjunction(rest), Vec::new(), BATCH_ROWS);
-        let lookup = Lookup { slot, key, kind, keys, residual, order, first_rows };
+        let lookup = Lookup { slot, key, kind, keys, residual, search: None, order, first_rows };
         Some(Choice { outer, inner: gathered(inner, None), lookup, cost })
     }
 
     /// The condition over rows that begin with the columns of one side.
-    fn condition_from(&self, outer: usize) -> Vec<Expr> {
+    pub(super) fn condition_from(&self, outer: usize) -> Vec<Expr> {
         let mut condition = self.condition.to_vec();
         if outer == 1 {
             let (left, right) = (self.sides[0].width(), self.sides[1].width());
@@ -149,22 +163,31 @@ fn starts_from_key(plan: &Logical, known: &dyn Statistics) -> bool {
 impl Choice {
     /// The join of the outer side, with its columns as they were written; `rows` come out.
     pub fn placed(self, outer: Placed, rows: f64) -> Placed {
-        let (outer, inner) = (gathered(outer, None), self.inner);
-        let (outer_width, inner_width) = (outer.types.len(), inner.types.len());
-        let nesting = Box::new(Nesting::Lookup(self.lookup));
-        let mut types = outer.types;
-        types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
-        let cost = outer.estimate.cost + self.cost + rows * (cost::SENT + cost::HASHED + cost::PROBED);
-        let estimate = Estimate { rows, cost, inputs: vec![outer.estimate, inner.estimate] };
-        let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
-        let joined = Placed { node, types, place: Place::Here, estimate };
-        if self.outer == 0 {
-            return joined;
-        }
-        let places = (outer_width..outer_width + inner_width).chain(0..outer_width);
-        let back = places.map(|place| column(place, joined.types[place])).collect();
-        project(joined, back)
+        repeated((outer, self.inner), Nesting::Lookup(self.lookup), self.outer, (rows, self.cost))
     }
+}
+
+/// A join that runs its inner plan for the rows of the side `outer_side`, at some cost. Its columns are as they were written.
+pub(super) fn repeated(
+    (outer, inner): (Placed, Placed),
+    nesting: Nesting,
+    outer_side: usize,
+    (rows, cost): (f64, f64),
+) -> Placed {
+    let (outer, nesting) = (gathered(outer, None), Box::new(nesting));
+    let (outer_width, inner_width) = (outer.types.len(), inner.types.len());
+    let mut types = outer.types;
+    types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
+    let cost = outer.estimate.cost + cost + rows * (cost::SENT + cost::HASHED + cost::PROBED);
+    let estimate = Estimate { rows, cost, inputs: vec![outer.estimate, inner.estimate] };
+    let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
+    let joined = Placed { node, types, place: Place::Here, estimate };
+    if outer_side == 0 {
+        return joined;
+    }
+    let places = (outer_width..outer_width + inner_width).chain(0..outer_width);
+    let back = places.map(|place| column(place, joined.types[place])).collect();
+    project(joined, back)
 }
 
 /// A join by lookups whose rows come in the order of `keys`, if that pays when only the first `wanted` are read.

@@ -16,9 +16,11 @@ mod merge_join;
 mod nested;
 mod partitioning;
 mod past;
+mod per_row;
 mod row_order;
 mod runtime_filter;
 mod scan;
+mod search;
 mod sort;
 mod streaming;
 mod ties;
@@ -177,14 +179,18 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
             nested::placed(placed(*outer, next(), known), (*inner, next()), nesting, rows, known)
         }
         Logical::Append { inputs } => {
-            let inputs = inputs.into_iter().map(|input| gathered(placed(input, next(), known), None));
-            let inputs: Vec<Placed> = inputs.collect();
-            let types = inputs.first().map(|input| input.types.clone()).unwrap_or_default();
-            let (inputs, estimates) = inputs.into_iter().map(|input| (input.node, input.estimate)).unzip();
-            let estimate = Estimate::over(estimates, rows, rows * cost::PASSED);
-            Placed { node: Node::Append { inputs }, types, place: Place::Here, estimate }
+            appended(inputs.into_iter().map(|input| placed(input, next(), known)).collect(), rows)
         }
     }
+}
+
+/// All rows of several plans, on the coordinator.
+fn appended(inputs: Vec<Placed>, rows: f64) -> Placed {
+    let types = inputs.first().map(|input| input.types.clone()).unwrap_or_default();
+    let inputs = inputs.into_iter().map(|input| gathered(input, None));
+    let (inputs, estimates) = inputs.map(|input| (input.node, input.estimate)).unzip();
+    let estimate = Estimate::over(estimates, rows, rows * cost::PASSED);
+    Placed { node: Node::Append { inputs }, types, place: Place::Here, estimate }
 }
 
 /// A join of two sides with what is expected of them, by lookups where that pays.
@@ -201,6 +207,10 @@ fn joined(
     match join.choose(known) {
         Some(choice) if choice.outer == 0 => choice.placed(placed(left, of_left, known), rows),
         Some(choice) => choice.placed(placed(right, of_right, known), rows),
+        None if let Some(choice) = per_row::choose(&join, known) => match choice.outer {
+            0 => choice.placed(placed(left, of_left, known), rows),
+            _ => choice.placed(placed(right, of_right, known), rows),
+        },
         None if let Some(merged) = merge_join::unordered(&join, known) => merged,
         None => {
             let slot = runtime_filter::slot_for([&left, &right], side_rows, rows);

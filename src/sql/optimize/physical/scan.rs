@@ -1,6 +1,6 @@
 //! Scans: the way to the rows, with no more columns than are needed.
 
-use super::{Part, Place, Placed, partitioning::Partitioning, project};
+use super::{Part, Place, Placed, appended, partitioning::Partitioning, project};
 use crate::{
     catalog::Table,
     sql::{
@@ -20,7 +20,9 @@ use std::{collections::BTreeSet, sync::Arc};
 /// The fragment of an UPDATE or DELETE: its scan with keys, and nothing above it.
 pub fn fragment_of_rows(plan: Logical, known: &dyn Statistics) -> Option<(Gather, Estimate)> {
     let Logical::Scan { table, columns, filter, with_key } = plan else { return None };
-    let Placed { node, types, place, estimate } = placed(table, columns, filter, with_key, known);
+    // The binder leaves a change to the write pipeline if it is better served by a union.
+    let access = Access { union: Vec::new(), ..access(&table, &columns, filter, Wanted::default(), known) };
+    let Placed { node, types, place, estimate } = through(table, columns, with_key, access);
     let Place::Fragment(part) = place else { return None };
     let rows = estimate.rows;
     let estimate = Estimate::over(vec![estimate], rows, 0.0);
@@ -52,14 +54,24 @@ pub fn projected(
 ) -> Placed {
     let mut read = BTreeSet::new();
     expressions.iter().for_each(|expr| add_columns(expr, &mut read));
-    let mut access = access(&table, &columns, filter, Wanted { read: Some(&read), order: None }, known);
-    let left = std::mem::take(&mut access.filter);
-    let (columns, filter, expressions) = narrowed(&columns, left, expressions);
-    project(through(table, columns, false, Access { filter, ..access }), expressions)
+    let access = access(&table, &columns, filter, Wanted { read: Some(&read), order: None }, known);
+    let project_one = |mut access: Access, expressions: Vec<Expr>| {
+        let left = std::mem::take(&mut access.filter);
+        let (columns, filter, expressions) = narrowed(&columns, left, expressions);
+        project(through(table.clone(), columns, false, Access { filter, ..access }), expressions)
+    };
+    if access.union.is_empty() {
+        return project_one(access, expressions);
+    }
+    appended(access.union.into_iter().map(|one| project_one(one, expressions.clone())).collect(), access.rows)
 }
 
 /// The scan of a way that was chosen.
 pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: Access) -> Placed {
+    if !access.union.is_empty() {
+        let scans = access.union.into_iter().map(|one| through(table.clone(), columns.clone(), with_key, one));
+        return appended(scans.collect(), access.rows);
+    }
     let types = scan_types(&table, &columns, with_key);
     let Access { index, bounds, filter, targets, in_order, covered, rows, cost, .. } = access;
     // Entries of a global index lie at the position of their own columns, not with their rows.
