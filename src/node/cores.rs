@@ -21,6 +21,7 @@ use crate::{
     coordinator::Coordinator,
     env::{self, Env},
     error::{Error, Result},
+    kv::history,
 };
 use std::{
     io::{self, ErrorKind},
@@ -193,6 +194,11 @@ impl Resizer {
 
     async fn spread(&mut self) -> Result<()> {
         self.coordinator.partitions().spread(self.cores).await?;
+        // The next start removes the drained shards with their history, and a later one may put empty shards in their place.
+        let shard = self.coordinator.shard();
+        if shard.router().cores().count() > usize::from(self.cores) {
+            history::sampler::discard(shard.kv()).await?;
+        }
         self.finish().await
     }
 

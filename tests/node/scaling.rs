@@ -63,7 +63,7 @@ fn shard_count(folder: &Path) -> usize {
     names.filter(|name| name.to_string_lossy().starts_with("shard_")).count()
 }
 
-fn wait_for_resize(data: &Path) {
+pub fn wait_for_resize(data: &Path) {
     let deadline = Instant::now() + PATIENCE;
     while label(data).contains("target_cores") && !label(data).contains("is_drained") {
         assert!(Instant::now() < deadline, "the change of cores takes too long");

@@ -4,6 +4,7 @@ use crate::{
     backup::{done, refused, text},
     cluster::{self, PATIENCE, Plan, ask},
     harness::{Folder, Node},
+    scaling::wait_for_resize,
 };
 use postgres::{Client, SimpleQueryMessage};
 use std::time::Instant;
@@ -189,6 +190,26 @@ fn restore_backup(node: &Node, time: &str) {
 
     std::fs::create_dir(place.join("backup-29990101-000000")).unwrap();
     refuses(&skipping, "a backup of a later time");
+}
+
+/// A crash may keep the node from noticing that it has removed shards, so their history must be given up before.
+#[test]
+fn history_begins_anew_before_drained_shards_can_be_removed() {
+    let folder = Folder::new();
+    let node = folder.start();
+    run_on(&node, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").unwrap();
+    set_retention(&node, "3600");
+    let count = |node: &Node, time: &str| run_on(node, &format!("SELECT count(*) FROM t AS OF SYSTEM TIME '{time}'"));
+    let before = readable_time(&mut node.connect(), &["t"]);
+    node.kill();
+    let node = folder.start();
+    assert_eq!(count(&node, &before).unwrap(), "100");
+    node.kill();
+
+    let node = folder.start_with(&["--cores", "1"]).unwrap();
+    wait_for_resize(&folder.path().join("data"));
+    assert_eq!(count(&node, &before).unwrap_err().0, "72000");
+    assert_eq!(count(&node, &readable_time(&mut node.connect(), &["t"])).unwrap(), "100");
 }
 
 /// The restored tables have the ids of the dropped ones, since both nodes have numbered them in the same way.

@@ -28,6 +28,8 @@ const DELETES_MAX: u64 = 2048;
 const FLOOR_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a sample waits for a tablet's leader, and for a former leader's lock.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The generation of a window that no node takes for valid, not even one with outdated settings.
+const DISCARDED: u64 = 0;
 
 struct Sampler {
     kv: Kv,
@@ -138,13 +140,19 @@ fn latest_clock(mut clocks: Vec<i64>) -> i64 {
     clocks.into_iter().rfind(|micros| *micros <= limit).unwrap_or(median)
 }
 
+/// Gives up the history so far. The next sample begins a new window.
+pub async fn discard(kv: &Kv) -> Result<()> {
+    let mut writer = Transaction::begin_current(kv).await?;
+    let Some(window) = Window::read(&mut writer).await? else { return Ok(()) };
+    commit(writer, vec![put(Window::key(), &Window { generation: DISCARDED, ..window })?]).await
+}
+
 /// Deletes a part of the map after history was turned off. Returns whether more may be left.
 async fn clear(kv: &Kv, topology: &Topology) -> Result<bool> {
     let mut writer = Transaction::begin_current(kv).await?;
     let stored = Window::read(&mut writer).await?.filter(|it| it.generation <= topology.settings.history_generation);
     let Some(mut window) = stored else { return Ok(false) };
-    // No node takes it for valid, not even one with outdated settings.
-    window.generation = 0;
+    window.generation = DISCARDED;
     let mut writes = delete_before(window.newest.number + 1, &mut window);
     writes.push(match window.first_stored > window.newest.number {
         true => Write { key: Window::key(), kind: WriteKind::Delete },
