@@ -333,6 +333,12 @@ impl SqlState {
     pub const RESTRICT_VIOLATION: SqlState = SqlState(*b"23001");
     /// `23P01`
     pub const EXCLUSION_VIOLATION: SqlState = SqlState(*b"23P01");
+
+    /// Whether two rows have the same key in a unique index, which may be that of an exclusion constraint.
+    pub(crate) fn is_duplicate_key(self) -> bool {
+        self == SqlState::UNIQUE_VIOLATION || self == SqlState::EXCLUSION_VIOLATION
+    }
+
     /// `27000`
     pub const TRIGGERED_DATA_CHANGE_VIOLATION: SqlState = SqlState(*b"27000");
     /// `2D000`

@@ -13,7 +13,7 @@ use std::{
 pub struct Privileges(u16);
 
 /// Each privilege with its name and its letter in an ACL, in the order in which PostgreSQL shows them.
-const NAMES: [(Privileges, &str, char); 12] = [
+const NAMES: [(Privileges, &str, char); 13] = [
     (Privileges::INSERT, "INSERT", 'a'),
     (Privileges::SELECT, "SELECT", 'r'),
     (Privileges::UPDATE, "UPDATE", 'w'),
@@ -26,6 +26,7 @@ const NAMES: [(Privileges, &str, char); 12] = [
     (Privileges::CREATE, "CREATE", 'C'),
     (Privileges::TEMPORARY, "TEMPORARY", 'T'),
     (Privileges::CONNECT, "CONNECT", 'c'),
+    (Privileges::MAINTAIN, "MAINTAIN", 'm'),
 ];
 
 impl Privileges {
@@ -55,6 +56,9 @@ impl Privileges {
     pub const TEMPORARY: Privileges = Privileges(1 << 10);
     /// Open a session in a database.
     pub const CONNECT: Privileges = Privileges(1 << 11);
+
+    /// Analyze, vacuum, reindex, refresh and lock a table. Needs the feature `recent_sql`.
+    pub const MAINTAIN: Privileges = Privileges(1 << 14);
 
     /// The privilege of a name, in any case.
     pub fn named(name: &str) -> Option<Privileges> {
@@ -140,6 +144,11 @@ impl ObjectKind {
             ObjectKind::Function | ObjectKind::Type => self.all_privileges(),
             _ => Privileges::NONE,
         }
+    }
+
+    /// What can be granted on it. As in PostgreSQL 15, GRANT ALL and an owner's entry do not have MAINTAIN.
+    pub fn known_privileges(self) -> Privileges {
+        self.all_privileges() | if self == ObjectKind::Table { Privileges::MAINTAIN } else { Privileges::NONE }
     }
 
     /// What ALL PRIVILEGES means for it.

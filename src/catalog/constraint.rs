@@ -37,6 +37,9 @@ pub struct CheckConstraint {
     pub columns: Vec<ColumnId>,
     /// False after `NOT VALID`: older rows may violate it.
     pub validated: bool,
+    /// It was declared as `NOT NULL column`. Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_null: bool,
 }
 
 /// What happens to referencing rows when their referenced key is deleted or changed.

@@ -3,6 +3,7 @@
 use super::{
     Defaults, HiddenColumn, Index, IndexColumn, Locale, MultiOptions, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
+    recorded::Recorded,
     replacement::ReplicationChange,
     trigger::Trigger,
 };
@@ -104,6 +105,8 @@ pub struct Table {
     /// Declared UNLOGGED. That only permits the loss of rows in a crash, so the table is logged like any other.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unlogged: bool,
+    #[serde(default, skip_serializing_if = "Recorded::is_empty")]
+    pub recorded: Recorded,
     /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
@@ -155,6 +158,7 @@ impl Table {
             triggers: Vec::new(),
             foreign_keys_disabled: false,
             unlogged: false,
+            recorded: Recorded::default(),
             parameters: Vec::new(),
             replaces: None,
         }
@@ -308,6 +312,12 @@ pub struct Column {
     /// The expression of GENERATED ALWAYS AS (…) STORED.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<StoredSql>,
+    /// `generated` was declared VIRTUAL. Its values are stored all the same. Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_virtual: bool,
+    /// Those of ALTER COLUMN … SET (…), each as `name=value`. Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
     /// The oid of the declared domain; `data_type` is then its base type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<u32>,
@@ -343,6 +353,8 @@ impl Column {
             hidden: None,
             identity: None,
             generated: None,
+            is_virtual: false,
+            options: Vec::new(),
             domain: None,
             statistics: None,
             storage: None,

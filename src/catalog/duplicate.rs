@@ -42,6 +42,22 @@ pub fn duplicate_key(catalog: &Catalog, user_key: &[u8]) -> Error {
     }
 }
 
+/// The same error as a client gets it, which differs for an exclusion constraint.
+pub fn violated_key(catalog: &Catalog, user_key: &[u8]) -> Error {
+    let error = duplicate_key(catalog, user_key);
+    let index = key::split(user_key).and_then(|(storage, index, ..)| catalog.table_of_storage(storage)?.index(index));
+    let Some(index) = index.filter(|index| index.exclusion.is_some()) else { return error };
+    let message = format!("conflicting key value violates exclusion constraint \"{}\"", index.name);
+    let told = Error::new(SqlState::EXCLUSION_VIOLATION, message)
+        .with_table(error.schema().unwrap_or_default(), error.table().unwrap_or_default())
+        .with_constraint(&index.name)
+        .with_key(user_key);
+    match error.detail().and_then(|detail| detail.strip_prefix("Key ")?.strip_suffix(" already exists.")) {
+        Some(key) => told.with_detail(format!("Key {key} conflicts with existing key {key}.")),
+        None => told,
+    }
+}
+
 /// A key column's name or expression, its type, and whether it is descending.
 type Part = (String, DataType, bool);
 

@@ -46,6 +46,7 @@ pub enum PartKind {
     Key,
     /// A CHECK constraint or a foreign key.
     Constraint,
+    Statistics,
     Trigger,
 }
 
@@ -72,6 +73,8 @@ impl Catalog {
             }
             parts.extend(table.checks.iter().map(|it| part(it.oid, PartKind::Constraint, &it.name)));
             parts.extend(table.foreign_keys.iter().map(|it| part(it.oid, PartKind::Constraint, &it.name)));
+            parts.extend(table.recorded.constraints().map(|(name, oid)| part(oid, PartKind::Constraint, name)));
+            parts.extend(table.recorded.statistics.iter().map(|it| part(it.oid, PartKind::Statistics, &it.name)));
             parts.extend(table.triggers.iter().map(|it| part(it.oid, PartKind::Trigger, &it.name)));
         }
         if let Some(view) = self.view(holder) {
@@ -111,7 +114,7 @@ impl Catalog {
         if let Some(Relation::Index(parent, index)) = self.relation_by_oid(on.oid) {
             // A foreign key names its index by number, so that its edges do not change with the descriptor of the parent.
             let children = self.users_of(parent.0).filter_map(|user| self.table(TableId(user)));
-            let keys = children.flat_map(|child| &child.foreign_keys);
+            let keys = children.flat_map(|child| child.foreign_keys.iter().chain(&child.recorded.foreign_keys));
             let keys = keys.filter(|key| key.parent == parent && key.parent_index == index.unwrap_or(IndexId::PRIMARY));
             edges.extend(keys.map(|key| Edge { from: Node::Object(key.oid), on, kind: DependencyKind::Normal }));
         }
@@ -168,7 +171,8 @@ impl Catalog {
         if let Some(table) = self.visible_table(holder) {
             found.extend(table.live_columns().flat_map(|(_, column)| column.default.iter().chain(&column.generated)));
             found.extend(table.indexes.iter().flat_map(|index| index.stored_sql()));
-            found.extend(table.checks.iter().map(|check| &check.expression));
+            found.extend(table.checks.iter().chain(&table.recorded.checks).map(|check| &check.expression));
+            found.extend(table.recorded.statistics.iter().flat_map(|it| &it.expressions));
             found.extend(table.triggers.iter().flat_map(|trigger| &trigger.condition));
         }
         if let Some(view) = self.view(holder) {
@@ -262,10 +266,16 @@ impl Edges {
     }
 
     fn constraints(&mut self, table: &Table) {
-        for check in &table.checks {
+        for it in &table.recorded.statistics {
+            let node = Node::Object(it.oid);
+            self.add(node, Some(Dependency::normal(it.schema.0)));
+            self.on_columns(node, table.id.0, DependencyKind::Auto, it.columns.iter().copied());
+            it.expressions.iter().for_each(|sql| self.on_expression(node, table.id.0, DependencyKind::Auto, sql));
+        }
+        for check in table.checks.iter().chain(&table.recorded.checks) {
             self.on_expression(Node::Object(check.oid), table.id.0, DependencyKind::Auto, &check.expression);
         }
-        for key in &table.foreign_keys {
+        for key in table.foreign_keys.iter().chain(&table.recorded.foreign_keys) {
             let node = Node::Object(key.oid);
             self.on_columns(node, table.id.0, DependencyKind::Auto, key.columns.iter().copied());
             self.on_columns(node, key.parent.0, DependencyKind::Normal, key.parent_columns.iter().copied());

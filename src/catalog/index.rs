@@ -31,6 +31,10 @@ pub struct Index {
     pub unique: bool,
     /// Whether it was made by a UNIQUE constraint.
     pub constraint: bool,
+    /// Present if that constraint is an EXCLUDE with `=`, which is a unique index whatever method it names.
+    /// Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclusion: Option<ExclusionMethod>,
     /// It was created `USING HASH`, which makes it global.
     #[serde(default)]
     pub hash: bool,
@@ -141,6 +145,15 @@ impl IndexMethod {
     }
 }
 
+/// The access method that an exclusion constraint was declared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExclusionMethod {
+    Btree,
+    Hash,
+    Gist,
+    Spgist,
+}
+
 /// Whether writes maintain an index, and queries read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexState {
@@ -196,6 +209,7 @@ impl Index {
             columns,
             unique: false,
             constraint: false,
+            exclusion: None,
             hash: false,
             expression: None,
             expressions: Vec::new(),
@@ -276,7 +290,12 @@ impl Index {
 
     /// The name of its method in `pg_am`.
     pub fn method_name(&self) -> &'static str {
-        if self.hash { "hash" } else { self.method.name() }
+        match self.exclusion {
+            Some(ExclusionMethod::Gist) => "gist",
+            Some(ExclusionMethod::Spgist) => "spgist",
+            declared if self.hash || declared == Some(ExclusionMethod::Hash) => "hash",
+            _ => self.method.name(),
+        }
     }
 
     /// Whether entries are placed by their own columns instead of with their rows.

@@ -149,6 +149,7 @@ impl Catalog {
         (staged.storage, staged.name) = (restore, staged_name(restore, table.id));
         // Their oids are the backup's, and may be those of other objects here.
         (staged.checks, staged.foreign_keys, staged.referenced_by, staged.triggers) = Default::default();
+        staged.recorded = Default::default();
         staged
             .columns
             .iter_mut()

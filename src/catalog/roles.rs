@@ -33,8 +33,10 @@ impl RoleId {
     pub const READ_ALL_STATS: RoleId = RoleId(3375);
     /// `pg_stat_scan_tables`. No function needs it.
     pub const STAT_SCAN_TABLES: RoleId = RoleId(3377);
+    /// `pg_maintain`: its members have MAINTAIN on every table.
+    pub const MAINTAIN: RoleId = RoleId(6337);
     /// The predefined roles that take members.
-    pub const GRANTABLE: [RoleId; 7] = [
+    pub const GRANTABLE: [RoleId; 8] = [
         RoleId::SIGNAL_BACKEND,
         RoleId::READ_ALL_DATA,
         RoleId::WRITE_ALL_DATA,
@@ -42,6 +44,7 @@ impl RoleId {
         RoleId::READ_ALL_SETTINGS,
         RoleId::READ_ALL_STATS,
         RoleId::STAT_SCAN_TABLES,
+        RoleId::MAINTAIN,
     ];
     /// `pg_database_owner`.
     pub const DATABASE_OWNER: RoleId = RoleId(6171);
@@ -50,7 +53,7 @@ impl RoleId {
 }
 
 /// PostgreSQL's predefined roles. Clients ask whether the user is a member of one.
-const PREDEFINED: [(RoleId, &str); 12] = [
+const PREDEFINED: [(RoleId, &str); 13] = [
     (RoleId::READ_ALL_DATA, "pg_read_all_data"),
     (RoleId::WRITE_ALL_DATA, "pg_write_all_data"),
     (RoleId::SIGNAL_BACKEND, "pg_signal_backend"),
@@ -59,6 +62,7 @@ const PREDEFINED: [(RoleId, &str); 12] = [
     (RoleId::READ_ALL_SETTINGS, "pg_read_all_settings"),
     (RoleId::READ_ALL_STATS, "pg_read_all_stats"),
     (RoleId::STAT_SCAN_TABLES, "pg_stat_scan_tables"),
+    (RoleId::MAINTAIN, "pg_maintain"),
     (RoleId(4544), "pg_checkpoint"),
     (RoleId(4569), "pg_read_server_files"),
     (RoleId(4570), "pg_write_server_files"),
@@ -75,7 +79,7 @@ static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(|| {
         ..Role::new(RoleId::ADMINISTRATOR, ADMINISTRATOR_NAME)
     };
     let of_monitor = [RoleId::READ_ALL_SETTINGS, RoleId::READ_ALL_STATS, RoleId::STAT_SCAN_TABLES]
-        .map(|role| Membership { role, grantor: RoleId::ADMINISTRATOR, is_admin: false });
+        .map(|role| Membership::new(role, RoleId::ADMINISTRATOR, false));
     let predefined = PREDEFINED.map(|(id, name)| Role {
         member_of: if id == RoleId::MONITOR { of_monitor.to_vec() } else { Vec::new() },
         ..Role::new(id, name)
@@ -124,6 +128,19 @@ pub struct Membership {
     pub grantor: RoleId,
     /// WITH ADMIN OPTION: the member may add and remove others.
     pub is_admin: bool,
+    /// WITH INHERIT, which overrides the member's attribute. Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<bool>,
+    /// WITH SET FALSE. Needs the feature `recent_sql`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_set: bool,
+}
+
+impl Membership {
+    /// One without the options INHERIT and SET.
+    pub fn new(role: RoleId, grantor: RoleId, is_admin: bool) -> Membership {
+        Membership { role, grantor, is_admin, inherits: None, forbids_set: false }
+    }
 }
 
 /// What is granted on the objects that a role creates.
@@ -236,17 +253,17 @@ impl Roles {
 
     /// A role and all that it is a member of, directly or not. Empty if it does not exist.
     pub fn memberships(&self, id: RoleId) -> BTreeSet<RoleId> {
-        self.reachable(id, |_| true)
+        self.reachable(id, |_, _| true)
     }
 
     /// A role and all whose privileges it inherits. Empty if it does not exist.
     pub fn inherited(&self, id: RoleId) -> BTreeSet<RoleId> {
-        self.reachable(id, |role| role.inherits)
+        self.reachable(id, |role, membership| membership.inherits.unwrap_or(role.inherits))
     }
 
     /// Whether `member` may SET ROLE to `role`.
     pub fn is_member(&self, member: RoleId, role: RoleId) -> bool {
-        self.is_superuser(member) || self.memberships(member).contains(&role)
+        self.is_superuser(member) || self.reachable(member, |_, membership| !membership.forbids_set).contains(&role)
     }
 
     /// Whether `member` has the privileges of `role` without SET ROLE.
@@ -260,15 +277,14 @@ impl Roles {
         self.is_superuser(member) || held.any(|membership| membership.role == role && membership.is_admin)
     }
 
-    fn reachable(&self, start: RoleId, follows: impl Fn(&Role) -> bool) -> BTreeSet<RoleId> {
+    fn reachable(&self, start: RoleId, follows: impl Fn(&Role, &Membership) -> bool) -> BTreeSet<RoleId> {
         let (mut found, mut pending) = (BTreeSet::new(), Vec::new());
         let mut next = Some(start);
         while let Some(id) = next {
             if let Some(role) = self.get(id)
                 && found.insert(id)
-                && follows(role)
             {
-                pending.extend(role.member_of.iter().map(|membership| membership.role));
+                pending.extend(role.member_of.iter().filter(|it| follows(role, it)).map(|membership| membership.role));
             }
             next = pending.pop();
         }

@@ -151,7 +151,7 @@ impl Catalog {
 
     /// What a role, or [`RoleId::PUBLIC`], holds on an object.
     pub fn held(&self, role: RoleId, object: Object) -> HeldPrivileges {
-        let all = object.kind().all_privileges();
+        let all = object.kind().known_privileges();
         if self.roles.is_superuser(role) {
             return HeldPrivileges { privileges: all, grantable: all };
         }
@@ -168,6 +168,9 @@ impl Catalog {
         if roles.contains(&self.owner(object)) {
             held.grantable = all;
         }
+        if roles.contains(&self.owner(object)) || roles.contains(&RoleId::MAINTAIN) {
+            held.privileges = held.privileges | (Privileges::MAINTAIN & all);
+        }
         let write = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
         for (predefined, privileges) in [(RoleId::READ_ALL_DATA, Privileges::SELECT), (RoleId::WRITE_ALL_DATA, write)] {
             if roles.contains(&predefined) && !matches!(object, Object::Routine(_) | Object::Type(_)) {
@@ -177,6 +180,12 @@ impl Catalog {
             }
         }
         held
+    }
+
+    /// Fails with 42501 unless a role owns a table or has MAINTAIN on it.
+    pub fn require_maintainer(&self, role: RoleId, table: TableId) -> Result<()> {
+        let object = Object::Table(table);
+        if self.allows(role, object, Privileges::MAINTAIN) { Ok(()) } else { self.require_owner(role, object) }
     }
 
     /// Whether a role has all of these privileges on an object.

@@ -208,7 +208,7 @@ impl Access<'_> {
         self.check(principal, |catalog, role| {
             let table = Object::Table(name.resolve(catalog)?.id);
             let owns_database = catalog.ancestry(table).last().is_some_and(|it| catalog.is_owned_by(it, role));
-            if owns_database { Ok(()) } else { catalog.require_owner(role, table) }
+            if owns_database { Ok(()) } else { catalog.require_maintainer(role, name.resolve(catalog)?.id) }
         })
     }
 

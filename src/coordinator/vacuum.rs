@@ -38,7 +38,7 @@ fn permitted(connection: &mut Connection, tables: &[AnalyzeTable], verb: &str) -
     let mut tables = if tables.is_empty() { all_tables(&catalog, connection.database) } else { tables.to_vec() };
     let owns_database = catalog.is_owned_by(Object::Database(connection.database), role);
     tables.retain(|one| {
-        let is_permitted = owns_database || catalog.is_owned_by(Object::Table(one.table), role);
+        let is_permitted = owns_database || catalog.require_maintainer(role, one.table).is_ok();
         if let Some(table) = catalog.table(one.table).filter(|_| !is_permitted) {
             let message = format!("skipping \"{}\" --- only table or database owner can {verb} it", table.name);
             connection.warning(Error::new(SqlState::WARNING, message));

@@ -239,6 +239,15 @@ impl<'a> Layout<'a> {
         (!is_distinct).then(|| assemble(self.table, index.id, partition, &columns)).transpose()
     }
 
+    /// The values of a row in the keys of an index.
+    pub(crate) fn key_values(&self, index: &Index, values: &[Value]) -> Result<Vec<Value>> {
+        let value = |part: &crate::catalog::IndexColumn| match part.expression() {
+            None => Ok(values[usize::from(part.column.0)].clone()),
+            Some(place) => self.computed(index, place, values).cloned(),
+        };
+        index.columns.iter().map(value).collect()
+    }
+
     /// The encoded key columns of an index, and whether a NULL makes them distinct from all others.
     fn key_columns(&self, index: &Index, values: &[Value]) -> Result<(Vec<u8>, bool)> {
         let mut columns = Vec::with_capacity(48);

@@ -12,6 +12,9 @@ use crate::{
 const PENDING_EVENTS_MAX: usize = 1000;
 
 pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStatement) -> Result<()> {
+    if statement.needs_recent_sql() {
+        execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
+    }
     let (connection, mut salt) = (&mut *execution.connection, [0; Verifier::SALT_BYTES]);
     connection.core.shard.env().fill_random(&mut salt);
     let (catalog, shared) = (connection.catalog(), &*connection);

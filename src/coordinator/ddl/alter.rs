@@ -7,7 +7,7 @@
 use super::{
     column, constraint,
     edit::{annotate_table, change_parameters, change_table, current_table, skipping},
-    like, quorums, replication, retype,
+    like, not_null, quorums, replication, retype,
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
@@ -54,8 +54,16 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         A::AddKeyUsingIndex { name, index, is_primary, deferral } => {
             constraint::adopt_index(execution, table, (name.as_deref(), index), *is_primary, *deferral).await
         }
-        A::AddCheck { name, expression, validate } => {
-            constraint::add_check(execution, table, (name.as_deref(), expression), *validate, rows).await
+        A::AddCheck { name, expression, validate, is_enforced } => {
+            constraint::add_check(execution, table, (name.as_deref(), expression), (*validate, *is_enforced), rows)
+                .await
+        }
+        A::AddExclusion(tree) => constraint::add_exclusion(execution, table, tree, rows).await,
+        A::AddNotNull { name, column, is_of_column: true, .. } => {
+            not_null::keep_name(execution, table, name.as_deref(), column).await
+        }
+        A::AddNotNull { name, column, validate, .. } => {
+            not_null::add(execution, table, (name.as_deref(), column), *validate, rows).await
         }
         A::AddForeignKey(key) => constraint::add_foreign_key(execution, table, key, rows).await,
         A::DropConstraint { name, if_exists, cascade } => {

@@ -2,7 +2,7 @@
 
 use super::{
     catalog_edit::edit_catalog,
-    edit::{bound, change_table, check_writers_cope, current_table, position_of, skip_or_fail},
+    edit::{bound, change_parameters, change_table, check_writers_cope, current_table, position_of, skip_or_fail},
     fill::{self, contains_nulls, follow_lost_key, is_empty, rewrite},
     sequence,
 };
@@ -83,7 +83,8 @@ pub async fn attach_generation(
             column.identity = Some(Identity { always: *always, sequence });
             column.default = Some(StoredSql::nextval(sequence));
         }
-        Generation::Expression(text) => {
+        Generation::Expression(text) | Generation::Virtual(text) => {
+            column.is_virtual = matches!(generation, Generation::Virtual(_));
             let sql =
                 bound(execution, |bind| generation_expression(text, (&table, &column), is_generated, bind)).await?;
             column.generated = Some(sql);
@@ -200,15 +201,25 @@ pub async fn change(
         ColumnChange::Default(text) => column.default = stored_default(execution, &column, text.as_deref()).await?,
         ColumnChange::NotNull(not_null) => {
             check_nullability(execution, table, position, *not_null).await?;
-            column.not_null = *not_null;
+            return change_table(execution, table.id, |table| super::not_null::set(table, position, *not_null))
+                .map(drop);
         }
         ColumnChange::DropExpression { if_exists } if column.generated.is_none() => {
             let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
             return skip_or_fail(execution, misuse(state, table, name, "is not a stored generated column"), *if_exists);
         }
-        ColumnChange::DropExpression { if_exists: _ } => column.generated = None,
+        ColumnChange::DropExpression { if_exists: _ } => (column.generated, column.is_virtual) = (None, false),
+        ColumnChange::SetExpression(_) if column.generated.is_none() => {
+            return Err(misuse(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, "is not a generated column"));
+        }
+        ColumnChange::SetExpression(text) => {
+            return Box::pin(super::retype::set_expression(execution, table, position, text)).await;
+        }
+        ColumnChange::Options { set, reset } => change_parameters(&mut column.options, set, reset),
         ColumnChange::Statistics(target) => column.statistics = *target,
-        ColumnChange::Storage(storage) => column.storage = Some(checked_storage(column.data_type, *storage)?),
+        ColumnChange::Storage(storage) => {
+            column.storage = storage.map(|storage| checked_storage(column.data_type, storage)).transpose()?;
+        }
         ColumnChange::Nothing => return Ok(()),
         ColumnChange::AddIdentity { .. } | ColumnChange::SetIdentity { .. } | ColumnChange::DropIdentity { .. } => {
             return change_identity(execution, table, position, change).await;

@@ -10,6 +10,7 @@ use super::{
     },
     fill::{follow_lost_key, rewrite},
     index::{add_index, prepare_key_column, rebuild_index, repoint_foreign_keys},
+    not_null,
 };
 use crate::{
     base::{
@@ -22,10 +23,15 @@ use crate::{
     sql::{
         bind::{
             foreign_key::resolve_foreign_key,
+            new_values::exclusion_index,
             stored::{Purpose, Row, store_expression},
         },
+        define::ColumnChange,
         keys,
-        syntax::table_change::{ForeignKeyDefinition, KeyDefinition},
+        syntax::{
+            table::Exclusion,
+            table_change::{ForeignKeyDefinition, KeyDefinition},
+        },
     },
 };
 use std::sync::Arc;
@@ -79,7 +85,7 @@ async fn admit_primary_key(
     for &position in positions.iter().filter(|_| rows == Rows::Some) {
         check_nullability(execution, table, position, true).await?;
     }
-    change_table(execution, table.id, |table| positions.iter().for_each(|&at| table.columns[at].not_null = true))
+    change_table(execution, table.id, |table| positions.iter().for_each(|&at| not_null::set(table, at, true)))
 }
 
 pub async fn add_key(execution: &mut Execution<'_>, table: &Arc<Table>, key: &KeyDefinition, rows: Rows) -> Result<()> {
@@ -109,6 +115,17 @@ pub async fn add_key(execution: &mut Execution<'_>, table: &Arc<Table>, key: &Ke
         ..Index::new(IndexId::PRIMARY, 0, name, columns)
     };
     add_index(execution, table.id, index, rows).await.map(drop)
+}
+
+pub async fn add_exclusion(
+    execution: &mut Execution<'_>,
+    table: &Arc<Table>,
+    tree: &Exclusion,
+    rows: Rows,
+) -> Result<()> {
+    let create = bound(execution, |bind| exclusion_index(table, tree, bind)).await?;
+    let name = key_name(execution, table, create.name.as_deref(), &create.column_names, "excl")?;
+    add_index(execution, table.id, Index { name, ..create.index }, rows).await.map(drop)
 }
 
 /// ADD CONSTRAINT … USING INDEX, with the names of the constraint and of the index.
@@ -183,7 +200,7 @@ pub async fn add_check(
     execution: &mut Execution<'_>,
     table: &Arc<Table>,
     (name, text): (Option<&str>, &str),
-    validate: bool,
+    (validate, is_enforced): (bool, bool),
     rows: Rows,
 ) -> Result<()> {
     let (expression, _) =
@@ -201,7 +218,11 @@ pub async fn add_check(
         (None, _) => free_constraint_name(execution, table, &[], "check"),
     };
     let (oid, validated) = (next_oid(execution, table)?, validate || rows == Rows::None);
-    let check = CheckConstraint { oid, name, expression, columns, validated };
+    let check =
+        CheckConstraint { oid, name, expression, columns, validated: validated && is_enforced, is_not_null: false };
+    if !is_enforced {
+        return change_table(execution, table.id, |table| table.recorded.checks.push(check)).map(drop);
+    }
     change_table(execution, table.id, |table| push_check(table, check))?;
     if validate && rows == Rows::Some { dml::validate_check(execution, table.id, oid).await } else { Ok(()) }
 }
@@ -244,6 +265,10 @@ pub async fn add_foreign_key(
         validated: written.validate || rows == Rows::None,
     };
     resolve_foreign_key(child, &parent, &mut key)?;
+    if written.is_not_enforced {
+        key.validated = false;
+        return change_table(execution, child.id, |table| table.recorded.foreign_keys.push(key)).map(drop);
+    }
     let oid = key.oid;
     change_table(execution, child.id, |table| table.foreign_keys.push(key))?;
     change_table(execution, parent.id, |table| {
@@ -283,6 +308,9 @@ pub async fn remove(
     if_exists: bool,
     cascade: bool,
 ) -> Result<()> {
+    if let Some(column) = not_null::column_of(table, name) {
+        return super::column::change(execution, table, column, &ColumnChange::NotNull(false)).await;
+    }
     let oid = match constraint_named(table, name) {
         Ok(oid) => oid,
         Err(error) => return skip_or_fail(execution, error, if_exists),
@@ -299,7 +327,11 @@ pub fn rename(execution: &mut Execution<'_>, table: &Table, name: &str, new_name
     if let Some(place) = changed.checks.iter().position(|check| check.oid == oid) {
         let check = changed.checks.remove(place);
         push_check(&mut changed, CheckConstraint { name: new_name.to_owned(), ..check });
-    } else if let Some(key) = changed.foreign_keys.iter_mut().find(|key| key.oid == oid) {
+    } else if let Some(check) = changed.recorded.checks.iter_mut().find(|check| check.oid == oid) {
+        new_name.clone_into(&mut check.name);
+    } else if let Some(key) =
+        changed.foreign_keys.iter_mut().chain(&mut changed.recorded.foreign_keys).find(|key| key.oid == oid)
+    {
         new_name.clone_into(&mut key.name);
     } else {
         key_name(execution, table, Some(new_name), &[], "")?;
@@ -312,8 +344,17 @@ pub fn rename(execution: &mut Execution<'_>, table: &Table, name: &str, new_name
 }
 
 /// Writers have enforced the constraint since it was added, so one snapshot shows whether it holds.
-pub async fn validate(execution: &mut Execution<'_>, table: &Table, name: &str) -> Result<()> {
+pub async fn validate(execution: &mut Execution<'_>, table: &Arc<Table>, name: &str) -> Result<()> {
+    if let Some(column) = not_null::column_of(table, name) {
+        // From now on writers check the column's flag instead.
+        execution.connection.lock_table(table.id).await?;
+        return super::column::change(execution, table, column, &ColumnChange::NotNull(true)).await;
+    }
     let oid = constraint_named(table, name)?;
+    if table.recorded.constraints().any(|(_, other)| other == oid) {
+        let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot validate NOT ENFORCED constraint");
+        return Err(error.with_hint("Drop it, and add it again without NOT ENFORCED."));
+    }
     if let Some(place) = table.checks.iter().position(|check| check.oid == oid) {
         if !table.checks[place].validated {
             annotate_table(execution, table.id, |table| table.checks[place].validated = true)?;

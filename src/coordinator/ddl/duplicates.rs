@@ -2,7 +2,7 @@
 
 use super::fill::{ROWS_AT_ONCE, RowMaker, could_not_create, keys_of, scan_table, with_only_index};
 use crate::{
-    base::{ids::IndexId, sqlstate::SqlState, value::Value},
+    base::{ids::IndexId, value::Value},
     catalog::{Table, show_value},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
@@ -44,7 +44,7 @@ pub async fn explain(execution: &mut Execution<'_>, table: &Arc<Table>, index: I
         let advice = error.hint().unwrap_or("Change or delete it.").to_owned();
         return error.with_hint(format!("The index entry of the row {row} cannot be made. {advice}"));
     }
-    let key = error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION).map(<[u8]>::to_vec);
+    let key = error.key().filter(|_| error.state().is_duplicate_key()).map(<[u8]>::to_vec);
     let error = could_not_create(error);
     let Some(key) = key else { return error };
     // The duplicate is the error to report, even if its rows cannot be read now.

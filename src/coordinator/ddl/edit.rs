@@ -38,6 +38,9 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
+    if table.needs_recent_sql() {
+        execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
+    }
     if table.needs_multi_leader_checks() {
         execution.connection.core.shard.router().require_feature(Feature::MultiLeaderChecks)?;
     }
@@ -140,7 +143,11 @@ pub fn constraints(table: &Table) -> impl Iterator<Item = (&str, u32)> {
     let primary = table.primary_key.iter().map(|key| (key.name.as_str(), key.oid));
     let unique = table.indexes.iter().filter(|index| index.constraint).map(|index| (index.name.as_str(), index.oid));
     let checks = table.checks.iter().map(|check| (check.name.as_str(), check.oid));
-    primary.chain(unique).chain(checks).chain(table.foreign_keys.iter().map(|key| (key.name.as_str(), key.oid)))
+    primary
+        .chain(unique)
+        .chain(checks)
+        .chain(table.recorded.constraints())
+        .chain(table.foreign_keys.iter().map(|key| (key.name.as_str(), key.oid)))
 }
 
 /// Whether a name is used in a table's schema, or by the table itself, which may not be in the catalog yet.

@@ -336,9 +336,10 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
 /// A duplicate found while filling is told as PostgreSQL tells it.
 pub fn could_not_create(error: Error) -> Error {
     match error.state() {
-        SqlState::UNIQUE_VIOLATION => {
+        state if state.is_duplicate_key() => {
             let name = error.constraint().unwrap_or_default();
-            let told = Error::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
+            let kind = if state == SqlState::UNIQUE_VIOLATION { "unique index" } else { "exclusion constraint" };
+            let told = Error::new(state, format!("could not create {kind} \"{name}\""));
             let told = told.with_constraint(name);
             let told = match (error.schema(), error.table()) {
                 (Some(schema), Some(table)) => told.with_table(schema, table),

@@ -48,22 +48,31 @@ pub async fn copy(
             to.default.clone_from(&from.default);
         }
         if options.generated {
+            to.is_virtual = from.is_virtual;
             to.generated = from.generated.as_ref().map(|sql| sql.with_row_columns(|column| columns.moved(column)));
         }
         to.storage = from.storage.filter(|_| options.storage);
         comments.push((Address::column(source.id.0, from.id), Address::column(id.0, to.id)));
     }
-    for check in source.checks.iter().filter(|_| options.constraints) {
+    let enforced = source.checks.iter().map(|check| (check, true));
+    for (check, is_enforced) in enforced.chain(source.recorded.checks.iter().map(|check| (check, false))) {
+        if !options.constraints && !check.is_not_null {
+            continue;
+        }
         require_free_constraint(&table, &check.name)?;
         let copy = CheckConstraint {
             oid: next_oid(execution, &table)?,
             name: check.name.clone(),
             expression: check.expression.with_row_columns(|column| columns.moved(column)),
             columns: check.columns.iter().map(|column| columns.moved(*column)).collect(),
-            validated: true,
+            validated: is_enforced || check.is_not_null,
+            is_not_null: check.is_not_null,
         };
         comments.push((Address::of(check.oid), Address::of(copy.oid)));
-        push_check(&mut table, copy);
+        if let (true, [column]) = (copy.is_not_null, &copy.columns[..]) {
+            table.columns[usize::from(column.0)].not_null = true;
+        }
+        if is_enforced && !copy.is_not_null { push_check(&mut table, copy) } else { table.recorded.checks.push(copy) }
     }
     replace_table(execution, table)?;
     if options.identity {
@@ -128,6 +137,7 @@ async fn copy_index(execution: &mut Execution<'_>, id: TableId, index: &Index, c
     let names: Vec<String> = copy.columns.iter().map(|it| it.column).chain(copy.include.clone()).map(name_of).collect();
     copy.name = match (index.primary, index.constraint) {
         (true, _) => free_index_name(execution, &table, &[], "pkey"),
+        _ if index.exclusion.is_some() => free_index_name(execution, &table, &names, "excl"),
         (_, is_key) => free_index_name(execution, &table, &names, if is_key { "key" } else { "idx" }),
     };
     if copy.unique && table.is_multi() {

@@ -23,6 +23,7 @@ mod keyspace;
 mod leader_zone;
 pub(crate) mod like;
 mod lock;
+mod not_null;
 mod older_definitions;
 mod quorums;
 mod replication;

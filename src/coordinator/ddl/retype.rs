@@ -13,7 +13,7 @@ use crate::{
     base::{
         ids::{ColumnId, TableId},
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, DeclaredType, TypeKind},
     },
     catalog::{Address, Catalog, ForeignKey, Index, Node, Sequence, Table},
     coordinator::{dml, execution::Execution},
@@ -23,7 +23,10 @@ use crate::{
         bind::{
             ddl::operator_class::check_indexable,
             foreign_key::resolve_foreign_key,
-            new_values::{converted_value, index_sql, not_castable, require_immutable},
+            new_values::{
+                added_value, converted_value, generation_expression, index_sql, not_castable, require_immutable,
+                within_domain,
+            },
             stored::{Row, bind_stored},
         },
         expr::Expr,
@@ -78,16 +81,45 @@ pub async fn set_types(execution: &mut Execution<'_>, old: &Arc<Table>, changes:
     if rewrites {
         rewrite(execution, old, assignments).await?;
     }
+    recheck(execution, &new, &impacts, rewrites).await
+}
+
+/// ALTER COLUMN … SET EXPRESSION, which computes the column anew.
+pub async fn set_expression(
+    execution: &mut Execution<'_>,
+    old: &Arc<Table>,
+    position: usize,
+    text: &str,
+) -> Result<()> {
+    let column = &old.columns[position];
+    let is_generated = |at: usize| old.columns[at].generated.is_some();
+    let sql = bound(execution, |bind| generation_expression(text, (old, column), is_generated, bind)).await?;
+    let new = change_table(execution, old.id, |table| table.columns[position].generated = Some(sql))?;
+    let declared = DeclaredType { data_type: column.data_type, domain: column.domain };
+    let value =
+        bound(execution, |bind| within_domain(added_value(&new, &new.columns[position], bind)?, declared, bind))
+            .await?;
+    rewrite(execution, old, vec![(position, value)]).await?;
+    recheck(execution, &new, &BTreeMap::from([(column.id, Impact::Rows)]), true).await
+}
+
+/// Brings the indexes of changed columns up to date, and validates their constraints again.
+async fn recheck(
+    execution: &mut Execution<'_>,
+    new: &Table,
+    impacts: &BTreeMap<ColumnId, Impact>,
+    rewrites: bool,
+) -> Result<()> {
     for index in new.indexes.iter().filter(|index| index.is_maintained()) {
         // A rewrite does not find the duplicates of a deferrable key.
-        if is_affected(index, &impacts) && (!rewrites || index.deferral.is_deferrable()) {
-            rebuild_index(execution, old.id, index.oid).await?;
+        if is_affected(index, impacts) && (!rewrites || index.deferral.is_deferrable()) {
+            rebuild_index(execution, new.id, index.oid).await?;
         }
     }
     for check in new.checks.iter().filter(|it| it.validated && it.columns.iter().any(|id| impacts.contains_key(id))) {
-        dml::validate_check(execution, old.id, check.oid).await?;
+        dml::validate_check(execution, new.id, check.oid).await?;
     }
-    recheck_foreign_keys(execution, &new, &impacts).await
+    recheck_foreign_keys(execution, new, impacts).await
 }
 
 fn impact_of(mut value: &Expr, position: usize) -> Impact {
@@ -169,8 +201,11 @@ fn rebind(mut table: Table, changed: &BTreeMap<ColumnId, Impact>, bind: &BindCon
                 .map_err(|_| not_castable(&format!("{what} for column \"{}\"", column.name), column.data_type))?;
         }
     }
-    for check in &table.checks {
+    for check in table.checks.iter().chain(&table.recorded.checks) {
         bind_stored(&check.expression, Row::Table(&table), Some(BOOL), bind)?;
+    }
+    for sql in table.recorded.statistics.iter().flat_map(|it| &it.expressions) {
+        bind_stored(sql, Row::Table(&table), None, bind)?;
     }
     for place in 0..table.indexes.len() {
         let bound = index_sql(&table, &table.indexes[place], bind)?;

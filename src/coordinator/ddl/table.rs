@@ -72,8 +72,11 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
 
 /// Adds sequences and expressions. Defaults come last, since they may name the table and its sequences.
 async fn complete_columns(execution: &mut Execution<'_>, id: TableId, columns: &[ColumnDefinition]) -> Result<()> {
-    let is_generated =
-        |at: usize| columns.get(at).is_some_and(|it| matches!(it.generation, Some(Generation::Expression(_))));
+    let is_generated = |at: usize| {
+        columns
+            .get(at)
+            .is_some_and(|it| matches!(it.generation, Some(Generation::Expression(_) | Generation::Virtual(_))))
+    };
     for (position, column) in columns.iter().enumerate() {
         if let Some(generation) = &column.generation {
             attach_generation(execution, id, position, generation, is_generated).await?;

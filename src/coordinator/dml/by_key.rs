@@ -5,7 +5,7 @@
 
 use super::one_row::commits_alone;
 use crate::{
-    base::{features::Feature, ids::TabletId, sqlstate::SqlState, write::Write},
+    base::{features::Feature, ids::TabletId, write::Write},
     catalog::Table,
     coordinator::execution::{
         Execution,
@@ -154,7 +154,7 @@ impl Run<'_> {
 
     /// For ON CONFLICT, a key that was inserted since the snapshot only means that the snapshot is too old.
     fn explained(&self, error: Error) -> Error {
-        let is_late = error.state() == SqlState::UNIQUE_VIOLATION && error.is_stale_snapshot();
+        let is_late = error.state().is_duplicate_key() && error.is_stale_snapshot();
         if is_late && self.program.change.code.inserts { crate::txn::stale_snapshot() } else { error }
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod domains;
 pub mod explain;
 mod followers;
 pub mod gather;
+pub(super) mod given_statistics;
 pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;

@@ -22,6 +22,13 @@ pub struct TableSample {
     pub columns: BTreeMap<ColumnId, ColumnStatistics>,
 }
 
+impl TableSample {
+    /// Figures that were not sampled here.
+    pub fn given(table: Arc<Table>, rows: u64, columns: BTreeMap<ColumnId, ColumnStatistics>) -> TableSample {
+        TableSample { table, whole: false, rows, columns }
+    }
+}
+
 /// A copy of the catalog whose statistics give the present sizes of tables. Known statistics are scaled by the rows written
 /// since. The newest tables without any are sampled; automatic ANALYZE soon reaches those that have more than a few rows.
 pub async fn catalog_with_sizes(execution: &mut Execution<'_>) -> Result<Catalog> {
@@ -86,6 +93,11 @@ pub fn store_statistics(catalog: &mut Catalog, found: TableSample, gathered_micr
         }
     }
     columns.retain(|column, _| current.live_columns().any(|(_, live)| live.id == *column));
+    for (_, column) in current.live_columns() {
+        if let Some((known, declared)) = columns.get_mut(&column.id).zip(column.declared_distinct()) {
+            known.distinct = if declared < 0.0 { -declared * rows as f64 } else { declared };
+        }
+    }
     let row_bytes = columns.values().map(|column| column.width_bytes * (1.0 - column.null_fraction)).sum();
     // That of the catalog when this transaction has committed, which a temporary table does not advance.
     let earlier = catalog.statistics(&current).filter(|_| table.id.is_temporary()).map_or(0, |earlier| earlier.version);

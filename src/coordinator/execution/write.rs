@@ -104,7 +104,7 @@ async fn after_deadlock(execution: &mut Execution<'_>, deadlock: Error, key: Vec
     // If it can be written, that is rolled back with the rest of the statement.
     let written = cancel.race(execution.transaction().write(Vec::new(), writes, lock_timeout)).await;
     match written.map_err(|error| execution.connection.named(error)) {
-        Err(error) if error.state() == SqlState::UNIQUE_VIOLATION => match deadlock.row() {
+        Err(error) if error.state().is_duplicate_key() => match deadlock.row() {
             Some(row) => error.with_row(row),
             None => error,
         },

@@ -67,6 +67,9 @@ impl Runtime for Routines {
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
             HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
+            HostCall::RestoreStatistics { pairs, is_of_column } => {
+                Box::pin(super::execution::given_statistics::restore(execution, pairs, is_of_column))
+            }
             HostCall::Outcome(call) => Box::pin(super::execution::outcomes::serve(execution, call)),
             HostCall::Cursor(wanted) => Box::pin(super::execution::current_of::serve(execution, wanted)),
             HostCall::RandomBytes(count) => {

@@ -420,7 +420,7 @@ impl Connection {
     /// The error for a key that exists already. It has the key's values only if the acting role may read its table.
     pub fn duplicate_key(&self, key: &[u8]) -> Error {
         let catalog = self.catalog();
-        let error = crate::catalog::duplicate_key(&catalog, key);
+        let error = crate::catalog::violated_key(&catalog, key);
         let table = crate::base::key::split(key).and_then(|(storage, ..)| catalog.table_of_storage(storage));
         if table.is_some_and(|table| self.may_show_values(table.id)) { error } else { error.without_detail() }
     }

@@ -98,7 +98,12 @@ impl ReadSet {
 
     /// Follows a failed statement. A violated key tells of other rows, and the check's reads are not recorded.
     pub fn note_error(&mut self, error: &Error) {
-        let of_keys = [SqlState::UNIQUE_VIOLATION, SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION];
+        let of_keys = [
+            SqlState::UNIQUE_VIOLATION,
+            SqlState::EXCLUSION_VIOLATION,
+            SqlState::FOREIGN_KEY_VIOLATION,
+            SqlState::RESTRICT_VIOLATION,
+        ];
         if of_keys.contains(&error.state()) {
             self.pin();
         }

@@ -104,7 +104,7 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
         }
         Define::CreateTable(create) => check_create_table(create, catalog, scope),
         Define::Reindex(reindex) => {
-            reindex.tables.iter().try_for_each(|table| catalog.require_owner(role, Object::Table(*table)))
+            reindex.tables.iter().try_for_each(|table| catalog.require_maintainer(role, *table))
         }
         Define::AlterIndex { table, .. } => require_owner(table.map(Object::Table)),
         Define::CreateIndex(create) => {

@@ -134,8 +134,8 @@ fn grantees(edit: &Edit<'_>, change: &PrivilegeChange) -> Result<Vec<RoleId>> {
 }
 
 fn wanted(change: &PrivilegeChange) -> Result<Privileges> {
-    let all = change.kind.all_privileges();
-    let wanted = change.privileges.unwrap_or(all);
+    let all = change.kind.known_privileges();
+    let wanted = change.privileges.unwrap_or(if change.is_grant { change.kind.all_privileges() } else { all });
     match (wanted - all).each().next() {
         None => Ok(wanted),
         Some((_, name, _)) => Err(invalid(format!("invalid privilege type {name} for {}", change.kind.name()))

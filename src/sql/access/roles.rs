@@ -13,7 +13,7 @@ use crate::{
     },
     catalog::{ADMINISTRATOR_NAME, Membership, Role, Verifier},
     error::{Error, Result},
-    sql::syntax::access::{MembershipChange, Password, RoleName, RoleOptions},
+    sql::syntax::access::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions},
 };
 
 /// The work of changing one role, in the units of [`fiber::charge`].
@@ -35,12 +35,12 @@ pub(super) fn create(edit: &mut Edit<'_>, name: &str, options: &RoleOptions) -> 
     for group in &options.in_roles {
         let group = edit.scope.role(&edit.catalog, group)?.id;
         require_admin(edit, group)?;
-        add_member(edit, id, Membership { role: group, grantor, is_admin: false })?;
+        add_member(edit, id, Membership::new(group, grantor, false))?;
     }
-    for (members, is_admin) in [(&options.admins, true), (&options.members, false)] {
+    for (members, is_admin) in [(&options.members, false), (&options.admins, true)] {
         for member in members {
             let member = edit.scope.role(&edit.catalog, member)?.id;
-            add_member(edit, member, Membership { role: id, grantor, is_admin })?;
+            add_member(edit, member, Membership::new(id, grantor, is_admin))?;
         }
     }
     Ok(())
@@ -197,10 +197,14 @@ pub(super) fn change_membership(edit: &mut Edit<'_>, change: &MembershipChange) 
         for member in &change.members {
             let member = edit.scope.role(&edit.catalog, member)?;
             check_not_predefined(member)?;
-            let member = member.id;
+            let (id, old) = (member.id, member.member_of.iter().find(|it| it.role == role).copied());
+            let mut new = old.unwrap_or(Membership::new(role, grantor, false));
+            let MembershipOptions { admin, inherit, set } = change.options;
+            (new.is_admin, new.inherits) = (admin.unwrap_or(new.is_admin), inherit.or(new.inherits));
+            new.forbids_set = set.map_or(new.forbids_set, |set| !set);
             match change.is_grant {
-                true => add_member(edit, member, Membership { role, grantor, is_admin: change.admin_option })?,
-                false => remove_member(edit, member, role, change.admin_option),
+                true => add_member(edit, id, new)?,
+                false => remove_member(edit, id, role, (change.options != MembershipOptions::default()).then_some(new)),
             }
         }
     }
@@ -221,7 +225,7 @@ fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()
         let message = format!("role \"{}\" is a member of role \"{}\"", group.name, joining.name);
         return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
     }
-    if joining.member_of.iter().any(|old| old.role == new.role && (old.is_admin || !new.is_admin)) {
+    if joining.member_of.iter().any(|old| *old == new) {
         let message = format!("role \"{}\" is already a member of role \"{}\"", joining.name, group.name);
         edit.notice(message);
         return Ok(());
@@ -236,7 +240,8 @@ fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()
     Ok(())
 }
 
-fn remove_member(edit: &mut Edit<'_>, member: RoleId, group: RoleId, only_admin_option: bool) {
+/// `kept` is what remains if only an option is revoked.
+fn remove_member(edit: &mut Edit<'_>, member: RoleId, group: RoleId, kept: Option<Membership>) {
     fiber::charge(ROLE_UNITS);
     let found = edit.catalog.roles().get(member).and_then(|role| role.member_of.iter().position(|it| it.role == group));
     let Some(at) = found else {
@@ -244,9 +249,9 @@ fn remove_member(edit: &mut Edit<'_>, member: RoleId, group: RoleId, only_admin_
         let message = format!("role \"{member}\" is not a member of role \"{group}\"");
         return edit.warnings.push(Error::new(SqlState::WARNING, message));
     };
-    edit.catalog.roles_mut().edit(member, |role| match only_admin_option {
-        true => role.member_of[at].is_admin = false,
-        false => _ = role.member_of.remove(at),
+    edit.catalog.roles_mut().edit(member, |role| match kept {
+        Some(kept) => role.member_of[at] = kept,
+        None => _ = role.member_of.remove(at),
     });
 }
 

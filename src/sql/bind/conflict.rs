@@ -69,6 +69,11 @@ impl Binder<'_> {
                 "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
+        let has_exclusion = arbiters.iter().filter_map(|id| table.index(*id)).any(|index| index.exclusion.is_some());
+        if has_exclusion && matches!(action, OnConflictAction::DoUpdate(_)) {
+            let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Use a unique index."));
+        }
         let update = match action {
             OnConflictAction::DoNothing => None,
             OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, target, own)?),
@@ -115,7 +120,7 @@ impl Binder<'_> {
         let primary: Vec<Expr> = table.key_positions().map(|position| live_column(table, position)).collect();
         let mut found = Vec::from_iter((!primary.is_empty() && fits(&primary)).then_some(IndexId::PRIMARY));
         for index in table.indexes.iter().filter(|index| index.unique && index.is_built() && index.field().is_none()) {
-            if !fits(&self.index_keys(table, index)?) {
+            if index.exclusion.is_some() || !fits(&self.index_keys(table, index)?) {
                 continue;
             }
             let predicate = index.predicate.as_ref().map(|sql| self.over_live_columns(table, sql, true)).transpose()?;

@@ -91,7 +91,11 @@ fn unique_key(parent: &Table, wanted: &[ColumnId]) -> Result<IndexId> {
         return Ok(IndexId::PRIMARY);
     }
     let mut is_deferrable = false;
-    for index in parent.indexes.iter().filter(|index| index.unique && index.is_plain() && index.field().is_none()) {
+    for index in parent
+        .indexes
+        .iter()
+        .filter(|index| index.unique && index.exclusion.is_none() && index.is_plain() && index.field().is_none())
+    {
         if fits(&index.columns.iter().map(|part| part.column).collect::<Vec<_>>()) {
             if index.is_immediate() {
                 return Ok(index.id);

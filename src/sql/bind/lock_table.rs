@@ -57,6 +57,7 @@ fn lock_privilege(catalog: &Catalog, role: RoleId, object: Object, mode: LockMod
         LockMode::RowExclusive => Some(Privileges::INSERT),
         _ => None,
     };
-    let mut enough = weak.into_iter().chain([Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE]);
+    let mut enough =
+        weak.into_iter().chain([Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE, Privileges::MAINTAIN]);
     enough.find(|privilege| catalog.allows(role, object, *privilege)).unwrap_or(Privileges::UPDATE)
 }

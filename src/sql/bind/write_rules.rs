@@ -3,10 +3,10 @@
 use super::{BindContext, Binder, planning::plan_lookup, stored::Row};
 use crate::{
     base::{
-        types::{DataType, DeclaredType},
+        types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    catalog::{Column, Table},
+    catalog::{Column, Index, Table},
     error::{Error, Result},
     sql::{
         actor::Need,
@@ -15,14 +15,17 @@ use crate::{
         parse::SourceText,
         plan::{
             Node,
-            expressions::{BOOL, any, column, move_columns, walk},
+            expressions::{BOOL, any, column, columns_of, conjuncts, move_columns, walk},
             logical::Logical,
             write::{RowProgram, TableRules},
         },
     },
 };
 use sqlparser::tokenizer::Span;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The rules of a table that the statement does not name, such as the child of a foreign key.
 pub fn table_rules(table: &Arc<Table>, context: &BindContext<'_>) -> Result<TableRules> {
@@ -84,6 +87,25 @@ pub fn rows_with_keys(
         });
     }
     plan_lookup(Logical::Scan { table: table.clone(), columns: columns.to_vec(), filter, with_key: true }, context)
+}
+
+/// A query for the keys of the rows whose entries in a partial index, or one on expressions, have these values.
+pub fn rows_with_entry(table: &Arc<Table>, index: &Index, values: &[Value], context: &BindContext<'_>) -> Result<Node> {
+    let mut stored = super::new_values::index_sql(table, index, context)?;
+    let mut filter = index.predicate.as_ref().and_then(|_| stored.pop()).map(conjuncts).unwrap_or_default();
+    for (part, value) in index.columns.iter().zip(values) {
+        let key = match part.expression() {
+            Some(place) => stored[place].clone(),
+            None => column(usize::from(part.column.0), table.key_type(index, part)),
+        };
+        let right = Box::new(Expr::Literal { value: value.clone(), data_type: key.data_type() });
+        filter.push(Expr::Compare { operator: crate::sql::expr::Comparison::Equal, left: Box::new(key), right });
+    }
+    let read = Vec::from_iter(filter.iter().flat_map(columns_of).collect::<BTreeSet<usize>>());
+    filter.iter_mut().for_each(|part| move_columns(part, &|position| read.partition_point(|other| *other < position)));
+    let key = column(read.len(), DataType::of(TypeKind::Bytea));
+    let scan = Logical::Scan { table: table.clone(), columns: read, filter: Vec::new(), with_key: true };
+    Ok(plan_lookup(scan.filtered(filter).projected(vec![key]), context))
 }
 
 /// Expressions without correlated subqueries as a program.

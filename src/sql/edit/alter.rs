@@ -40,6 +40,7 @@ impl CatalogEdit for AlterObject {
         edit.require_owner(object)?;
         edit.require_changeable(object.oid())?;
         match (&self.action, object) {
+            (action, _) if self.target.kind == Kind::Statistics => super::statistics::alter(edit, oid, action),
             (Action::Rename(name), _) if object.oid() != oid => rename_part(edit, object, oid, name),
             (Action::Rename(name), Object::Database(id)) => {
                 let old = edit.catalog.database_by_id(id).map_or(Database::new(id, name), |it| Database::clone(it));

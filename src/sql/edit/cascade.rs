@@ -130,6 +130,7 @@ fn edges_to(catalog: &Catalog, node: Node) -> Vec<Edge> {
             let members = catalog.members_of(SchemaId(oid)).into_iter().filter(|member| !is_owned(member));
             members
                 .map(|it| Edge { from: Node::Object(it), on: Address::of(oid), kind: DependencyKind::Normal })
+                .chain(catalog.dependents(Address::of(oid)))
                 .collect()
         }
         Node::Object(oid) if catalog.extension(oid).is_some_and(|it| it.name == TypeKind::Citext.name()) => {
@@ -218,6 +219,7 @@ fn remove_from_table(table: &mut Table, node: Node) {
         Node::Object(oid) => {
             table.indexes.retain(|it| it.oid != oid);
             table.checks.retain(|it| it.oid != oid);
+            table.recorded.remove(oid);
             table.foreign_keys.retain(|it| it.oid != oid);
             table.triggers.retain(|it| it.oid != oid);
         }

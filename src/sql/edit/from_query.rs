@@ -10,7 +10,7 @@ use crate::{
         ids::{SchemaId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Catalog, Index, Object, StoredSql, View},
+    catalog::{Catalog, Index, StoredSql, View},
     error::{Error, Result},
     sql::{
         bind::{self, stored::store_query},
@@ -98,7 +98,7 @@ impl CatalogEdit for Refresh {
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
         let id = TableId(edit.finder().find(&Target::named(Kind::MaterializedView, self.name.clone()))?.oid);
-        edit.require_owner(Object::Table(id))?;
+        edit.catalog.require_maintainer(edit.role(), id)?;
         let found = edit.catalog.table(id).cloned().zip(edit.catalog.materialized_view(id).cloned());
         let (table, view) = found.ok_or_else(|| Error::internal("a materialized view has no table"))?;
         if self.concurrently && !view.is_populated {

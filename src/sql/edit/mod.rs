@@ -14,6 +14,7 @@ pub mod extension;
 pub mod from_query;
 pub mod schema;
 pub mod settings;
+mod statistics;
 pub mod view;
 
 pub use super::resolve::{Finder, schemas::MISSING_TEMPORARY_SCHEMA};

@@ -32,6 +32,11 @@ pub enum HostCall {
     },
     /// `pg_trigger_depth`.
     TriggerDepth,
+    /// The arguments of `pg_restore_relation_stats` or `pg_restore_attribute_stats`.
+    RestoreStatistics {
+        pairs: Vec<Value>,
+        is_of_column: bool,
+    },
     /// The body of DO.
     Block(std::sync::Arc<str>),
     /// So many bytes that cannot be predicted. The kernel bounds their number.

@@ -12,7 +12,7 @@ use crate::{
     sql::{
         names,
         syntax::{
-            access::{AccessStatement, MembershipChange, PrivilegeChange, RoleName, Targets},
+            access::{AccessStatement, MembershipChange, MembershipOptions, PrivilegeChange, RoleName, Targets},
             target::Kind,
         },
     },
@@ -24,29 +24,55 @@ const OTHER_KINDS: &str = "language tablespace foreign large parameter";
 
 /// What follows GRANT or REVOKE.
 pub(super) fn grant_or_revoke(reader: &mut Reader<'_, '_>, is_grant: bool) -> Result<AccessStatement> {
-    let admin_option = !is_grant && accept_option(reader, ["admin", "option", "for"])?;
-    let grant_option = !is_grant && !admin_option && accept_option(reader, ["grant", "option", "for"])?;
+    let mut options = MembershipOptions::default();
+    if !is_grant && reader.peek(1) == "option" && !reader.next_is("grant") {
+        *membership_option(reader, &mut options)? = Some(false);
+        reader.expect_all(&["option", "for"])?;
+    }
+    let has_option = options != MembershipOptions::default();
+    let grant_option = !is_grant && !has_option && accept_option(reader, ["grant", "option", "for"])?;
     let words = privilege_words(reader)?;
-    if let Some(roles) = words.as_ref().filter(|_| !grant_option && (admin_option || !reader.next_is("on"))) {
+    if let Some(roles) = words.as_ref().filter(|_| !grant_option && (has_option || !reader.next_is("on"))) {
         let members = recipients(reader, is_grant)?;
+        if is_grant && reader.accept("with") {
+            reader.list(|reader| {
+                let option = membership_option(reader, &mut options)?;
+                *option = Some(!reader.accept("false"));
+                if *option == Some(false) || reader.accept("true") { Ok(()) } else { reader.expect_word("option") }
+            })?;
+        }
         let change = MembershipChange {
             tag: if is_grant { "GRANT ROLE" } else { "REVOKE ROLE" },
             is_grant,
             roles: roles.iter().cloned().map(RoleName::Named).collect(),
             members,
-            admin_option: admin_option || is_grant && accept_option(reader, ["with", "admin", "option"])?,
+            options,
             granted_by: granted_by(reader)?,
         };
         // No membership depends on another, so CASCADE and RESTRICT do the same.
         _ = !is_grant && cascade(reader);
         return Ok(AccessStatement::Membership(change));
     }
-    if admin_option {
+    if has_option {
         return reader.here();
     }
     reader.expect_word("on")?;
     let (kind, targets) = targets(reader)?;
     Ok(AccessStatement::Privileges { change: change(reader, (is_grant, grant_option), kind, words)?, targets })
+}
+
+/// Reads the name of an option.
+fn membership_option<'o>(
+    reader: &mut Reader<'_, '_>,
+    options: &'o mut MembershipOptions,
+) -> Result<&'o mut Option<bool>> {
+    let option = match reader.peek(0) {
+        "admin" => &mut options.admin,
+        "inherit" => &mut options.inherit,
+        "set" => &mut options.set,
+        _ => return reader.here(),
+    };
+    reader.word().map(|_| option)
 }
 
 /// What follows ALTER DEFAULT.

@@ -44,6 +44,7 @@ pub(crate) mod session_commands;
 mod source;
 pub(super) mod special;
 pub(crate) mod statements;
+mod statistics;
 mod strings;
 mod system_time;
 pub(crate) mod table;

@@ -31,7 +31,6 @@ const ABSENT: &[&str] = &[
     "DROP PUBLICATION",
     "DROP RULE",
     "DROP SERVER",
-    "DROP STATISTICS",
     "DROP SUBSCRIPTION",
     "DROP TABLESPACE",
     "DROP TEXT SEARCH CONFIGURATION",
@@ -233,7 +232,7 @@ fn comment(reader: &mut Reader<'_, '_>) -> Result<Tree> {
         return match reader.peek(0) {
             word @ ("access" | "aggregate" | "cast" | "collation" | "conversion" | "event" | "foreign" | "language"
             | "large" | "operator" | "policy" | "procedural" | "publication" | "rule" | "server"
-            | "statistics" | "subscription" | "tablespace" | "text" | "transform") => {
+            | "subscription" | "tablespace" | "text" | "transform") => {
                 Err(Error::unsupported(format_args!("COMMENT ON {}", word.to_uppercase())).with_hint("Leave it out."))
             }
             _ => reader.here(),

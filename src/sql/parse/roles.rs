@@ -94,7 +94,7 @@ fn alter_role(reader: &mut Reader<'_, '_>, is_group: bool) -> Result<AccessState
         }
         reader.expect_word("user")?;
         let (tag, roles, members) = ("ALTER ROLE", vec![role], list(reader, role_name)?);
-        let change = MembershipChange { tag, is_grant, roles, members, admin_option: false, granted_by: None };
+        let change = MembershipChange { tag, is_grant, roles, members, options: Default::default(), granted_by: None };
         return Ok(AccessStatement::Membership(change));
     }
     Ok(AccessStatement::AlterRole { role, options: options(reader, false)? })

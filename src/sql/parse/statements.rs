@@ -10,6 +10,7 @@ type Group = fn(&mut Reader<'_, '_>) -> Result<Option<Tree>>;
 const GROUPS: &[Group] = &[
     super::session_commands::statement,
     super::objects::statement,
+    super::statistics::statement,
     super::views::statement,
     super::types::statement,
     super::sequence::statement,

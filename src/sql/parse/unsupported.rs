@@ -14,7 +14,6 @@ const LEAVE_OUT: &str = "Leave it out.";
 const OBJECTS: &[(&str, &str)] = &[
     ("event trigger|rule", "Use a view, or a trigger on a table."),
     ("policy", "Privileges are granted on whole tables."),
-    ("statistics", "ANALYZE gathers what is known of columns one by one."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
     ("extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),

@@ -105,6 +105,14 @@ impl Finder<'_> {
             Kind::Type | Kind::Domain => self.find_type(&target.name, target.kind)?,
             Kind::Function | Kind::Procedure | Kind::Routine => self.find_routine(target)?,
             Kind::Trigger | Kind::Constraint => self.find_part(target)?,
+            Kind::Statistics => {
+                let mut named = self
+                    .schemas_for(&target.name)?
+                    .into_iter()
+                    .filter_map(|schema| catalog.statistics_object(schema, name));
+                let message = || format!("statistics object \"{}\" does not exist", target.name);
+                named.next().ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, message()))?
+            }
             Kind::Column => return self.find_column(&target.name, &target.member),
             Kind::Schema if relations::namespace_oid(name).is_some() => return Err(required("schema", name)),
             Kind::Schema => self.schema(name)?.0,

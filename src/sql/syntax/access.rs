@@ -68,6 +68,21 @@ impl AccessStatement {
         }
     }
 
+    /// Whether it may store something that needs the feature `recent_sql`.
+    pub fn needs_recent_sql(&self) -> bool {
+        match self {
+            AccessStatement::Membership(change) => {
+                change.options.inherit.is_some()
+                    || change.options.set == Some(false)
+                    || change.roles.contains(&RoleName::Named("pg_maintain".into()))
+            }
+            AccessStatement::Privileges { change, .. } | AccessStatement::DefaultPrivileges { change, .. } => {
+                change.privileges.is_some_and(|it| it.contains(Privileges::MAINTAIN))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether it grants or revokes something.
     pub fn changes_grants(&self) -> bool {
         use AccessStatement as A;
@@ -119,9 +134,16 @@ pub struct MembershipChange {
     pub is_grant: bool,
     pub roles: Vec<RoleName>,
     pub members: Vec<RoleName>,
-    /// WITH ADMIN OPTION, or ADMIN OPTION FOR.
-    pub admin_option: bool,
+    pub options: MembershipOptions,
     pub granted_by: Option<RoleName>,
+}
+
+/// What follows WITH in a grant of roles. REVOKE … OPTION FOR sets one to false. `None` leaves an option as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MembershipOptions {
+    pub admin: Option<bool>,
+    pub inherit: Option<bool>,
+    pub set: Option<bool>,
 }
 
 /// GRANT or REVOKE of privileges.

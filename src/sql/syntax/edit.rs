@@ -1,7 +1,10 @@
 //! The statements that only edit the catalog.
 
 use super::{
-    objects::{AlterObject, Comment, CreateExtension, DropAbsent, DropDatabaseByForce, DropObjects, SchemaScript},
+    objects::{
+        AlterObject, AlterStatistics, Comment, CreateExtension, CreateStatistics, DropAbsent, DropDatabaseByForce,
+        DropObjects, SchemaScript,
+    },
     routine::{AlterRoutine, CreateRoutine, CreateTrigger},
     sequence::{AlterSequence, CreateSequence},
     settings::AlterSettings,
@@ -34,6 +37,7 @@ edits! {
     AlterRoutine,
     AlterSequence,
     AlterSettings,
+    AlterStatistics,
     AlterView,
     Comment,
     CreateComposite,
@@ -42,6 +46,7 @@ edits! {
     CreateExtension,
     CreateRoutine,
     CreateSequence,
+    CreateStatistics,
     CreateTrigger,
     CreateView,
     DropAbsent,

@@ -64,6 +64,25 @@ pub struct CreateExtension {
     pub version: Option<String>,
 }
 
+/// CREATE STATISTICS.
+#[derive(Debug)]
+pub struct CreateStatistics {
+    pub name: Option<QualifiedName>,
+    pub if_not_exists: bool,
+    pub kinds: Vec<String>,
+    /// The text of each column or expression.
+    pub items: Vec<String>,
+    pub table: QualifiedName,
+}
+
+/// ALTER STATISTICS … SET STATISTICS.
+#[derive(Debug)]
+pub struct AlterStatistics {
+    pub name: QualifiedName,
+    pub if_exists: bool,
+    pub target: Option<i16>,
+}
+
 /// CREATE SCHEMA with the statements that fill it. The coordinator runs them one by one.
 #[derive(Clone, Debug)]
 pub struct SchemaScript {

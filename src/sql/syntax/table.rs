@@ -1,6 +1,7 @@
 //! The syntax trees of statements about tables and indexes. Expressions stay text, which is how the catalog stores them.
 
 use super::table_change::{AlterTable, ForeignKeyDefinition, Generation, KeyDefinition, LikeOptions, OnCommit};
+use crate::catalog::{Deferral, index::ExclusionMethod};
 use sqlparser::ast;
 
 /// A statement about a table or an index.
@@ -109,6 +110,15 @@ pub struct CreateIndexTree {
     pub nulls_not_distinct: bool,
     pub parameters: Vec<ast::SqlOption>,
     pub predicate: Option<String>,
+}
+
+/// EXCLUDE with the operator `=` for every key.
+#[derive(Clone, Debug)]
+pub struct Exclusion {
+    /// The unique index that enforces it.
+    pub index: CreateIndexTree,
+    pub method: ExclusionMethod,
+    pub deferral: Deferral,
 }
 
 /// A key column of CREATE INDEX.

@@ -39,6 +39,15 @@ pub enum AlterTable {
         name: Option<String>,
         expression: String,
         validate: bool,
+        is_enforced: bool,
+    },
+    AddExclusion(Box<super::table::Exclusion>),
+    /// `NOT NULL column`. If it is written with its column, a name that cannot be kept is dropped, as in earlier releases.
+    AddNotNull {
+        name: Option<String>,
+        column: String,
+        validate: bool,
+        is_of_column: bool,
     },
     AddForeignKey(ForeignKeyDefinition),
     DropConstraint {
@@ -109,7 +118,9 @@ impl AlterTable {
             AlterTable::AddColumn { column } => {
                 matches!(column.generation, Some(Generation::Serial | Generation::Identity { .. }))
             }
-            AlterTable::AddKey(_) | AlterTable::Column { name: _, change: ColumnChange::AddIdentity { .. } } => true,
+            AlterTable::AddKey(_)
+            | AlterTable::AddExclusion(_)
+            | AlterTable::Column { name: _, change: ColumnChange::AddIdentity { .. } } => true,
             _ => false,
         }
     }
@@ -135,8 +146,14 @@ pub enum ColumnChange {
     DropExpression {
         if_exists: bool,
     },
+    SetExpression(String),
     Statistics(Option<i16>),
-    Storage(char),
+    /// `name=value` to set, and names to reset.
+    Options {
+        set: Vec<String>,
+        reset: Vec<String>,
+    },
+    Storage(Option<char>),
     /// It asks for what holds anyway.
     Nothing,
 }
@@ -189,6 +206,8 @@ pub enum Generation {
     },
     /// The text of GENERATED ALWAYS AS (…) STORED.
     Expression(String),
+    /// The same without STORED.
+    Virtual(String),
 }
 
 /// A PRIMARY KEY or UNIQUE constraint.
@@ -219,6 +238,7 @@ pub struct ForeignKeyDefinition {
     pub deferral: Deferral,
     /// False with NOT VALID.
     pub validate: bool,
+    pub is_not_enforced: bool,
 }
 
 /// What LIKE copies besides names, types and NOT NULL.

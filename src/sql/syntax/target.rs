@@ -20,6 +20,7 @@ pub enum Kind {
     Schema,
     Database,
     Extension,
+    Statistics,
     Column,
     Constraint,
     Role,
@@ -39,7 +40,7 @@ impl Kind {
 }
 
 /// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 17] = [
+pub const KINDS: [(Kind, &str, &str, &str); 18] = [
     (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
     (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
     (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
@@ -54,6 +55,7 @@ pub const KINDS: [(Kind, &str, &str, &str); 17] = [
     (Kind::Schema, "schema", "DROP SCHEMA", "ALTER SCHEMA"),
     (Kind::Database, "database", "DROP DATABASE", "ALTER DATABASE"),
     (Kind::Extension, "extension", "DROP EXTENSION", "ALTER EXTENSION"),
+    (Kind::Statistics, "statistics", "DROP STATISTICS", "ALTER STATISTICS"),
     (Kind::Column, "column", "", ""),
     (Kind::Constraint, "constraint", "", ""),
     (Kind::Role, "role", "", ""),

@@ -74,7 +74,7 @@ pub fn parse(context: &Context, item: &str) -> Result<Grant> {
     let (mut privileges, mut grantable, mut last) = (Privileges::NONE, Privileges::NONE, Privileges::NONE);
     let kinds = [ObjectKind::Table, ObjectKind::Database, ObjectKind::Schema, ObjectKind::Function];
     for letter in letters.chars() {
-        let mut known = kinds.iter().flat_map(|kind| kind.all_privileges().each());
+        let mut known = kinds.iter().flat_map(|kind| kind.known_privileges().each());
         match letter {
             '*' => grantable = grantable | last,
             _ => last = known.find(|known| known.2 == letter).ok_or_else(invalid)?.0,

@@ -219,6 +219,11 @@ impl<'a> Attribute<'a> {
         !self.is_dropped && self.column.is_some_and(|column| column.not_null)
     }
 
+    /// What follows the expression of a generated column.
+    pub fn storage_word(&self) -> &'static str {
+        if self.column.is_some_and(|column| column.is_virtual) { "VIRTUAL" } else { "STORED" }
+    }
+
     pub fn is_generated(&self) -> bool {
         !self.is_dropped && self.column.is_some_and(|column| column.generated.is_some())
     }

@@ -4,7 +4,7 @@ use super::{
     Provider, Viewer,
     class::{self, Attribute, Class, Source},
     definitions::StoredAt,
-    row::{Row, row},
+    row::{Row, non_empty, row},
     types,
 };
 
@@ -28,25 +28,26 @@ fn attribute(class: &Class<'_>, attribute: &Attribute<'_>) -> Row {
     let data_type = declared.data_type;
     let identity = column.and_then(|column| column.identity).map_or("", |it| if it.always { "a" } else { "d" });
     let row = row! {
-        attrelid: class.oid,
-        attname: &*attribute.name,
-        atttypid: declared.oid(),
-        attstattarget: column.and_then(|column| column.statistics).unwrap_or(-1),
-        attlen: data_type.length_bytes(),
-        attnum: attribute.number,
-        attndims: i32::from(data_type.array && !data_type.is_vector()),
-        attcacheoff: -1,
-        atttypmod: if declared.domain.is_some() { -1 } else { data_type.shown_modifier() },
-        attbyval: types::is_by_value(data_type),
-        attalign: types::alignment(data_type),
-        attstorage: column.and_then(|column| column.storage).unwrap_or(types::storage(data_type)),
-        attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
-        atthasdef: attribute.expression.is_some(),
-        attidentity: identity,
-        attgenerated: if attribute.is_generated() { "s" } else { "" },
-        attislocal: true,
-        attcollation: data_type.collation_oid(),
-    };
+            attrelid: class.oid,
+            attname: &*attribute.name,
+            atttypid: declared.oid(),
+            attstattarget: column.and_then(|column| column.statistics).unwrap_or(-1),
+            attlen: data_type.length_bytes(),
+            attnum: attribute.number,
+            attndims: i32::from(data_type.array && !data_type.is_vector()),
+            attcacheoff: -1,
+            atttypmod: if declared.domain.is_some() { -1 } else { data_type.shown_modifier() },
+            attbyval: types::is_by_value(data_type),
+            attalign: types::alignment(data_type),
+            attstorage: column.and_then(|column| column.storage).unwrap_or(types::storage(data_type)),
+            attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
+            atthasdef: attribute.expression.is_some(),
+            attidentity: identity,
+            attgenerated: if !attribute.is_generated() { "" } else if attribute.storage_word() == "STORED" { "s" } else { "v" },
+            attislocal: true,
+            attcollation: data_type.collation_oid(),
+    attoptions: column.and_then(|column| non_empty(&column.options)),
+        };
     if !attribute.is_dropped {
         return row;
     }

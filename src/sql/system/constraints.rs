@@ -12,8 +12,8 @@ use crate::{
         value::Value,
     },
     catalog::{
-        CheckConstraint, Deferral, Domain, DomainCheck, ForeignKey, Index, Table, Trigger, TriggerEvent, TriggerFiring,
-        TriggerTiming, TypeDefinition, UserType, key_constraint_oid,
+        CheckConstraint, Deferral, Domain, DomainCheck, ForeignKey, Index, IndexColumn, Table, Trigger, TriggerEvent,
+        TriggerFiring, TriggerTiming, TypeDefinition, UserType, key_constraint_oid,
     },
 };
 use std::borrow::Cow;
@@ -43,8 +43,9 @@ pub fn of_table(table: &Table) -> Vec<Constraint<'_>> {
     let new = |oid, name, kind| Constraint { oid, schema: table.schema, name, kind };
     let keys = class::indexes(table).filter(|(_, index)| index.constraint);
     let mut all: Vec<_> = keys.map(|(name, it)| new(key_constraint_oid(it.oid), name, Kind::Key(table, it))).collect();
-    all.extend(table.checks.iter().map(|check| new(check.oid, &check.name, Kind::Check(table, check))));
-    all.extend(table.foreign_keys.iter().map(|key| new(key.oid, &key.name, Kind::Foreign(table, key))));
+    let (checks, keys) = (table.checks.iter().chain(&table.recorded.checks), &table.recorded.foreign_keys);
+    all.extend(checks.map(|check| new(check.oid, &check.name, Kind::Check(table, check))));
+    all.extend(table.foreign_keys.iter().chain(keys).map(|key| new(key.oid, &key.name, Kind::Foreign(table, key))));
     let triggers = table.triggers.iter().filter(|trigger| trigger.is_constraint);
     all.extend(triggers.map(|it| new(key_constraint_oid(it.oid), &it.name, Kind::Trigger(table, it))));
     all
@@ -111,6 +112,21 @@ impl<'a> Constraint<'a> {
         }
     }
 
+    pub fn is_enforced(&self) -> bool {
+        let is_recorded =
+            self.table().is_some_and(|table| table.recorded.constraints().any(|(_, oid)| oid == self.oid));
+        !is_recorded || self.is_validated()
+    }
+
+    /// Whether `information_schema` lists it. It has the not-null constraints from the columns.
+    pub fn is_standard(&self) -> bool {
+        match &self.kind {
+            Kind::Key(_, index) => index.exclusion.is_none(),
+            Kind::Check(_, check) => !check.is_not_null,
+            _ => true,
+        }
+    }
+
     pub fn is_validated(&self) -> bool {
         match self.kind {
             Kind::Check(_, check) => check.validated,
@@ -144,21 +160,25 @@ fn constraint_rows(viewer: &Viewer<'_>) -> Vec<Row> {
 fn constraint_row(viewer: &Viewer<'_>, constraint: &Constraint<'_>) -> Row {
     let stored = || StoredAt::Check(constraint.oid).to_string();
     let common = row! {
-        oid: constraint.oid,
-        conname: constraint.name,
-        connamespace: constraint.schema,
-        condeferrable: constraint.deferral().is_deferrable(),
-        condeferred: constraint.deferral() == Deferral::InitiallyDeferred,
-        convalidated: constraint.is_validated(),
-        conrelid: constraint.table().map_or(0, |table| table.id.0),
-        confupdtype: ' ',
-        confdeltype: ' ',
-        confmatchtype: ' ',
-        conislocal: true,
-        connoinherit: !matches!(constraint.kind, Kind::Check(..) | Kind::Domain(..)),
-        conkey: numbers(&constraint.columns()),
-    };
+            oid: constraint.oid,
+            conname: constraint.name,
+            connamespace: constraint.schema,
+            condeferrable: constraint.deferral().is_deferrable(),
+            condeferred: constraint.deferral() == Deferral::InitiallyDeferred,
+            convalidated: constraint.is_validated(),
+            conrelid: constraint.table().map_or(0, |table| table.id.0),
+            confupdtype: ' ',
+            confdeltype: ' ',
+            confmatchtype: ' ',
+            conislocal: true,
+            connoinherit: !matches!(constraint.kind, Kind::Check(..) | Kind::Domain(..)),
+            conkey: non_empty(constraint.columns().into_iter().map(|column| match IndexColumn::ascending(column).expression() { Some(_) => 0, None => number(column) })),
+    conenforced: constraint.is_enforced(),
+        };
     common.and(match &constraint.kind {
+        Kind::Key(_, index) if index.exclusion.is_some() => row! { contype: 'x', conindid: index.oid },
+        // One that is not valid counts as a check, or pg_dump would leave it out for a server of version 15.
+        Kind::Check(_, check) if check.is_not_null && check.validated => row! { contype: 'n' },
         Kind::Key(_, index) => row! { contype: if index.primary { 'p' } else { 'u' }, conindid: index.oid },
         Kind::Check(..) => row! { contype: 'c', conbin: stored() },
         Kind::Domain(found, ..) => row! { contype: 'c', contypid: found.oid, conbin: stored() },

@@ -225,8 +225,8 @@ pub fn index_column(viewer: &Viewer<'_>, table: &Table, index: &Index, place: us
     Ok(if called_function(&text).is_some() { text } else { format!("({text})") })
 }
 
-/// CREATE INDEX.
-pub fn index(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) -> Result<String> {
+/// The keys of an index with their options.
+fn index_keys(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) -> Result<Vec<String>> {
     let mut keys = Vec::new();
     for (place, part) in index.columns.iter().enumerate() {
         let mut key = index_column(viewer, table, index, place, pretty)?;
@@ -247,8 +247,16 @@ pub fn index(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) ->
         };
         keys.push(key);
     }
-    let (unique, on) =
-        (if index.unique { "UNIQUE " } else { "" }, relation_name(viewer, &Class::of_table(table), pretty));
+    Ok(keys)
+}
+
+/// CREATE INDEX.
+pub fn index(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) -> Result<String> {
+    let keys = index_keys(viewer, table, index, pretty)?;
+    let (unique, on) = (
+        if index.unique && index.exclusion.is_none() { "UNIQUE " } else { "" },
+        relation_name(viewer, &Class::of_table(table), pretty),
+    );
     let (name, method, keys) = (quote(&index.name), index.method_name(), keys.join(", "));
     let mut text = format!("CREATE {unique}INDEX {name} ON {on} USING {method} ({keys}){}", included(table, index));
     if index.nulls_not_distinct {
@@ -287,6 +295,8 @@ pub(super) fn literal(text: &str) -> String {
 /// A constraint as ALTER TABLE … ADD CONSTRAINT takes it.
 pub fn constraint(viewer: &Viewer<'_>, constraint: &Constraint<'_>, pretty: bool) -> Result<String> {
     let text = match &constraint.kind {
+        Kind::Key(table, index) if index.exclusion.is_some() => exclusion(viewer, table, index, pretty)?,
+        Kind::Check(table, check) if check.is_not_null => format!("NOT NULL {}", column_list(table, &check.columns)),
         Kind::Key(table, index) => {
             let kind = match index.primary {
                 true => "PRIMARY KEY",
@@ -306,7 +316,21 @@ pub fn constraint(viewer: &Viewer<'_>, constraint: &Constraint<'_>, pretty: bool
         Deferral::InitiallyImmediate => " DEFERRABLE",
         Deferral::InitiallyDeferred => " DEFERRABLE INITIALLY DEFERRED",
     };
-    Ok(format!("{text}{deferral}{}", if constraint.is_validated() { "" } else { " NOT VALID" }))
+    let state = match constraint.is_validated() {
+        true => "",
+        false if constraint.is_enforced() => " NOT VALID",
+        false => " NOT ENFORCED",
+    };
+    Ok(format!("{text}{deferral}{state}"))
+}
+
+fn exclusion(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) -> Result<String> {
+    let keys = index_keys(viewer, table, index, pretty)?.join(" WITH =, ");
+    let mut text = format!("EXCLUDE USING {} ({keys} WITH =){}", index.method_name(), included(table, index));
+    if let Some(predicate) = &index.predicate {
+        text += &format!(" WHERE ({})", expression(viewer, predicate, Row::Table(table), BOOL, pretty)?);
+    }
+    Ok(text)
 }
 
 fn foreign_key(viewer: &Viewer<'_>, table: &Table, key: &ForeignKey) -> String {
@@ -416,7 +440,7 @@ fn column(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) -> 
     }
     text.extend(default(viewer, class, attribute, false).transpose()?.map(
         |expression| match attribute.is_generated() {
-            true => format!(" GENERATED ALWAYS AS ({expression}) STORED"),
+            true => format!(" GENERATED ALWAYS AS ({expression}) {}", attribute.storage_word()),
             false => format!(" DEFAULT {expression}"),
         },
     ));

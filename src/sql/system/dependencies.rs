@@ -39,6 +39,7 @@ const NAMESPACE: u32 = 2615;
 const REWRITE: u32 = 2618;
 const TRIGGER: u32 = 2620;
 const EXTENSION: u32 = 3079;
+const STATISTICS: u32 = 3381;
 const PLPGSQL_EXTENSION_OID: u32 = 13_560;
 /// The comment that pg_dump expects of a schema `public` that was never changed.
 const PUBLIC_SCHEMA_COMMENT: &str = "standard public schema";
@@ -69,6 +70,7 @@ fn place(viewer: &Viewer<'_>, address: Address) -> Option<Place> {
         Some(_) => CLASS,
         None if viewer.catalog.relation_by_oid(oid).is_some() => class::find(viewer, oid).map(|_| CLASS)?,
         None if constraints::find_trigger(viewer, oid).is_some() => TRIGGER,
+        None if super::statistics_objects::find(viewer, oid).is_some() => STATISTICS,
         None => constraints::find(viewer, oid).map(|_| CONSTRAINT)?,
     };
     Some((catalog, oid, address.column.map_or(0, number)))

@@ -24,6 +24,7 @@ pub(crate) mod routines;
 pub(crate) mod row;
 pub(crate) mod show;
 mod statistics;
+pub(crate) mod statistics_objects;
 pub(crate) mod types;
 mod viewer;
 
@@ -71,6 +72,7 @@ const PROVIDERS: &[&[Provider]] = &[
     relations::ROWS,
     roles::ROWS,
     statistics::ROWS,
+    statistics_objects::ROWS,
     types::ROWS,
 ];
 

@@ -36,11 +36,11 @@ pub enum Securable {
 impl Securable {
     fn privileges(self) -> &'static str {
         match self {
-            Securable::Table => "select insert update delete truncate references trigger rule",
+            Securable::Table => "select insert update delete truncate references trigger maintain rule",
             Securable::Column | Securable::AnyColumn => "select insert update references",
             Securable::Schema => "create usage",
             Securable::Database => "create connect temporary temp",
-            Securable::Role => "member usage",
+            Securable::Role => "member usage set",
             Securable::Sequence => "usage select update",
             Securable::Function => "execute",
             Securable::Type | Securable::Language => "usage",
@@ -103,7 +103,10 @@ impl Target {
     fn is_held(self, catalog: &Catalog, role: RoleId, privilege: &str, with_option: bool) -> bool {
         let held = match self {
             Target::Role(group) if with_option => return catalog.roles().is_admin_of(role, group),
-            Target::Role(group) if privilege == "member" => return catalog.roles().is_member(role, group),
+            Target::Role(group) if privilege == "set" => return catalog.roles().is_member(role, group),
+            Target::Role(group) if privilege == "member" => {
+                return catalog.roles().is_superuser(role) || catalog.roles().memberships(role).contains(&group);
+            }
             Target::Role(group) => return catalog.roles().has_privileges_of(role, group),
             _ if catalog.roles().is_superuser(role) => return true,
             Target::System(privileges) => HeldPrivileges { privileges, grantable: Privileges::NONE },

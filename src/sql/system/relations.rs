@@ -80,7 +80,7 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
         Source::Table(table) => size(table, false).and(row! {
             relam: types::method_oid("heap"),
             relhasindex: has_indexes(table),
-            relchecks: table.checks.len(),
+            relchecks: table.checks.len() + table.recorded.checks.iter().filter(|it| !it.is_not_null).count(),
             relhasrules: table.kind == TableKind::MaterializedView,
             relhastriggers: has_triggers(table),
             relispopulated: catalog.materialized_view(table.id).is_none_or(|view| view.is_populated),
@@ -105,6 +105,7 @@ fn has_indexes(table: &Table) -> bool {
 /// PostgreSQL enforces foreign keys with triggers, and its clients look for foreign keys only where there are triggers.
 fn has_triggers(table: &Table) -> bool {
     !(table.triggers.is_empty() && table.foreign_keys.is_empty() && table.referenced_by.is_empty())
+        || !table.recorded.foreign_keys.is_empty()
 }
 
 /// Pages of a table or of one of its indexes; 0 if it was never analyzed.
@@ -135,24 +136,25 @@ fn index_row(table: &Table, index: &Index) -> Row {
     };
     let order = index.columns.iter().map(|part| i32::from(part.descending) | (i32::from(part.nulls_first) << 1));
     row! {
-        indexrelid: index.oid,
-        indrelid: table.id,
-        indnatts: index.columns.len() + index.include.len(),
-        indnkeyatts: index.columns.len(),
-        indisunique: index.unique,
-        indnullsnotdistinct: index.nulls_not_distinct,
-        indisprimary: index.primary,
-        indimmediate: !index.deferral.is_deferrable(),
-        indisvalid: index.state.is_built(),
-        indisready: index.state != IndexState::Invalid,
-        indislive: true,
-        indkey: Vec::from_iter(keys.chain(index.include.iter().copied().map(number))),
-        indcollation: Vec::from_iter(places.clone().map(collation)),
-        indclass: Vec::from_iter(places.clone().map(class)),
-        indoption: Vec::from_iter(order),
-        indexprs: places.clone().any(is_computed).then(|| StoredAt::IndexKeys(index.oid).to_string()),
-        indpred: index.predicate.as_ref().map(|_| StoredAt::Predicate(index.oid).to_string()),
-    }
+            indexrelid: index.oid,
+            indrelid: table.id,
+            indnatts: index.columns.len() + index.include.len(),
+            indnkeyatts: index.columns.len(),
+            indisunique: index.unique && index.exclusion.is_none(),
+    indisexclusion: index.exclusion.is_some(),
+            indnullsnotdistinct: index.nulls_not_distinct,
+            indisprimary: index.primary,
+            indimmediate: !index.deferral.is_deferrable(),
+            indisvalid: index.state.is_built(),
+            indisready: index.state != IndexState::Invalid,
+            indislive: true,
+            indkey: Vec::from_iter(keys.chain(index.include.iter().copied().map(number))),
+            indcollation: Vec::from_iter(places.clone().map(collation)),
+            indclass: Vec::from_iter(places.clone().map(class)),
+            indoption: Vec::from_iter(order),
+            indexprs: places.clone().any(is_computed).then(|| StoredAt::IndexKeys(index.oid).to_string()),
+            indpred: index.predicate.as_ref().map(|_| StoredAt::Predicate(index.oid).to_string()),
+        }
 }
 
 fn index_listing(viewer: &Viewer<'_>, table: &Table, index: &Index) -> Row {

@@ -94,8 +94,12 @@ fn groups(viewer: &Viewer<'_>) -> Vec<Row> {
 }
 
 fn members(viewer: &Viewer<'_>) -> Vec<Row> {
-    let all = listed(viewer).flat_map(|role| role.member_of.iter().map(|it| (role.id, it)));
-    all.map(|(id, it)| row! { roleid: it.role, member: id, grantor: it.grantor, admin_option: it.is_admin }).collect()
+    let all = listed(viewer).flat_map(|role| role.member_of.iter().map(move |it| (role, it)));
+    all.map(|(member, it)| {
+        row! { roleid: it.role, member: member.id, grantor: it.grantor, admin_option: it.is_admin }
+            .and(row! { inherit_option: it.inherits.unwrap_or(member.inherits), set_option: !it.forbids_set })
+    })
+    .collect()
 }
 
 fn stored_settings(viewer: &Viewer<'_>) -> Vec<Row> {

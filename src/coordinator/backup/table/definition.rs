@@ -134,7 +134,13 @@ fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
 }
 
 fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
-    for check in &mut table.checks {
+    let keys = std::mem::take(&mut table.recorded.foreign_keys).into_iter().map(|it| ("foreign key", it.name));
+    let statistics =
+        std::mem::take(&mut table.recorded.statistics).into_iter().map(|it| ("statistics object", it.name));
+    import.notes.extend(
+        keys.chain(statistics).map(|(kind, name)| format!("{kind} {} has no effect, and is left out", quote(&name))),
+    );
+    for check in table.checks.iter_mut().chain(&mut table.recorded.checks) {
         check.oid = import.allocate(check.oid);
         import.sql(&mut check.expression)?;
         if check.validated && calls_changed_routine(import, &check.expression) {

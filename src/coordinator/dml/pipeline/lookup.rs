@@ -7,13 +7,14 @@ use super::{
 };
 use crate::{
     base::{key, types::DataType, value::Value},
-    catalog::Table,
+    catalog::{Index, Table},
     coordinator::execution::{Execution, gather::Query},
     error::{Error, Result},
     sql::{
-        bind::write_rules::rows_with_keys,
+        bind::write_rules::{rows_with_entry, rows_with_keys},
         execute::memory::Held,
         expr::{Context, Expr, convert::convert},
+        plan::Node,
     },
     txn::{ReadView, Snapshot},
 };
@@ -71,6 +72,27 @@ impl<'t> Lookup<'t> {
         columns.dedup();
         let plan =
             bind(execution, |context| Ok(rows_with_keys(table, &columns, (positions, &types), keys, context))).await?;
+        Lookup::of_plan(execution, pipeline, (table, positions), (keys, types), (columns, plan)).await
+    }
+
+    /// Looks for the rows that have these values in an index. It reads only their keys.
+    pub async fn of_entry(
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, index): (&'t Arc<Table>, &Index),
+        values: &[Value],
+    ) -> Result<Lookup<'t>> {
+        let plan = bind(execution, |context| rows_with_entry(table, index, values, context)).await?;
+        Lookup::of_plan(execution, pipeline, (table, &[]), (&[Vec::new()], Vec::new()), (Vec::new(), plan)).await
+    }
+
+    async fn of_plan(
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, positions): (&'t Arc<Table>, &'t [usize]),
+        (keys, types): (&[Vec<Value>], Vec<DataType>),
+        (columns, plan): (Vec<usize>, Node),
+    ) -> Result<Lookup<'t>> {
         let wanted = keys.iter().enumerate().rev().map(|(place, key)| (identity_in(&types, key), place));
         let wanted = wanted.collect();
         let (view, snapshot) = pipeline.output.latest_view(execution).await?;

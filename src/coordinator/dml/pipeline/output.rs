@@ -2,7 +2,7 @@
 
 use super::row_locks::may_come_from_old_values;
 use crate::{
-    base::{ids::TableId, sqlstate::SqlState, time::Timestamp, write::Write},
+    base::{ids::TableId, time::Timestamp, write::Write},
     catalog::Table,
     coordinator::{
         dml::insert::Outlet,
@@ -170,7 +170,7 @@ impl Output {
         if matches!(self.pending, Some((_, Outlet::Few(_))))
             && may_come_from_old_values(&error)
             && let Err(earlier) = self.flush(execution).await
-            && earlier.state() != SqlState::UNIQUE_VIOLATION
+            && !earlier.state().is_duplicate_key()
         {
             return earlier;
         }
@@ -204,7 +204,7 @@ impl Output {
     }
 
     fn explained(&self, error: Error) -> Error {
-        let is_late = error.state() == SqlState::UNIQUE_VIOLATION && error.is_stale_snapshot();
+        let is_late = error.state().is_duplicate_key() && error.is_stale_snapshot();
         if is_late && self.retries_duplicates { crate::txn::stale_snapshot() } else { error }
     }
 }

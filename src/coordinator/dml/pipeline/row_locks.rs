@@ -73,7 +73,7 @@ pub fn may_come_from_old_values(error: &Error) -> bool {
     const OTHER_CLASSES: [&str; 12] = ["08", "0A", "25", "27", "40", "42", "53", "54", "55", "57", "58", "XX"];
     let state = error.state();
     let is_other = OTHER_CLASSES.iter().any(|class| state.as_str().starts_with(*class));
-    !is_other && state != SqlState::UNIQUE_VIOLATION && state != SqlState::SNAPSHOT_TOO_OLD
+    !is_other && !state.is_duplicate_key() && state != SqlState::SNAPSHOT_TOO_OLD
 }
 
 /// The mode in which a change locks a row whose new values are not known yet. `assigned` are the stored positions that it sets.

@@ -292,6 +292,14 @@ async fn complete_new_rows(
         for (number, row) in rows[..complete].iter().enumerate() {
             let failed = results.columns.iter().position(|result| matches!(result.value(number), Value::Bool(false)));
             if let Some(name) = failed.map(|place| &names[place]) {
+                if let Some(check) = table.checks.iter().find(|check| check.is_not_null && check.name == *name) {
+                    return Err(null_value(
+                        execution,
+                        rules,
+                        row,
+                        &table.columns[usize::from(check.columns[0].0)].name,
+                    ));
+                }
                 let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
                 return Err(violation(execution, Error::new(SqlState::CHECK_VIOLATION, message), rules, row)
                     .with_constraint(name));
@@ -301,9 +309,13 @@ async fn complete_new_rows(
     let Some((row, (_, column))) = rows.get(complete).and_then(|row| Some((row, null_column(row)?))) else {
         return Ok(());
     };
+    Err(null_value(execution, rules, row, &column.name))
+}
+
+fn null_value(execution: &Execution<'_>, rules: &TableRules, row: &Row, column: &str) -> Error {
     let message =
-        format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
-    Err(violation(execution, Error::new(SqlState::NOT_NULL_VIOLATION, message), rules, row).with_column(&column.name))
+        format!("null value in column \"{column}\" of relation \"{}\" violates not-null constraint", rules.table.name);
+    violation(execution, Error::new(SqlState::NOT_NULL_VIOLATION, message), rules, row).with_column(column)
 }
 
 fn violation(execution: &Execution<'_>, error: Error, rules: &TableRules, row: &Row) -> Error {

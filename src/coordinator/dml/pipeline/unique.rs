@@ -7,10 +7,10 @@ use super::{
     Pipeline,
     lookup::{Lookup, keys_at_once},
     row_locks::outlast_writers,
-    rows::{Row, at_positions},
+    rows::Row,
 };
 use crate::{
-    base::{key, sqlstate::SqlState},
+    base::{key, sqlstate::SqlState, value::Value},
     catalog::{Catalog, Index, Table},
     coordinator::{
         execution::{Execution, locking::unrecorded_values},
@@ -23,16 +23,32 @@ use crate::{
 use std::sync::Arc;
 
 fn positions(index: &Index) -> Vec<usize> {
-    index.columns.iter().map(|part| usize::from(part.column.0)).collect()
+    index.columns.iter().filter(|part| part.expression().is_none()).map(|part| usize::from(part.column.0)).collect()
+}
+
+/// Looks for the rows with some keys of an index. One with stored SQL, that of an exclusion constraint, takes one key at a time.
+async fn rows_with<'t>(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (table, index, positions): (&'t Arc<Table>, &Index, &'t [usize]),
+    keys: &[Vec<Value>],
+) -> Result<Lookup<'t>> {
+    match keys {
+        [only] if index.stored_sql().next().is_some() => {
+            Box::pin(Lookup::of_entry(execution, pipeline, (table, index), only)).await
+        }
+        _ => Lookup::start(execution, pipeline, (table, positions), keys, &[]).await,
+    }
 }
 
 /// Queues a check for each deferrable key that a row has got.
 pub fn queue(pipeline: &mut Pipeline, table: &Table, layout: &Layout<'_>, row: &Row) -> Result<()> {
     let deferrable = table.indexes.iter().filter(|index| index.deferral.is_deferrable() && index.is_maintained());
     for index in deferrable.filter(|_| !row.new.is_empty()) {
-        let positions = positions(index);
-        if let Some(key) = layout.unique_prefix(index, &row.new)?.filter(|_| row.changes(&positions)) {
-            let kind = EventKind::Unique { values: at_positions(&row.new, &positions), key };
+        let Some(key) = layout.unique_prefix(index, &row.new)? else { continue };
+        let read = index.stored_sql().flat_map(|sql| sql.row_columns()).map(|column| usize::from(column.0));
+        if row.changes(&Vec::from_iter(positions(index).into_iter().chain(read))) {
+            let kind = EventKind::Unique { values: layout.key_values(index, &row.new)?, key };
             pipeline.events.push(Event { table: table.id, oid: index.oid, deferral: index.deferral, kind })?;
         }
     }
@@ -49,7 +65,7 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
         };
         let positions = positions(index);
         let mut lookup =
-            Lookup::start(execution, pipeline, (table, &positions), std::slice::from_ref(values), &[]).await?;
+            rows_with(execution, pipeline, (table, index, &positions), std::slice::from_ref(values)).await?;
         let mut may_have_missed = false;
         while let Some(rows) = lookup.next(execution).await? {
             // An entry's key is the value followed by the row's primary key.
@@ -105,7 +121,7 @@ pub async fn duplicated(
         return Ok(Vec::new());
     };
     let (positions, mut duplicated) = (positions(index), Vec::new());
-    for part in events.chunks(keys_at_once(&positions)) {
+    for part in events.chunks(if index.stored_sql().next().is_some() { 1 } else { keys_at_once(&positions) }) {
         let checks = part.iter().filter_map(|event| match &event.kind {
             EventKind::Unique { values, key } => Some((key.clone(), values.clone())),
             _ => None,
@@ -114,7 +130,7 @@ pub async fn duplicated(
         pipeline.output.flush(execution).await?;
         lock_values(execution, table, keys).await?;
         pipeline.output.renumber(execution);
-        let mut lookup = Lookup::start(execution, pipeline, (table, &positions), &values, &[]).await?;
+        let mut lookup = rows_with(execution, pipeline, (table, index, &positions), &values).await?;
         let mut counts = vec![0_u64; part.len()];
         while let Some(rows) = lookup.next(execution).await? {
             rows.iter().for_each(|row| counts[row.place] += 1);

@@ -47,12 +47,14 @@ pub(super) fn pass(action: &AlterTable) -> Pass {
         AlterTable::Column { name: _, change } => match change {
             C::NotNull(false) | C::Default(None) | C::DropIdentity { .. } | C::DropExpression { .. } => Pass::Drop,
             C::NotNull(true) => Pass::SetNotNull,
+            C::SetExpression(_) => Pass::AddColumn,
             C::Default(Some(_)) | C::AddIdentity { .. } => Pass::AddOther,
             _ => Pass::Last,
         },
         AlterTable::SetTypes(_) => Pass::SetTypes,
         AlterTable::AddColumn { .. } | AlterTable::Skip { .. } => Pass::AddColumn,
-        AlterTable::AddKey(_) | AlterTable::AddKeyUsingIndex { .. } => Pass::AddKey,
+        AlterTable::AddNotNull { .. } => Pass::SetNotNull,
+        AlterTable::AddKey(_) | AlterTable::AddKeyUsingIndex { .. } | AlterTable::AddExclusion(_) => Pass::AddKey,
         AlterTable::Like { .. } => Pass::Like,
         AlterTable::AddCheck { .. } | AlterTable::AddForeignKey(_) => Pass::AddOther,
         _ => Pass::Last,
@@ -145,7 +147,13 @@ fn set_options(
 fn check_action(source: &SourceText, table: &Table, action: &AlterTable, span: Span) -> Result<()> {
     let suits_view = match action {
         AlterTable::Column { name: _, change } => {
-            matches!(change, ColumnChange::Statistics(_) | ColumnChange::Storage(_) | ColumnChange::Nothing)
+            matches!(
+                change,
+                ColumnChange::Statistics(_)
+                    | ColumnChange::Storage(_)
+                    | ColumnChange::Options { .. }
+                    | ColumnChange::Nothing
+            )
         }
         AlterTable::SetParameters { .. } | AlterTable::SetOwner(_) | AlterTable::RequireIndex { .. } => true,
         _ => false,

@@ -11,11 +11,12 @@ use crate::{
     },
     catalog::{
         Index, IndexColumn, IndexExpression, IndexMethod, KeyExpression, KeyOptions, Privileges, Relation, Table,
+        index::ExclusionMethod,
     },
     error::{Error, Result},
     sql::{
         bind::{
-            Binder,
+            BindContext, Binder,
             collation::collation_named,
             compare::unnested,
             new_values::key_name,
@@ -24,13 +25,14 @@ use crate::{
         },
         define::{CreateIndex, Define, Reindex},
         parse::{self, SourceText},
-        syntax::table::{CreateIndexTree, IndexKey, KeyValue, ReindexTarget},
+        syntax::table::{CreateIndexTree, Exclusion, IndexKey, KeyValue, ReindexTarget},
     },
 };
 use sqlparser::{
     ast::{self, Spanned},
     tokenizer::Span,
 };
+use std::sync::Arc;
 
 const FIELD_NAME_BYTES_MAX: usize = 255;
 
@@ -44,7 +46,26 @@ enum Key {
 
 pub(super) fn create_index(binder: &mut Binder<'_>, tree: &CreateIndexTree) -> Result<Define> {
     let table_name = binder.name(&tree.table)?;
-    let (table, span) = (binder.table(&table_name, Privileges::NONE)?, table_name.span);
+    let table = binder.table(&table_name, Privileges::NONE)?;
+    index_of_table(binder, table, tree, table_name.span).map(Define::CreateIndex)
+}
+
+/// The index of an exclusion constraint.
+pub(crate) fn exclusion_index(table: &Arc<Table>, tree: &Exclusion, context: &BindContext<'_>) -> Result<CreateIndex> {
+    let source = SourceText::new("");
+    let bound = index_of_table(&Binder::new(context, &source), table.clone(), &tree.index, Span::empty());
+    let mut create = bound.map_err(Error::without_position)?;
+    if tree.method == ExclusionMethod::Gist && !context.catalog.has_extension(context.database, "btree_gist") {
+        let message = "the key has no default operator class for access method \"gist\"";
+        return Err(
+            Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint("Use btree, or CREATE EXTENSION btree_gist.")
+        );
+    }
+    create.index = Index { constraint: true, exclusion: Some(tree.method), deferral: tree.deferral, ..create.index };
+    Ok(create)
+}
+
+fn index_of_table(binder: &Binder<'_>, table: Arc<Table>, tree: &CreateIndexTree, span: Span) -> Result<CreateIndex> {
     if tree.unique && table.is_multi() {
         return Err(binder.at(no_unique(), span));
     }
@@ -81,7 +102,7 @@ pub(super) fn create_index(binder: &mut Binder<'_>, tree: &CreateIndexTree) -> R
         column_names.push(name);
     }
     let (name, if_not_exists, concurrently) = (tree.name.clone(), tree.if_not_exists, tree.concurrently);
-    Ok(Define::CreateIndex(CreateIndex { table: table.id, name, column_names, index, if_not_exists, concurrently }))
+    Ok(CreateIndex { table: table.id, name, column_names, index, if_not_exists, concurrently })
 }
 
 /// The method, and whether it is hash. That keeps its entries in order too, and differs in where they are placed.

@@ -15,3 +15,5 @@ pub(crate) mod operator_class;
 pub(super) mod placement;
 mod storage;
 pub(super) mod table;
+
+pub(crate) use index::exclusion_index;

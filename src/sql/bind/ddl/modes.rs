@@ -235,6 +235,9 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
             "DROP EXPRESSION of a generated column that replicas compute",
             "Add an ordinary column, and fill it with UPDATE.",
         ),
+        AlterTable::Column { name: _, change: ColumnChange::SetExpression(_) } if table.is_multi() => {
+            refused("SET EXPRESSION on a multi-leader table", "Drop the column, and add it again.")
+        }
         AlterTable::DropConstraint { name, .. } if table.is_multi() && is_key(name) => refused(
             "dropping the primary key of a multi-leader table",
             "Create a table with another key, and fill it with INSERT … SELECT.",

@@ -270,7 +270,11 @@ fn partition_clause(tree: &ast::Expr) -> Result<(&'static str, &[ast::FunctionAr
 
 /// How many columns of the primary key PARTITION BY names.
 fn partition_columns(columns: &[ast::FunctionArg], table: &CreateTable) -> Result<u16> {
-    let Some((_, key)) = &table.primary_key else { return Err(no_primary_key(table)) };
+    // PostgreSQL takes any columns, for partitions that are tables.
+    let unsupported = |error: Error| {
+        Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.message()).with_hint(error.hint().unwrap_or_default())
+    };
+    let Some((_, key)) = &table.primary_key else { return Err(unsupported(no_primary_key(table))) };
     let key: Vec<&str> = key.iter().map(|&position| table.columns[position].name.as_str()).collect();
     let is_named = |(column, name): (&ast::FunctionArg, &&str)| match column {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Identifier(column))) => {
@@ -284,7 +288,7 @@ fn partition_columns(columns: &[ast::FunctionArg], table: &CreateTable) -> Resul
     let message = format!("the partition key of table \"{}\" is not a prefix of its primary key", table.name);
     let key: Vec<String> = key.into_iter().map(names::quote).collect();
     let hint = format!("Name one or more leading columns of ({}), in this order.", key.join(", "));
-    Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).with_hint(hint))
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint))
 }
 
 fn no_primary_key(table: &CreateTable) -> Error {

@@ -9,7 +9,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         host,
-        kinds::{INET, INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
+        kinds::{ANY, BOOL, INET, INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
         registry::{Entry, ScalarKernel, scalar},
         resolve::Slot,
     },
@@ -47,6 +47,10 @@ fn ask(call: BackendCall) -> Result<Value> {
     host::call(host::HostCall::Backend(call))
 }
 
+fn restore_statistics(pairs: &[Value], is_of_column: bool) -> Result<Value> {
+    host::call(host::HostCall::RestoreStatistics { pairs: pairs.to_vec(), is_of_column })
+}
+
 pub(crate) const ENTRIES: &[Entry] = &[
     hosted("pg_blocking_pids", &[INT4], INT4_ARRAY, |_, all| {
         ask(BackendCall::BlockingSessions(integer(all, 0)? as i32))
@@ -57,6 +61,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("pg_stat_get_dead_tuples", &[OID], INT8, |_, _| Ok(Value::Int8(0))).stable(),
     hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
+    hosted("pg_restore_relation_stats", &[ANY], BOOL, |_, all| restore_statistics(all, false)).variadic().nullable(),
+    hosted("pg_restore_attribute_stats", &[ANY], BOOL, |_, all| restore_statistics(all, true)).variadic().nullable(),
     hosted("pg_export_snapshot", &[], TEXT, |_, _| {
         Err(Error::unsupported("exporting a snapshot").with_hint("Run pg_dump without --jobs."))
     }),

@@ -94,7 +94,6 @@ pub(crate) const ENTRIES: &[Entry] = &[
             overload(245, "inet_server_addr", &[], INET).stable(),
             overload(246, "inet_server_port", &[], INT4).stable(),
             overload(254, "pg_get_partkeydef", &[OID], TEXT).stable(),
-            overload(255, "pg_get_statisticsobjdef_columns", &[OID], TEXT).stable(),
             overload(256, "pg_tablespace_location", &[OID], TEXT).stable(),
         ],
         |_, _| Ok(Value::Null),

@@ -17,7 +17,7 @@ use crate::{
         },
     },
 };
-use sqlparser::ast;
+use sqlparser::{ast, tokenizer::Token};
 
 /// The greatest statistics target, as in PostgreSQL.
 const STATISTICS_MAX: i64 = 10_000;
@@ -68,7 +68,12 @@ fn action(reader: &mut Reader<'_, '_>) -> Result<Action> {
         }
     } else if reader.accept_all(&["alter", "constraint"]) {
         let name = reader.identifier()?;
-        AlterTable::SetDeferral { name, deferral: constraint::attributes(reader, false)?.deferral }
+        let attributes = constraint::attributes(reader, false)?;
+        if attributes.enforced.is_some() || reader.next_is("inherit") || reader.next_are(&["no", "inherit"]) {
+            let error = Error::unsupported("ALTER CONSTRAINT with ENFORCED or INHERIT");
+            return Err(error.with_hint("Drop the constraint, and add it again."));
+        }
+        AlterTable::SetDeferral { name, deferral: attributes.deferral }
     } else if reader.accept("alter") {
         reader.accept("column");
         return alter_column(reader);
@@ -185,11 +190,13 @@ fn alter_column(reader: &mut Reader<'_, '_>) -> Result<Action> {
         ColumnChange::Storage(storage(reader)?)
     } else if reader.accept_all(&["set", "compression"]) {
         column::compression(reader).map(|()| ColumnChange::Nothing)?
+    } else if reader.accept_all(&["set", "expression", "as"]) {
+        ColumnChange::SetExpression(reader.parenthesized(|reader| reader.expression_text())?)
     } else if reader.next_are(&["set", "("]) {
-        let error = Error::unsupported("ALTER COLUMN … SET (…)");
-        return Err(error.with_hint("ANALYZE estimates the number of distinct values."));
+        reader.expect_word("set")?;
+        ColumnChange::Options { set: reader.parenthesized(|reader| reader.list(column_option))?, reset: Vec::new() }
     } else if reader.accept("reset") {
-        parameter_names(reader).map(|_| ColumnChange::Nothing)?
+        ColumnChange::Options { set: Vec::new(), reset: parameter_names(reader)? }
     } else {
         set_identity(reader)?
     };
@@ -226,8 +233,27 @@ fn set_identity(reader: &mut Reader<'_, '_>) -> Result<ColumnChange> {
     }
 }
 
+/// An option of a column, as `name=value`.
+fn column_option(reader: &mut Reader<'_, '_>) -> Result<String> {
+    let name = parameter_name(reader)?;
+    let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    if name != "n_distinct" && name != "n_distinct_inherited" {
+        return Err(invalid(format!("unrecognized parameter \"{name}\"")).with_hint("A column takes n_distinct."));
+    }
+    reader.expect(&Token::Eq)?;
+    let value: String = reader.expression_text()?.chars().filter(|it| !matches!(it, ' ' | '\'')).collect();
+    match value.parse::<f64>() {
+        Ok(number) if number >= -1.0 && number.is_finite() => Ok(format!("{name}={value}")),
+        _ => Err(invalid(format!("invalid value for option \"{name}\": {value}"))
+            .with_hint("Give a number of values, or a part of the rows from -1 to 0.")),
+    }
+}
+
 /// `None` is the default, -1.
-fn statistics_target(reader: &mut Reader<'_, '_>) -> Result<Option<i16>> {
+pub(in crate::sql::parse) fn statistics_target(reader: &mut Reader<'_, '_>) -> Result<Option<i16>> {
+    if reader.accept("default") {
+        return Ok(None);
+    }
     match reader.integer()? {
         -1 => Ok(None),
         target @ 0.. => Ok(Some(target.min(STATISTICS_MAX) as i16)),
@@ -236,13 +262,14 @@ fn statistics_target(reader: &mut Reader<'_, '_>) -> Result<Option<i16>> {
     }
 }
 
-/// The code of a storage type in `pg_attribute`.
-fn storage(reader: &mut Reader<'_, '_>) -> Result<char> {
-    match reader.identifier()?.to_ascii_lowercase().as_str() {
-        "plain" => Ok('p'),
-        "external" => Ok('e'),
-        "extended" => Ok('x'),
-        "main" => Ok('m'),
+/// The code of a storage type in `pg_attribute`; `None` is that of the column's type.
+pub(super) fn storage(reader: &mut Reader<'_, '_>) -> Result<Option<char>> {
+    match reader.word()?.to_ascii_lowercase().as_str() {
+        "default" => Ok(None),
+        "plain" => Ok(Some('p')),
+        "external" => Ok(Some('e')),
+        "extended" => Ok(Some('x')),
+        "main" => Ok(Some('m')),
         other => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid storage type \"{other}\""))
             .with_hint("Use PLAIN, EXTERNAL, EXTENDED or MAIN.")),
     }

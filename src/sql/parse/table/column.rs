@@ -7,7 +7,10 @@ use crate::{
     sql::{
         names,
         parse::{sequence, utility::Reader},
-        syntax::{table::ColumnTree, table_change::Generation},
+        syntax::{
+            table::{ColumnTree, Constraint},
+            table_change::{AlterTable, ColumnChange, Generation},
+        },
     },
 };
 
@@ -23,6 +26,10 @@ pub(super) fn definition(reader: &mut Reader<'_, '_>) -> Result<ColumnTree> {
         generation: None,
         constraints: Vec::new(),
     };
+    if reader.accept("storage") {
+        let change = ColumnChange::Storage(super::alter::storage(reader)?);
+        column.constraints.push(Constraint::Plain(AlterTable::Column { name: names::fold(&column.name), change }));
+    }
     if reader.accept("compression") {
         compression(reader)?;
     }
@@ -48,6 +55,14 @@ fn clause(reader: &mut Reader<'_, '_>, column: &mut ColumnTree) -> Result<bool> 
         set_not_null(reader, column, not_null)?;
         reader.accept("not");
         reader.accept("null");
+        if not_null {
+            reader.accept_all(&["no", "inherit"]);
+        }
+        if not_null && constraint_name.is_some() {
+            let named =
+                AlterTable::AddNotNull { name: constraint_name, column: name, validate: true, is_of_column: true };
+            column.constraints.push(Constraint::Plain(named));
+        }
     } else if reader.next_is("default") {
         check_single_source(reader, column, "default")?;
         reader.parser.advance_token();
@@ -87,7 +102,7 @@ fn check_single_source(reader: &Reader<'_, '_>, column: &ColumnTree, new: &str) 
     let old = match (&column.default, &column.generation) {
         (Some(_), _) => "default",
         (_, Some(Generation::Identity { .. })) => "identity",
-        (_, Some(Generation::Serial | Generation::Expression(_))) => "generation expression",
+        (_, Some(Generation::Serial | Generation::Expression(_) | Generation::Virtual(_))) => "generation expression",
         (None, None) => return Ok(()),
     };
     let problem = match (old, new) {
@@ -112,7 +127,11 @@ pub(super) fn generation(reader: &mut Reader<'_, '_>) -> Result<Generation> {
         return Err(invalid_syntax(reader, "for a generated column, GENERATED ALWAYS must be specified"));
     }
     let text = reader.parenthesized(|reader| reader.expression_text())?;
-    reader.expect_word("stored").map(|()| Generation::Expression(text))
+    Ok(if !reader.accept("virtual") && reader.accept("stored") {
+        Generation::Expression(text)
+    } else {
+        Generation::Virtual(text)
+    })
 }
 
 /// `ALWAYS` or `BY DEFAULT`.

@@ -20,13 +20,17 @@ pub(super) struct Attributes {
     pub deferral: Deferral,
     pub not_valid: bool,
     no_inherit: bool,
+    /// After ENFORCED or NOT ENFORCED.
+    pub enforced: Option<bool>,
 }
 
 impl Attributes {
     /// Fails for those that a kind of constraint does not take.
-    fn check(&self, kind: &str) -> Result<()> {
+    pub(super) fn check(&self, kind: &str) -> Result<()> {
         let refused = match kind {
             "CHECK" => self.deferral.is_deferrable().then_some("DEFERRABLE"),
+            _ if self.enforced.is_some() && kind != "FOREIGN KEY" => Some("ENFORCED or NOT ENFORCED"),
+            "NOT NULL" => self.deferral.is_deferrable().then_some("DEFERRABLE"),
             _ if self.no_inherit => Some("NO INHERIT"),
             "FOREIGN KEY" => None,
             _ => self.not_valid.then_some("NOT VALID"),
@@ -45,11 +49,22 @@ pub(super) fn of_table(reader: &mut Reader<'_, '_>) -> Result<Option<Constraint>
         ("primary" | "unique", _) => key(reader, name, None)?,
         ("foreign", _) => {
             reader.expect_all(&["foreign", "key"])?;
-            let columns = name_list(reader)?;
+            let columns = key_columns(reader)?;
             references(reader, name, columns, true)?
         }
         ("exclude", "(" | "using") => {
-            return Err(Error::unsupported("EXCLUDE").with_hint("Use a unique index, or check the rows in a trigger."));
+            Constraint::Plain(AlterTable::AddExclusion(Box::new(super::exclusion::definition(reader, name)?)))
+        }
+        ("not", "null") => {
+            reader.expect_all(&["not", "null"])?;
+            let (column, attributes) = (reader.identifier()?, attributes(reader, true)?);
+            attributes.check("NOT NULL")?;
+            Constraint::Plain(AlterTable::AddNotNull {
+                name,
+                column,
+                validate: !attributes.not_valid,
+                is_of_column: false,
+            })
         }
         _ if name.is_some() => return reader.here(),
         _ => return Ok(None),
@@ -73,15 +88,11 @@ pub(super) fn of_column(
 fn check(reader: &mut Reader<'_, '_>, name: Option<String>, is_of_table: bool) -> Result<Constraint> {
     reader.expect_word("check")?;
     let expression = reader.parenthesized(|reader| reader.expression_text())?;
-    let mut validate = true;
-    if is_of_table {
-        let attributes = attributes(reader, true)?;
-        attributes.check("CHECK")?;
-        validate = !attributes.not_valid;
-    } else {
-        reader.accept_all(&["no", "inherit"]);
-    }
-    Ok(Constraint::Plain(AlterTable::AddCheck { name, expression, validate }))
+    let _ = !is_of_table && reader.accept_all(&["no", "inherit"]);
+    let attributes = attributes(reader, is_of_table)?;
+    attributes.check("CHECK")?;
+    let (validate, is_enforced) = (!attributes.not_valid, attributes.enforced != Some(false));
+    Ok(Constraint::Plain(AlterTable::AddCheck { name, expression, validate, is_enforced }))
 }
 
 /// PRIMARY KEY or UNIQUE, of a column if one is given.
@@ -96,7 +107,7 @@ fn key(reader: &mut Reader<'_, '_>, name: Option<String>, column: Option<String>
         return Ok(Constraint::Plain(AlterTable::AddKeyUsingIndex { name, index, is_primary, deferral }));
     }
     let nulls_not_distinct = !is_primary && nulls_not_distinct(reader)?;
-    let columns = column.map_or_else(|| name_list(reader), |column| Ok(vec![column]))?;
+    let columns = column.map_or_else(|| key_columns(reader), |column| Ok(vec![column]))?;
     let include = if is_of_table && reader.accept("include") { name_list(reader)? } else { Vec::new() };
     let options = if reader.accept("with") { parameters(reader)? } else { Vec::new() };
     if reader.accept_all(&["using", "index", "tablespace"]) {
@@ -107,6 +118,19 @@ fn key(reader: &mut Reader<'_, '_>, name: Option<String>, column: Option<String>
     let (deferral, parameters) = (attributes.deferral, Vec::new());
     let key = KeyDefinition { name, is_primary, columns, include, nulls_not_distinct, deferral, parameters };
     Ok(Constraint::Key(key, options))
+}
+
+/// `(name, …)` of a key or a foreign key.
+fn key_columns(reader: &mut Reader<'_, '_>) -> Result<Vec<String>> {
+    let column = |reader: &mut Reader<'_, '_>| {
+        let name = reader.identifier()?;
+        if reader.next_are(&["without", "overlaps"]) || name == "period" && !matches!(reader.peek(0), "," | ")") {
+            return Err(Error::unsupported("a temporal key")
+                .with_hint("There are no range types. Check the rows in a trigger."));
+        }
+        Ok(name)
+    };
+    reader.parenthesized(|reader| reader.list(column))
 }
 
 /// `[NULLS [NOT] DISTINCT]`
@@ -154,6 +178,7 @@ fn references(
     let attributes = attributes(reader, is_of_table)?;
     attributes.check("FOREIGN KEY")?;
     (key.deferral, key.validate) = (attributes.deferral, !attributes.not_valid);
+    key.is_not_enforced = attributes.enforced == Some(false);
     Ok(Constraint::ForeignKey(key, parent))
 }
 
@@ -184,6 +209,10 @@ pub(super) fn attributes(reader: &mut Reader<'_, '_>, is_of_table: bool) -> Resu
             (&mut deferred, true)
         } else if reader.accept_all(&["initially", "immediate"]) {
             (&mut deferred, false)
+        } else if reader.accept("enforced") {
+            (&mut attributes.enforced, true)
+        } else if reader.accept_all(&["not", "enforced"]) {
+            (&mut attributes.enforced, false)
         } else if is_of_table && reader.accept_all(&["not", "valid"]) {
             attributes.not_valid = true;
             continue;

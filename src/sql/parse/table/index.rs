@@ -54,14 +54,14 @@ pub(super) fn create(reader: &mut Reader<'_, '_>) -> Result<TableStatement> {
     }))
 }
 
-fn included_column(reader: &mut Reader<'_, '_>) -> Result<sqlparser::ast::Ident> {
+pub(super) fn included_column(reader: &mut Reader<'_, '_>) -> Result<sqlparser::ast::Ident> {
     if reader.peek(0) == "(" || reader.peek(1) == "(" {
         return Err(Error::unsupported("an expression in INCLUDE").with_hint("Make the expression a key column."));
     }
     located_name(reader)
 }
 
-fn key(reader: &mut Reader<'_, '_>) -> Result<IndexKey> {
+pub(super) fn key(reader: &mut Reader<'_, '_>) -> Result<IndexKey> {
     let value = if reader.peek(0) == "(" {
         KeyValue::Expression(reader.parenthesized(|reader| reader.expression_text())?)
     } else if matches!(reader.peek(1), "(" | ".") {

@@ -1,8 +1,9 @@
 //! The grammar of CREATE TABLE, ALTER TABLE, CREATE INDEX, ALTER INDEX, REINDEX and TRUNCATE.
 
-mod alter;
+pub(super) mod alter;
 mod column;
 mod constraint;
+mod exclusion;
 mod index;
 
 use super::{Tree, utility::Reader};
@@ -98,7 +99,7 @@ fn like_options(reader: &mut Reader<'_, '_>) -> Result<LikeOptions> {
             "identity" => vec![identity],
             "indexes" => vec![indexes],
             "storage" => vec![storage],
-            // No table has these.
+            // Neither has an effect here.
             "compression" | "statistics" => Vec::new(),
             _ => return reader.here(),
         };
@@ -209,8 +210,8 @@ fn tablespace(reader: &mut Reader<'_, '_>) -> Result<()> {
 }
 
 fn access_method(reader: &mut Reader<'_, '_>) -> Result<()> {
-    match reader.identifier()?.as_str() {
-        "heap" => Ok(()),
+    match reader.word()?.as_str() {
+        "heap" | "default" => Ok(()),
         name => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"))
             .with_hint("Choose the storage with WITH (engine = 'lsm') or WITH (engine = 'memory').")),
     }

@@ -20,7 +20,7 @@ use crate::{
             class::{self, Attribute, Class},
             constraints::{self, Constraint, Kind},
             definitions::{self, literal},
-            show,
+            show, statistics_objects,
         },
     },
 };
@@ -55,6 +55,12 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
     column_details(dump, &class, &name)?;
     class::indexes(table).try_for_each(|(_, it)| index(dump, table, &it, &name))?;
     constraints::of_table(table).iter().try_for_each(|it| constraint(dump, it, &name))?;
+    for it in &table.recorded.statistics {
+        let target = format!("STATISTICS {}", viewer.qualified(it.schema, &it.name));
+        let item = dump.create(Phase::Indexes, it.oid, statistics_objects::definition(viewer, table, it)?);
+        item.steps.extend(it.target.map(|number| Step::print(format!("ALTER {target} SET STATISTICS {number}"))));
+        dump.comment(Address::of(it.oid), &target);
+    }
     if table.foreign_keys_disabled {
         dump.add(Phase::Triggers, &[oid], format!("ALTER TABLE {name} DISABLE TRIGGER ALL"));
     }
@@ -108,7 +114,9 @@ fn elements(viewer: &Viewer<'_>, table: &Table) -> Result<String> {
         let declared = crdt.unwrap_or_else(|| collated_type(viewer, attribute.declared));
         let not_null = if attribute.column.is_some_and(|column| column.not_null) { " NOT NULL" } else { "" };
         let expression = match definitions::default(viewer, &class, &attribute, false).transpose()? {
-            Some(text) if attribute.is_generated() => format!(" GENERATED ALWAYS AS ({text}) STORED"),
+            Some(text) if attribute.is_generated() => {
+                format!(" GENERATED ALWAYS AS ({text}) {}", attribute.storage_word())
+            }
             Some(text) if is_inline(&attribute) => format!(" DEFAULT {text}"),
             _ => String::new(),
         };
@@ -135,6 +143,9 @@ pub fn column_details(dump: &mut Dump<'_>, class: &Class<'_>, name: &str) -> Res
         let Some(column) = attribute.column else { continue };
         if let Some(identity) = column.identity.filter(|identity| identity.always) {
             dump.add(Phase::Constraints, &[identity.sequence], format!("{set} GENERATED ALWAYS"));
+        }
+        if !column.options.is_empty() {
+            dump.add(Phase::Relations, &[class.oid], format!("{set} ({})", column.options.join(", ")));
         }
         if let Some(target) = column.statistics {
             dump.add(Phase::Relations, &[class.oid], format!("{set} STATISTICS {target}"));

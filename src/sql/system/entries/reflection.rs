@@ -26,7 +26,7 @@ use crate::{
             definitions::{self, StoredAt},
             dependencies, describe, dump, functions,
             privileges::{Securable, has_privilege},
-            routines,
+            routines, statistics_objects,
             types::METHODS,
         },
     },
@@ -119,7 +119,20 @@ pub(crate) const ENTRIES: &[Entry] = &[
     reflect("pg_index_has_property", &[REGCLASS, TEXT], BOOL, index_property),
     scalar("pg_indexam_has_property", &[OID, TEXT], BOOL, method_property).stable(),
     scalar("pg_size_bytes", &[TEXT], INT8, size_bytes),
-    about_nothing("pg_get_statisticsobjdef", &[OID], TEXT),
+    reflect("pg_get_statisticsobjdef", &[OID], TEXT, |call, values| {
+        let viewer = &viewer(call);
+        printed(
+            statistics_objects::find(viewer, oid(values))
+                .map(|(table, it)| statistics_objects::definition(viewer, table, it)),
+        )
+    }),
+    reflect("pg_get_statisticsobjdef_columns", &[OID], TEXT, |call, values| {
+        let viewer = &viewer(call);
+        printed(
+            statistics_objects::find(viewer, oid(values))
+                .map(|(table, it)| statistics_objects::columns(viewer, table, it)),
+        )
+    }),
     about_nothing("pg_get_partition_constraintdef", &[OID], TEXT),
     about_nothing("pg_partition_root", &[REGCLASS], REGCLASS),
     about_nothing("pg_ts_parser_is_visible", &[OID], BOOL),

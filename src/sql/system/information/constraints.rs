@@ -51,7 +51,7 @@ fn table_constraints(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in tables(viewer, Privileges::SELECT) {
         let of_table = place!("table", viewer, table.schema, &table.name).and(row! { enforced: true });
-        for constraint in constraints::of_table(table) {
+        for constraint in constraints::of_table(table).into_iter().filter(Constraint::is_standard) {
             let kind = match &constraint.kind {
                 Kind::Key(_, index) if index.primary => row! { constraint_type: "PRIMARY KEY" },
                 Kind::Key(_, index) => row! { constraint_type: "UNIQUE", nulls_distinct: !index.nulls_not_distinct },
@@ -59,7 +59,13 @@ fn table_constraints(viewer: &Viewer<'_>) -> Vec<Row> {
                 Kind::Check(..) => row! { constraint_type: "CHECK" },
                 Kind::Trigger(..) | Kind::Domain(..) => continue,
             };
-            rows.push(named(viewer, &constraint).and(of_table.clone()).and(kind).and(deferral(constraint.deferral())));
+            rows.push(
+                named(viewer, &constraint)
+                    .and(of_table.clone())
+                    .and(kind)
+                    .and(row! { enforced: constraint.is_enforced() })
+                    .and(deferral(constraint.deferral())),
+            );
         }
         let check = of_table.and(row! { constraint_type: "CHECK" }).and(deferral(Deferral::NotDeferrable));
         rows.extend(not_nulls(viewer, table).into_iter().map(|(name, _)| name.and(check.clone())));
@@ -69,7 +75,7 @@ fn table_constraints(viewer: &Viewer<'_>) -> Vec<Row> {
 
 fn check_constraints(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for constraint in constraints::all(viewer) {
+    for constraint in constraints::all(viewer).into_iter().filter(Constraint::is_standard) {
         let object = match constraint.kind {
             Kind::Check(table, _) => Object::Table(table.id),
             Kind::Domain(found, ..) => Object::Type(found.oid),
@@ -96,8 +102,9 @@ fn column_of(viewer: &Viewer<'_>, table: &Table, column: ColumnId) -> Row {
 fn key_column_usage(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in tables(viewer, Privileges::NONE) {
-        for constraint in
-            constraints::of_table(table).iter().filter(|it| matches!(it.kind, Kind::Key(..) | Kind::Foreign(..)))
+        for constraint in constraints::of_table(table)
+            .iter()
+            .filter(|it| it.is_standard() && matches!(it.kind, Kind::Key(..) | Kind::Foreign(..)))
         {
             for (place, column) in constraint.columns().into_iter().enumerate() {
                 let in_parent = || {
@@ -134,7 +141,7 @@ fn referential_constraints(viewer: &Viewer<'_>) -> Vec<Row> {
 /// The tables or columns that constraints read. For a foreign key these are the referenced ones.
 fn usage(viewer: &Viewer<'_>, of_columns: bool) -> Vec<Row> {
     let mut rows = Vec::new();
-    for constraint in constraints::all(viewer) {
+    for constraint in constraints::all(viewer).into_iter().filter(Constraint::is_standard) {
         let (table, columns) = match constraint.kind {
             Kind::Key(table, _) => (Some(table), constraint.columns()),
             Kind::Check(table, _) if of_columns => (Some(table), constraint.columns()),

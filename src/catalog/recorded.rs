@@ -1,0 +1,90 @@
+//! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
+//! All need the feature `recent_sql`.
+
+use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
+use crate::base::ids::{ColumnId, SchemaId, TableId};
+use serde::{Deserialize, Serialize};
+
+/// Those of one table.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Recorded {
+    /// Checks that are NOT ENFORCED, and the named not-null constraints that [`Column::not_null`] enforces.
+    pub checks: Vec<CheckConstraint>,
+    /// Foreign keys that are NOT ENFORCED.
+    pub foreign_keys: Vec<ForeignKey>,
+    pub statistics: Vec<StatisticsObject>,
+}
+
+/// What CREATE STATISTICS has declared.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StatisticsObject {
+    pub oid: u32,
+    /// It may differ from the table's.
+    pub schema: SchemaId,
+    pub name: String,
+    /// The letters of [`StatisticsObject::KINDS`].
+    pub kinds: String,
+    /// Ascending.
+    pub columns: Vec<ColumnId>,
+    pub expressions: Vec<StoredSql>,
+    /// Of ALTER STATISTICS … SET STATISTICS.
+    pub target: Option<i16>,
+}
+
+impl StatisticsObject {
+    /// Each kind of statistics with its letter in `pg_statistic_ext`.
+    pub const KINDS: [(&'static str, char); 3] = [("ndistinct", 'd'), ("dependencies", 'f'), ("mcv", 'm')];
+}
+
+impl Recorded {
+    pub fn is_empty(&self) -> bool {
+        self.checks.is_empty() && self.foreign_keys.is_empty() && self.statistics.is_empty()
+    }
+
+    /// The names and oids of the constraints.
+    pub fn constraints(&self) -> impl Iterator<Item = (&str, u32)> {
+        let checks = self.checks.iter().map(|it| (it.name.as_str(), it.oid));
+        checks.chain(self.foreign_keys.iter().map(|it| (it.name.as_str(), it.oid)))
+    }
+
+    pub fn remove(&mut self, oid: u32) {
+        self.checks.retain(|it| it.oid != oid);
+        self.foreign_keys.retain(|it| it.oid != oid);
+        self.statistics.retain(|it| it.oid != oid);
+    }
+}
+
+impl Table {
+    /// The named not-null constraint of a column, valid or not.
+    pub fn not_null_constraint(&self, column: ColumnId) -> Option<&CheckConstraint> {
+        self.checks.iter().chain(&self.recorded.checks).find(|it| it.is_not_null && it.columns == [column])
+    }
+
+    /// Whether a node without the feature `recent_sql` would lose or misread something of the table.
+    pub fn needs_recent_sql(&self) -> bool {
+        !self.recorded.is_empty()
+            || self.checks.iter().any(|check| check.is_not_null)
+            || self.indexes.iter().any(|index| index.exclusion.is_some())
+            || self.columns.iter().any(|column| column.is_virtual || !column.options.is_empty())
+    }
+}
+
+impl Column {
+    /// The option `n_distinct`: a number of values, or if it is negative, that part of the rows.
+    pub fn declared_distinct(&self) -> Option<f64> {
+        let written = self.options.iter().find_map(|option| option.strip_prefix("n_distinct="))?;
+        written.parse().ok().filter(|number| *number != 0.0)
+    }
+}
+
+impl Catalog {
+    /// The oid of a statistics object. The tables that have one in a schema depend on that schema.
+    pub fn statistics_object(&self, schema: SchemaId, name: &str) -> Option<u32> {
+        let tables = self.users_of(schema.0).filter_map(|oid| self.table(TableId(oid)));
+        tables
+            .flat_map(|table| &table.recorded.statistics)
+            .find(|it| it.schema == schema && it.name == name)
+            .map(|it| it.oid)
+    }
+}
