@@ -34,6 +34,7 @@ pub mod row_scan;
 pub(crate) mod saslprep;
 pub mod session;
 pub mod sqlstate;
+pub(crate) mod steps;
 pub(crate) mod system_time;
 pub mod text;
 pub mod time;

@@ -6,6 +6,7 @@
 //!
 //! Invariant: the versions of a key stand in rising statement order, one per statement. Start with [`Buffer::put`].
 
+use crate::base::steps;
 use std::{
     collections::BTreeMap,
     ops::{Bound, RangeInclusive},
@@ -130,29 +131,21 @@ impl Buffer {
 
     /// Forgets the writes of some statements.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
-        let mut freed = 0;
-        self.entries.retain(|key, entry| {
-            entry.older.retain(|version| {
-                let kept = !statements.contains(&version.statement);
-                freed += if kept { 0 } else { cost(version) };
-                kept
-            });
-            if !statements.contains(&entry.newest.statement) {
-                return true;
-            }
-            freed += cost(&entry.newest);
-            match entry.older.pop() {
-                Some(before) => {
-                    entry.newest = before;
-                    true
-                }
-                None => {
-                    freed += key.len() + ENTRY_BYTES;
-                    false
-                }
-            }
-        });
-        self.bytes -= freed;
+        steps::count(self.entries.len());
+        self.entries.retain(|key, entry| entry.rollback(key, statements, &mut self.bytes));
+    }
+
+    /// The same for one key.
+    pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
+        if self.entries.get_mut(key).is_some_and(|entry| !entry.rollback(key, statements, &mut self.bytes)) {
+            self.entries.remove(key);
+        }
+    }
+
+    /// Whether any statement has deleted a key.
+    pub fn has_deleted(&self, key: &[u8]) -> bool {
+        let is_deleted = |entry: &Entry| entry.older.iter().chain([&entry.newest]).rev().any(|it| it.value.is_none());
+        self.entries.get(key).is_some_and(is_deleted)
     }
 
     /// Every write with its key, its value, whether the key was inserted, and its statement, in an order that [`Buffer::put`] takes.
@@ -193,6 +186,23 @@ impl Buffer {
 }
 
 impl Entry {
+    /// Removes the versions of some statements, and their memory from `bytes`. False if no version is left.
+    fn rollback(&mut self, key: &[u8], statements: &RangeInclusive<u32>, bytes: &mut usize) -> bool {
+        let start = self.older.partition_point(|version| version.statement < *statements.start());
+        let count = self.older[start..].partition_point(|version| version.statement <= *statements.end());
+        *bytes -= self.older.drain(start..start + count).map(|version| cost(&version)).sum::<usize>();
+        if !statements.contains(&self.newest.statement) {
+            return true;
+        }
+        *bytes -= cost(&self.newest);
+        let Some(before) = self.older.pop() else {
+            *bytes -= key.len() + ENTRY_BYTES;
+            return false;
+        };
+        self.newest = before;
+        true
+    }
+
     fn seen_by(&self, statement: u32) -> Own<'_> {
         if self.newest.statement < statement {
             return own(&self.newest);

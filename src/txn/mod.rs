@@ -94,6 +94,7 @@ mod step_down;
 #[cfg(test)]
 mod takeover_tests;
 mod two_phase;
+mod undo;
 mod unlocked;
 mod waits;
 mod write;

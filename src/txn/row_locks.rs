@@ -109,6 +109,21 @@ impl RowLocks {
         });
     }
 
+    /// The same for one key.
+    pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
+        let Some(modes) = self.keys.get_mut(key) else { return };
+        let undone = modes.extract_if(.., |(_, statement)| statements.contains(statement)).count();
+        self.bytes -= undone * (key.len() + ENTRY_BYTES);
+        if modes.is_empty() {
+            self.keys.remove(key);
+        }
+    }
+
+    /// Memory in use, roughly.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The keys for the prepare record.
     pub fn into_keys(self) -> Vec<Vec<u8>> {
         let prepared = |(key, modes): (Vec<u8>, Vec<(LockMode, u32)>)| {

@@ -13,6 +13,7 @@ use super::{
     record::Decision,
     row_locks::RowLocks,
     sequencer::Sequencer,
+    undo::UndoLog,
 };
 use crate::{
     base::{
@@ -60,6 +61,8 @@ pub struct Open {
     pub spilled_storages: Vec<StorageId>,
     /// Hashes of the keys whose locks it holds.
     pub claims: Vec<u64>,
+    /// Present once it has rolled back to a savepoint.
+    pub undo: Option<Box<UndoLog>>,
     /// The locks it waits for, by the same hashes.
     pub waits: Vec<(u64, Rc<Wait>)>,
     /// Rows it has written.
@@ -259,6 +262,7 @@ impl Open {
             spills: 0,
             spilled_storages: Vec::new(),
             claims: Vec::new(),
+            undo: None,
             waits: Vec::new(),
             written: Written::default(),
             tables: Vec::new(),

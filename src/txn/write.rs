@@ -329,6 +329,7 @@ impl Transactions {
             }
         }
         open.written.count(&write.key, &write.kind);
+        open.log_for_undo(writer.statement, &write.key);
         let value = match mem::replace(&mut write.kind, WriteKind::Delete) {
             WriteKind::Put(value) | WriteKind::Insert(value) => Some(value),
             WriteKind::Delete => None,
@@ -391,10 +392,10 @@ impl Transactions {
         };
         open.first_alive = open.first_alive.max(statements.end().saturating_add(1));
         let before = open.buffer.bytes();
-        open.buffer.rollback(&statements);
-        open.locked.rollback(&statements);
+        open.undo_statements(&statements);
         state.buffered_bytes = state.buffered_bytes + open.buffer.bytes() - before - open.drop_load(&statements);
-        if open.spilled.iter().any(|(by, _)| statements.contains(by)) {
+        let first_spilled = open.spilled.get(open.spilled.partition_point(|(by, _)| by < statements.start()));
+        if first_spilled.is_some_and(|(by, _)| statements.contains(by)) {
             let mut provisional = self.0.retained.retention.provisional.borrow_mut();
             let undone = |(by, version): &(u32, Timestamp)| match statements.contains(by) {
                 true => {
@@ -418,11 +419,7 @@ impl Transactions {
         state.fences.end_statements(transaction, *statements.end());
         if !keep_locks {
             open.release_tables(&statements);
-            let needed = open.needed_locks();
-            for claim in &open.claims {
-                state.locks.reduce(*claim, transaction, needed.get(claim).copied().unwrap_or_default());
-            }
-            open.claims.retain(|claim| needed.contains_key(claim));
+            open.release_undone(&mut state.locks, transaction, &statements);
         }
         state.note_grants();
         self.settle_waits();
@@ -540,9 +537,12 @@ pub(super) fn acquire(
     mode: LockMode,
 ) -> Result<Option<Obstacle>, Failure> {
     let hash = key_hash(key);
-    match state.locks.acquire(hash, writer.transaction, mode) {
+    let acquired = state.locks.acquire(hash, writer.transaction, mode);
+    let open = writer.open(state)?;
+    open.log_for_undo(writer.statement, key);
+    match acquired {
         Acquired::Busy => return Ok(Some(Obstacle::Lock(hash, mode))),
-        Acquired::Taken => writer.open(state)?.claims.push(hash),
+        Acquired::Taken => open.claims.push(hash),
         Acquired::Held => {}
     }
     state.note_grants();

@@ -6,6 +6,7 @@ use crate::{
         fiber,
         limits::{NESTED_VALUE_BYTES_MAX, ROW_BYTES_MAX, VALUE_DEPTH_MAX},
         sqlstate::SqlState,
+        steps,
     },
     error::{Error, Result},
 };
@@ -26,7 +27,10 @@ impl Value {
             Value::Text(text) => text.len(),
             Value::Bytea(bytes) => bytes.len(),
             Value::Numeric(number) => number.heap_bytes(),
-            Value::Array(array) => of_all(&array.values),
+            Value::Array(array) => {
+                steps::count(array.values.len());
+                of_all(&array.values)
+            }
             Value::Record(values) => of_all(values),
             _ => 0,
         }
@@ -86,6 +90,7 @@ impl ArrayBuilder {
     pub fn push(&mut self, value: Value) -> Result<()> {
         let bytes = element_bytes(&value);
         fiber::charge(bytes);
+        steps::count(1);
         self.bytes += bytes;
         check(self.bytes)?;
         self.values.push(value);

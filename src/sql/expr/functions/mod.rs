@@ -115,7 +115,11 @@ pub(crate) fn rows_of(values: Vec<Value>) -> Rows {
 }
 
 fn flat_bytes(value: &Value) -> usize {
-    if matches!(value, Value::Array(_)) { 0 } else { value.heap_bytes() }
+    match value {
+        Value::Array(_) => 0,
+        Value::Record(fields) => fields.iter().map(|field| size_of::<Value>() + flat_bytes(field)).sum(),
+        _ => value.heap_bytes(),
+    }
 }
 
 /// An argument that the signature says is text.

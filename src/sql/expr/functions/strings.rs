@@ -368,7 +368,9 @@ fn position(arguments: &[Value]) -> Result<Value> {
 }
 
 fn concatenate(arguments: &[Value]) -> Result<Value> {
-    check_length(arguments.iter().map(Value::heap_bytes).sum())?;
+    let bytes = arguments.iter().map(Value::heap_bytes).sum();
+    check_length(bytes)?;
+    crate::base::steps::count(bytes);
     Ok(match arguments {
         [Value::Bytea(left), Value::Bytea(right)] => Value::bytea([&left[..], &right[..]].concat()),
         _ => Value::text([text(arguments, 0)?, text(arguments, 1)?].concat()),

@@ -86,7 +86,11 @@ fn row_field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn is_of_type(value: &Value, data_type: DataType) -> bool {
     match value {
         Value::Null => true,
-        Value::Array(array) => data_type.array && array.values.iter().all(|it| is_of_type(it, data_type.element())),
+        // The elements have one type, so the first tells it.
+        Value::Array(array) => {
+            let first = array.values.iter().find(|element| !element.is_null());
+            data_type.array && first.is_none_or(|element| is_of_type(element, data_type.element()))
+        }
         _ if data_type.array => false,
         Value::Text(_) => data_type.kind.is_textual() || data_type.kind == TypeKind::Void,
         Value::Bytea(_) => data_type.kind.is_bytes(),

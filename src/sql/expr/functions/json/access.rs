@@ -1,15 +1,14 @@
 //! Reading JSON: fields, paths, keys and elements, existence and containment.
 
 use super::{
-    JSON, JSONB, index_of, invalid, parsed,
+    JSON, JSONB,
+    contains::{contains_at_top, left_column, right_column},
+    index_of, invalid,
+    outline::Outlined,
     raw::{Raw, Shape},
 };
 use crate::{
-    base::{
-        fiber,
-        json::Json,
-        value::{ArrayBuilder, Value},
-    },
+    base::value::{ArrayBuilder, Value},
     error::Result,
     sql::expr::{
         functions::{Call, rows_of, text},
@@ -35,8 +34,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     operator("?", &[JSONB, TEXT], BOOL, has_all),
     operator("?|", &[JSONB, TEXT_ARRAY], BOOL, has_any),
     operator("?&", &[JSONB, TEXT_ARRAY], BOOL, has_all),
-    operator("@>", &[JSONB, JSONB], BOOL, left_contains),
-    operator("<@", &[JSONB, JSONB], BOOL, right_contains),
+    operator("@>", &[JSONB, JSONB], BOOL, left_contains).vectorized(left_column),
+    operator("<@", &[JSONB, JSONB], BOOL, right_contains).vectorized(right_column),
     scalar("json_object_field", &[JSON, TEXT], JSON, field),
     scalar("jsonb_object_field", &[JSONB, TEXT], JSONB, field),
     scalar("json_object_field_text", &[JSON, TEXT], TEXT, field_text),
@@ -52,8 +51,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("jsonb_exists", &[JSONB, TEXT], BOOL, has_all),
     scalar("jsonb_exists_any", &[JSONB, TEXT_ARRAY], BOOL, has_any),
     scalar("jsonb_exists_all", &[JSONB, TEXT_ARRAY], BOOL, has_all),
-    scalar("jsonb_contains", &[JSONB, JSONB], BOOL, left_contains),
-    scalar("jsonb_contained", &[JSONB, JSONB], BOOL, right_contains),
+    scalar("jsonb_contains", &[JSONB, JSONB], BOOL, left_contains).vectorized(left_column),
+    scalar("jsonb_contained", &[JSONB, JSONB], BOOL, right_contains).vectorized(right_column),
     scalar("json_typeof", &[JSON], TEXT, type_of),
     scalar("jsonb_typeof", &[JSONB], TEXT, type_of),
     scalar("json_array_length", &[JSON], INT4, array_length),
@@ -94,34 +93,62 @@ fn find_field<'a>(call: &Call<'_>, arguments: &'a [Value]) -> Result<Option<Raw<
     Ok(document.element(index))
 }
 
+/// The result of `->` by the outline of the document; the outer `None` if it has none.
+fn outlined_field(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Option<Arc<str>>>> {
+    let Some(outlined) = Outlined::of(call, arguments.first()) else { return Ok(None) };
+    Ok(Some(match arguments.get(1).and_then(Value::as_integer) {
+        Some(index) => outlined.element(index),
+        None => outlined.member(text(arguments, 1)?)?,
+    }))
+}
+
 fn field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    find_field(call, arguments)?.map_or(Ok(Value::Null), Raw::as_json)
+    match outlined_field(call, arguments)? {
+        Some(part) => Ok(part.map_or(Value::Null, Value::Text)),
+        None => find_field(call, arguments)?.map_or(Ok(Value::Null), Raw::as_json),
+    }
 }
 
 fn field_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    find_field(call, arguments)?.map_or(Ok(Value::Null), Raw::as_text)
+    match outlined_field(call, arguments)? {
+        Some(part) => part.map_or(Ok(Value::Null), |part| Raw(&part).as_text()),
+        None => find_field(call, arguments)?.map_or(Ok(Value::Null), Raw::as_text),
+    }
 }
 
-fn follow(arguments: &[Value]) -> Result<Option<Raw<'_>>> {
-    let mut current = document(arguments)?;
-    for step in rest(arguments) {
+/// Takes the steps of a path by outlines while the values have some, and then on the text.
+fn follow(call: &Call<'_>, arguments: &[Value], shown: fn(Raw<'_>) -> Result<Value>) -> Result<Value> {
+    let (mut reached, mut steps) = (arguments.first().cloned(), rest(arguments));
+    while let [step, later @ ..] = steps
+        && let Some(outlined) = Outlined::of(call, reached.as_ref())
+    {
+        let part = match step.as_text() {
+            Some(step) if outlined.is_array() => index_of(step).and_then(|index| outlined.element(index)),
+            Some(step) => outlined.member(step)?,
+            None => None,
+        };
+        let Some(part) = part else { return Ok(Value::Null) };
+        (reached, steps) = (Some(Value::Text(part)), later);
+    }
+    let mut current = document(reached.as_slice())?;
+    for step in steps {
         let next = match (step.as_text(), current.shape()) {
             (Some(step), Shape::Object) => current.member(step)?,
             (Some(step), Shape::Array) => index_of(step).and_then(|index| current.element(index)),
             _ => None,
         };
-        let Some(next) = next else { return Ok(None) };
+        let Some(next) = next else { return Ok(Value::Null) };
         current = next;
     }
-    Ok(Some(current))
+    shown(current)
 }
 
-fn at_path(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    follow(arguments)?.map_or(Ok(Value::Null), Raw::as_json)
+fn at_path(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    follow(call, arguments, |it| it.as_json())
 }
 
-fn at_path_text(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    follow(arguments)?.map_or(Ok(Value::Null), Raw::as_text)
+fn at_path_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    follow(call, arguments, |it| it.as_text())
 }
 
 /// Whether a text is a key of an object, a string in an array, or the string itself.
@@ -136,55 +163,34 @@ fn has(document: Raw<'_>, wanted: &str) -> Result<bool> {
 }
 
 /// Whether [`has`] gives `answer` for one of the texts.
-fn some_text_gives(arguments: &[Value], answer: bool) -> Result<bool> {
+fn some_text_gives(call: &Call<'_>, arguments: &[Value], answer: bool) -> Result<bool> {
+    let object = Outlined::of(call, arguments.first()).filter(|outlined| !outlined.is_array());
     for wanted in rest(arguments).iter().filter_map(Value::as_text) {
-        if has(document(arguments)?, wanted)? == answer {
+        let is_there = match &object {
+            Some(object) => object.member(wanted)?.is_some(),
+            None => has(document(arguments)?, wanted)?,
+        };
+        if is_there == answer {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn has_any(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    some_text_gives(arguments, true).map(Value::Bool)
+fn has_any(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    some_text_gives(call, arguments, true).map(Value::Bool)
 }
 
-fn has_all(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    some_text_gives(arguments, false).map(|is_missing| Value::Bool(!is_missing))
+fn has_all(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    some_text_gives(call, arguments, false).map(|is_missing| Value::Bool(!is_missing))
 }
 
 fn left_contains(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Bool(contains_at_top(&parsed(arguments, 0)?, &parsed(arguments, 1)?)))
+    Ok(Value::Bool(contains_at_top(document(arguments)?, Raw::new(text(arguments, 1)?))))
 }
 
 fn right_contains(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Bool(contains_at_top(&parsed(arguments, 1)?, &parsed(arguments, 0)?)))
-}
-
-/// Only at the top does an array contain a bare scalar.
-fn contains_at_top(whole: &Json, part: &Json) -> bool {
-    match (whole, part) {
-        (_, Json::Array(_) | Json::Object(_)) => contains(whole, part),
-        (Json::Array(elements), scalar) => elements.iter().any(|element| contains(element, scalar)),
-        _ => contains(whole, part),
-    }
-}
-
-fn contains(whole: &Json, part: &Json) -> bool {
-    fiber::charge(20);
-    match (whole, part) {
-        (Json::Null, Json::Null) => true,
-        (Json::Bool(left), Json::Bool(right)) => left == right,
-        (Json::Number(left), Json::Number(right)) => left.compare(right).is_eq(),
-        (Json::String(left), Json::String(right)) => left == right,
-        (Json::Array(whole), Json::Array(part)) => {
-            fiber::recurse(|| part.iter().all(|wanted| whole.iter().any(|element| contains(element, wanted))))
-        }
-        (Json::Object(_), Json::Object(part)) => fiber::recurse(|| {
-            part.iter().all(|(name, wanted)| whole.member(name).is_some_and(|value| contains(value, wanted)))
-        }),
-        _ => false,
-    }
+    Ok(Value::Bool(contains_at_top(Raw::new(text(arguments, 1)?), document(arguments)?)))
 }
 
 fn type_of(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -211,8 +217,10 @@ fn shaped<'a>(arguments: &'a [Value], shape: Shape, action: &str) -> Result<Raw<
         .with_hint("Check the value with json_typeof or jsonb_typeof first."))
 }
 
-fn array_length(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    Ok(Value::Int4(shaped(arguments, Shape::Array, "get array length of")?.elements().count() as i32))
+fn array_length(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let array = shaped(arguments, Shape::Array, "get array length of")?;
+    let length = Outlined::of(call, arguments.first()).map_or_else(|| array.elements().count(), |it| it.length());
+    Ok(Value::Int4(length as i32))
 }
 
 fn keys(_: &Call<'_>, arguments: &[Value]) -> Result<Rows> {

@@ -5,7 +5,9 @@
 
 pub(crate) mod access;
 pub(crate) mod build;
+mod contains;
 pub(crate) mod edit;
+pub(crate) mod outline;
 pub(crate) mod path;
 mod raw;
 pub(crate) mod record;

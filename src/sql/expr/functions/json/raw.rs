@@ -4,6 +4,7 @@ use crate::{
     base::{
         fiber,
         json::{self, Json},
+        steps,
         value::Value,
     },
     error::Result,
@@ -52,12 +53,19 @@ impl<'a> Raw<'a> {
         std::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
     }
 
-    fn parts(self, shape: Shape) -> impl Iterator<Item = Raw<'a>> {
+    /// Where this part of a value begins in the text of that.
+    pub fn offset_in(self, whole: Raw<'_>) -> usize {
+        self.0.as_ptr().addr() - whole.0.as_ptr().addr()
+    }
+
+    /// The elements, or the names and values in turn; none if it has another shape.
+    pub fn parts(self, shape: Shape) -> impl Iterator<Item = Raw<'a>> {
         let mut rest = if self.shape() == shape { &self.0[1..] } else { "" };
         std::iter::from_fn(move || {
             rest = rest.trim_start_matches([' ', '\t', '\n', '\r', ',', ':']);
             let (value, after) = rest.split_at_checked(value_length(rest.as_bytes()))?;
             fiber::charge(10 + value.len());
+            steps::count(value.len());
             rest = after;
             (!value.is_empty()).then_some(Raw(value))
         })
