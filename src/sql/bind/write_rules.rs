@@ -1,6 +1,6 @@
 //! Binds what the write pipeline needs of a table: its stored SQL, and queries for the rows with given keys.
 
-use super::{BindContext, Binder, planning::plan_lookup, stored::Row};
+use super::{BindContext, Binder, planning::{plan_lookup, plan_query}, stored::Row};
 use crate::{
     base::{
         types::{DataType, DeclaredType, TypeKind},
@@ -10,11 +10,11 @@ use crate::{
     error::{Error, Result},
     sql::{
         actor::Need,
-        expr::{Expr, functions::sequences::identity_value},
+        expr::{Comparison, Expr, functions::sequences::identity_value},
         optimize,
         parse::SourceText,
         plan::{
-            Node,
+            JoinKind, Node,
             expressions::{BOOL, any, column, columns_of, conjuncts, move_columns, walk},
             logical::Logical,
             write::{RowProgram, TableRules},
@@ -74,7 +74,7 @@ pub fn rows_with_keys(
         let is_listed = match list.len() {
             0 => None,
             1 => list.pop().map(|only| Expr::Compare {
-                operator: crate::sql::expr::Comparison::Equal,
+                operator: Comparison::Equal,
                 left: operand(),
                 right: Box::new(only),
             }),
@@ -99,13 +99,65 @@ pub fn rows_with_entry(table: &Arc<Table>, index: &Index, values: &[Value], cont
             None => column(usize::from(part.column.0), table.key_type(index, part)),
         };
         let right = Box::new(Expr::Literal { value: value.clone(), data_type: key.data_type() });
-        filter.push(Expr::Compare { operator: crate::sql::expr::Comparison::Equal, left: Box::new(key), right });
+        filter.push(Expr::Compare { operator: Comparison::Equal, left: Box::new(key), right });
     }
     let read = Vec::from_iter(filter.iter().flat_map(columns_of).collect::<BTreeSet<usize>>());
     filter.iter_mut().for_each(|part| move_columns(part, &|position| read.partition_point(|other| *other < position)));
     let key = column(read.len(), DataType::of(TypeKind::Bytea));
     let scan = Logical::Scan { table: table.clone(), columns: read, filter: Vec::new(), with_key: true };
     Ok(plan_lookup(scan.filtered(filter).projected(vec![key]), context))
+}
+
+/// A query for the values of a foreign key in those rows of the child that may have no parent. It may find more: all rows, if a join
+/// would not compare the columns as the parent's key does. Rows of only NULLs are left out.
+pub fn possible_orphans(
+    (child, child_positions): (&Arc<Table>, &[usize]),
+    (parent, parent_positions): (&Arc<Table>, &[usize]),
+    context: &BindContext<'_>,
+) -> Node {
+    let (children, values) = scan_of(child, child_positions, 0);
+    let is_given = |value: &Expr| Expr::IsNull { operand: Box::new(value.clone()), negated: true };
+    let is_checked = match &values[..] {
+        [only] => is_given(only),
+        several => Expr::Or(several.iter().map(is_given).collect()),
+    };
+    let mut rows = Logical::Filter { input: Box::new(children), predicate: vec![is_checked] };
+    let (parents, keys) = scan_of(parent, parent_positions, BTreeSet::from_iter(child_positions).len());
+    if let Some(condition) = values.iter().zip(keys).map(|(value, key)| key_equality(value.clone(), key)).collect() {
+        rows = Logical::Join { left: Box::new(rows), right: Box::new(parents), kind: JoinKind::Anti, condition };
+    }
+    plan_query(rows.projected(values), context)
+}
+
+/// A scan of the columns at some stored positions, and these columns in a row in which `before` others precede the scan's.
+fn scan_of(table: &Arc<Table>, positions: &[usize], before: usize) -> (Logical, Vec<Expr>) {
+    let columns = Vec::from_iter(BTreeSet::from_iter(positions.iter().copied()));
+    let place = |position: usize| before + columns.partition_point(|other| *other < position);
+    let values = positions.iter().map(|&position| column(place(position), table.columns[position].data_type)).collect();
+    (Logical::Scan { table: table.clone(), columns, filter: Vec::new(), with_key: false }, values)
+}
+
+/// `value = key`, if that holds only where both give the same key.
+fn key_equality(value: Expr, key: Expr) -> Option<Expr> {
+    use TypeKind as K;
+    let (from, to) = (value.data_type(), key.data_type());
+    let is_plain = |data_type: DataType| !data_type.array && data_type.collation().is_none();
+    let common = match (from.kind, to.kind) {
+        _ if !is_plain(from) || !is_plain(to) => return None,
+        (K::Int2 | K::Int4 | K::Int8, K::Int2 | K::Int4 | K::Int8) => from.kind.max(to.kind),
+        (K::Text | K::Varchar, K::Text | K::Varchar) => to.kind,
+        (K::Numeric | K::Bpchar | K::Bytea | K::Date | K::Timestamp | K::Timestamptz | K::Uuid, _)
+            if from.kind == to.kind =>
+        {
+            to.kind
+        }
+        _ => return None,
+    };
+    let compared = |operand: Expr| match operand.data_type().kind == common {
+        true => Box::new(operand),
+        false => Box::new(Expr::Cast { operand: Box::new(operand), to: DataType::of(common), explicit: false }),
+    };
+    Some(Expr::Compare { operator: Comparison::Equal, left: compared(value), right: compared(key) })
 }
 
 /// Expressions without correlated subqueries as a program.

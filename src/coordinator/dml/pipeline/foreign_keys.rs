@@ -117,7 +117,7 @@ pub struct Reference {
     pub child: Arc<Table>,
     pub parent: Arc<Table>,
     pub child_positions: Vec<usize>,
-    parent_positions: Vec<usize>,
+    pub parent_positions: Vec<usize>,
     /// See [`compared_type`].
     compared_types: Vec<DataType>,
 }

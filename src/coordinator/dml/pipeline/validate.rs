@@ -5,13 +5,12 @@ use super::{
     foreign_keys::Reference,
     lookup::{Lookup, values_of},
     program::{evaluate, input_of},
-    rows::at_positions,
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState, value::Value},
-    coordinator::{execution::Execution, state::replica_constraints},
+    coordinator::{execution::{Execution, nested::row_of}, state::replica_constraints},
     error::{Error, Result},
-    sql::bind::write_rules::check_condition,
+    sql::bind::write_rules::{check_condition, possible_orphans},
 };
 use std::collections::BTreeSet;
 
@@ -41,23 +40,26 @@ pub async fn validate_check(execution: &mut Execution<'_>, table: TableId, oid: 
     Ok(())
 }
 
-/// Fails with 23503 if a row violates the foreign key of this oid.
+/// Fails with 23503 if a row violates the foreign key of this oid. A join finds the suspects, and a lookup of their keys decides.
 pub async fn validate_foreign_key(execution: &mut Execution<'_>, table: TableId, oid: u32) -> Result<()> {
     let reference = Reference::find(execution.connection.catalog(), table, oid);
     let reference = reference.ok_or_else(|| Error::internal("a missing foreign key is validated"))?;
-    let (layout, positions) = (reference.parent_layout()?, &reference.child_positions);
+    let (layout, child) = (reference.parent_layout()?, (&reference.child, &reference.child_positions[..]));
+    let parent = (&reference.parent, &reference.parent_positions[..]);
+    let plan = bind(execution, |context| Ok(possible_orphans(child, parent, context))).await?;
     let mut pipeline = Pipeline::without_statement(execution);
-    let mut lookup = Lookup::start(execution, &mut pipeline, (&reference.child, &[]), &[Vec::new()], positions).await?;
-    super::failover::secure(execution, (&reference.parent, &reference.child), lookup.view).await?;
+    let (view, _snapshot) = pipeline.output.latest_view(execution).await?;
+    let mut query = execution.query_at(&plan, pipeline.context.clone(), view, None)?;
+    super::failover::secure(execution, (&reference.parent, &reference.child), view).await?;
     let is_exempt = |values: &[Value]| match reference.key.match_full {
         true => values.iter().all(Value::is_null),
         false => values.iter().any(Value::is_null),
     };
-    while let Some(rows) = lookup.next(execution).await? {
-        let values = rows.iter().map(|row| at_positions(&row.old, positions)).filter(|values| !is_exempt(values));
+    while let Some(batch) = execution.next_batch(&mut query).await? {
+        let values = (0..batch.rows).map(|row| row_of(&batch, row)).filter(|values| !is_exempt(values));
         let keyed: Vec<_> = values.map(|it| (reference.parent_key(&layout, &it, &pipeline.context), it)).collect();
         let keys = BTreeSet::from_iter(keyed.iter().filter_map(|(key, _)| key.clone()));
-        let (parents, _held) = values_of(execution, keys.into_iter().collect(), lookup.view).await?;
+        let (parents, _held) = values_of(execution, keys.into_iter().collect(), view).await?;
         if let Some((_, values)) =
             keyed.iter().find(|(key, _)| key.as_ref().is_none_or(|key| !parents.contains_key(key)))
         {
