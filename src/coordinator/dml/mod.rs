@@ -17,7 +17,7 @@ mod one_row;
 mod parents;
 mod pipeline;
 
-pub use one_row::changed_one;
+pub use one_row::{changed_one, writes_to_hold};
 pub use pipeline::{
     Reference,
     deferred::{check_no_pending_events, run_deferred, set_constraints},

@@ -10,8 +10,10 @@ use crate::{
     base::{batch::Batch, ids::TabletId, value::Value, write::Write},
     catalog::{Catalog, Table},
     coordinator::execution::{
-        Execution,
+        Execution, StatementState,
+        held_rows::before_effect,
         kept::Kept,
+        nested::deeper,
         write::{batch_for, deliver_writes, layout},
     },
     error::{Error, Result},
@@ -49,10 +51,9 @@ pub async fn insert_row(
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
     let table = &*program.table;
-    let evaluate = || program.values.iter().map(|value| constant(value, context)).collect::<Result<Vec<_>>>();
     let row = match program.plain_row(context) {
         Some(row) => row,
-        None => Box::pin(execution.evaluate(evaluate)).await?,
+        None => Box::pin(computed_row(execution, program, context)).await?,
     };
     let parents = parents_of(execution, program, &row, &context.session.catalog);
     let (Some(returned), Some(parents)) = (program.results(&row, context), parents) else {
@@ -79,6 +80,35 @@ pub async fn insert_row(
         Box::pin(deliver(execution, table, writes)).await?;
     }
     Ok(changed_one(statement, returned))
+}
+
+async fn computed_row(execution: &mut Execution<'_>, program: &InsertProgram, context: &Context) -> Result<Vec<Value>> {
+    execution.evaluate(|| program.values.iter().map(|value| constant(value, context)).collect()).await
+}
+
+/// Runs a program of a routine up to its writes, which the caller holds. `None` if the general plan has inserted the row instead.
+pub async fn writes_to_hold(
+    execution: &mut Execution<'_>,
+    (statement, program): (&Statement, &InsertProgram),
+    context: &Arc<Context>,
+) -> Result<Option<Vec<Write>>> {
+    let (table, catalog) = (&*program.table, &context.session.catalog);
+    let row = match program.plain_row(context) {
+        Some(row) => row,
+        None => Box::pin(computed_row(execution, program, context)).await?,
+    };
+    if program.results(&row, context).is_none() {
+        before_effect(execution).await?;
+        let (made, planned_with) =
+            (execution.connection.made_by_now(), execution.connection.committed_catalog_version());
+        let mut state = Box::new(StatementState { made, planned_with, ..deeper(execution)? });
+        let mut inner = Execution { connection: execution.connection, state: &mut state };
+        return Box::pin(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
+    }
+    let (_, writes) =
+        writes_of(execution, catalog, table, &row).map_err(|error| with_schema(execution, table, error))?;
+    count_row(execution, catalog, table, &writes);
+    Ok(Some(writes))
 }
 
 /// The writes of a row, and their tablet if all have the same. Those of a temporary table get none.

@@ -13,6 +13,7 @@ pub mod explain;
 mod followers;
 pub mod gather;
 pub(super) mod given_statistics;
+pub mod held_rows;
 pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;
@@ -119,6 +120,10 @@ pub struct StatementState {
     pub with_statements: u32,
     /// Present in CALL or DO if that may end its transaction. Once it has, it cannot be run again.
     pub has_ended_transaction: Option<Rc<Cell<bool>>>,
+    /// In the body of a routine: the rows that it has inserted and not sent yet.
+    pub held_rows: Option<Rc<held_rows::HeldRows>>,
+    /// It is the body of a trigger that runs ahead of its turn: see [`nested::TriggerCall::is_tentative`].
+    pub is_tentative: bool,
 }
 
 impl StatementState {

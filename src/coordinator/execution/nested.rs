@@ -8,6 +8,7 @@ use super::{
     Execution, StatementState,
     catch_up::{before_nested_reads, current_plan},
     gather::Query,
+    held_rows::{HeldRows, before_effect},
     host::runtime,
     kept::Kept,
     locking::locks_on_fetch,
@@ -81,6 +82,10 @@ pub struct TriggerCall<'a> {
     pub new: Option<Vec<Value>>,
     /// The transition tables by name, each an array of the table's row type.
     pub tables: Vec<(String, Value)>,
+    /// Where the function may leave the rows that it inserts.
+    pub held_rows: Option<Rc<HeldRows>>,
+    /// The call fails before it has any effect or reads any table, and can then be repeated.
+    pub is_tentative: bool,
 }
 
 impl<'a> TriggerCall<'a> {
@@ -100,6 +105,8 @@ impl<'a> TriggerCall<'a> {
             old,
             new,
             tables: Vec::new(),
+            held_rows: None,
+            is_tentative: false,
         }
     }
 }
@@ -128,6 +135,7 @@ impl Cursor {
     /// The next rows; `None` after the last.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Batch>> {
         let Some(query) = &mut self.query else { return self.ready.pop().await };
+        before_effect(execution).await?;
         let mut inner = Execution { connection: execution.connection, state: &mut self.state };
         let batch = with_stack(Box::pin(inner.next_batch(query))).await?;
         if self.memory.is_some() && batch.is_some() {
@@ -210,6 +218,7 @@ pub async fn open_for(
     values: Vec<Value>,
     wanted: u64,
 ) -> Result<Cursor> {
+    before_effect(execution).await?;
     // The reads of the statement before must not count for a retry.
     visibility::next_statement(execution);
     let Some(mut retry) = NestedRetry::of(execution) else { return attempt(execution, plan, values, wanted).await };

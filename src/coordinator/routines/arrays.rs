@@ -2,27 +2,76 @@
 //!
 //! An empty array, and every case that is an error, is left to the array functions, which copy.
 
-use super::{
-    frame::{Frame, only_expression},
-    values::Typed,
-};
+use super::{frame::Frame, values::Typed};
 use crate::{
     base::{
         limits::NESTED_VALUE_BYTES_MAX,
         types::{DataType, TypeKind},
-        value::{Array, Value},
+        value::{ARRAY_DIMENSIONS_MAX, Array, Value},
     },
-    coordinator::execution::visibility,
-    error::Result,
+    error::{Error, Result},
     sql::{
-        bind::overloads::is_same,
         expr::{
             Expr,
+            cast::is_relabel,
+            function::Function,
             functions::arrays::{ARRAY_APPEND, ARRAY_CONCATENATE},
         },
-        syntax::program::{Sql, Target},
+        plan::expressions::any,
+        program::Simple,
     },
 };
+
+/// An expression with more appends in a row is evaluated as a whole.
+const OPERANDS_MAX: usize = 32;
+
+/// An expression that appends to an array or a text in a parameter: `$1 || a || b`, also with `array_append` and `array_cat`.
+pub struct Append {
+    pub parameter: usize,
+    /// In the order in which they are appended.
+    pub operands: Vec<Option<Simple>>,
+    /// One of them reads the parameter too.
+    pub reads_variable: bool,
+}
+
+/// The function, the left operand and the right one of an append.
+fn sides(expr: &Expr) -> Option<(Function, &Expr, &Expr)> {
+    let Expr::Call { function, arguments, data_type } = expr else { return None };
+    let is_append = match data_type.array {
+        true => function.is(&ARRAY_APPEND) || function.is(&ARRAY_CONCATENATE),
+        false => *function == Function::Concatenate && data_type.kind == TypeKind::Text,
+    };
+    if let (true, [left, right]) = (is_append, &arguments[..]) { Some((*function, left, right)) } else { None }
+}
+
+impl Append {
+    pub fn of(mut expr: &Expr) -> Option<Append> {
+        let mut operands = Vec::new();
+        while let Some((_, left, right)) = sides(expr).filter(|_| operands.len() < OPERANDS_MAX) {
+            operands.insert(0, right);
+            expr = left;
+        }
+        if let Expr::Cast { operand, to, .. } = expr
+            && is_relabel(operand.data_type(), *to)
+        {
+            expr = &**operand;
+        }
+        let Expr::Parameter { number: parameter, .. } = *expr else { return None };
+        let is_variable = |part: &Expr| matches!(part, Expr::Parameter { number, .. } if *number == parameter);
+        (!operands.is_empty()).then(|| Append {
+            parameter,
+            reads_variable: operands.iter().any(|operand| any(operand, &is_variable)),
+            operands: operands.iter().map(|operand| Simple::of(operand)).collect(),
+        })
+    }
+
+    /// One of the operands in its expression, with the function that appends it.
+    pub fn operand<'e>(&self, whole: &'e Expr, number: usize) -> Result<(Function, &'e Expr)> {
+        let mut appends = std::iter::successors(sides(whole), |&(_, left, _)| sides(left));
+        let found = appends.nth(self.operands.len() - 1 - number).map(|(function, _, operand)| (function, operand));
+        found.ok_or_else(|| Error::internal("an append lacks an operand"))
+    }
+}
 
 /// Consecutive elements to store in an array, which first grows by NULLs at either end.
 pub struct Splice<'a> {
@@ -79,54 +128,35 @@ impl<'a> Splice<'a> {
 
 /// `a[i] := element`. Returns false if the caller has to do it.
 pub fn set_element(frame: &mut Frame<'_>, slot: usize, path: &[Typed], element: &Typed) -> Result<bool> {
-    let element_type = frame.get(slot).data_type.element();
+    let element_type = frame.type_of(slot).element();
     // The general assignment checks the domains in a converted row.
-    if !element.fits(element_type) && frame.execution.connection.catalog().has_domain(element_type.into()) {
+    let may_need_check = || frame.execution.connection.catalog().has_domain(element_type.into());
+    if path.len() > ARRAY_DIMENSIONS_MAX || !element.fits(element_type) && may_need_check() {
         return Ok(false);
     }
-    let element = converted(frame, element.clone(), element_type)?;
-    let mut subscripts = Vec::with_capacity(path.len());
-    for subscript in path {
-        let subscript = converted(frame, subscript.clone(), DataType::of(TypeKind::Int4))?;
-        let Some(subscript) = subscript.as_integer() else { return Ok(false) };
-        subscripts.push(subscript);
+    let element = frame.converted(element.clone(), element_type)?;
+    let mut subscripts = [0; ARRAY_DIMENSIONS_MAX];
+    for (subscript, given) in subscripts.iter_mut().zip(path) {
+        let given = frame.converted(given.clone(), DataType::of(TypeKind::Int4))?;
+        let Some(given) = given.as_integer() else { return Ok(false) };
+        *subscript = given;
     }
-    frame.set_elements(slot, Some(subscripts.as_slice()), &[element])
+    frame.set_elements(slot, Some(&subscripts[..path.len()]), &[element])
 }
 
-/// `a := a || tail`, also written with `array_append` or `array_cat`. Returns false, with nothing evaluated, for another expression.
-pub async fn append(frame: &mut Frame<'_>, target: &Target, sql: &Sql) -> Result<bool> {
-    visibility::next_statement(&mut frame.execution);
-    let (plan, values) = frame.prepare(sql).await?;
-    let (statement, own_type) = (plan.statement(frame.execution.connection).await?, frame.get(target.slot).data_type);
-    let Some(Expr::Call { function, arguments, data_type }) = only_expression(&statement) else { return Ok(false) };
-    let [Expr::Parameter { number, .. }, tail] = arguments.as_slice() else { return Ok(false) };
-    let is_element = function.is(&ARRAY_APPEND);
-    let is_append = (is_element || function.is(&ARRAY_CONCATENATE))
-        && statement.fields.len() == 1
-        && sql.slots.get(*number) == Some(&target.slot)
-        && is_same(*data_type, own_type);
-    if !is_append {
-        return Ok(false);
+/// Appends elements and arrays, each with its function. Returns false, with nothing changed, if the caller has to do it.
+pub fn append(frame: &mut Frame<'_>, slot: usize, operands: &[(Function, Typed)]) -> Result<bool> {
+    let (own_type, mut elements) = (frame.type_of(slot), Vec::new());
+    for (function, operand) in operands {
+        if function.is(&ARRAY_APPEND) {
+            elements.push(frame.converted(operand.clone(), own_type.element())?);
+            continue;
+        }
+        match frame.converted(operand.clone(), own_type)? {
+            Value::Array(more) if more.dimensions.len() > 1 => return Ok(false),
+            Value::Array(more) => elements.extend_from_slice(&more.values),
+            _ => {}
+        }
     }
-    let tail = Typed { value: frame.compute(tail, values).await?, data_type: tail.data_type() };
-    let tail_type = if is_element { own_type.element() } else { own_type };
-    let tail = converted(frame, tail, tail_type)?;
-    let is_done = match &tail {
-        element if is_element => frame.set_elements(target.slot, None, std::slice::from_ref(element))?,
-        Value::Array(more) => more.dimensions.len() <= 1 && frame.set_elements(target.slot, None, &more.values)?,
-        _ => true,
-    };
-    if !is_done {
-        let whole = Expr::Literal { value: frame.get(target.slot).value.clone(), data_type: own_type };
-        let arguments = vec![whole, Expr::Literal { value: tail, data_type: tail_type }];
-        let call = Expr::Call { function: *function, arguments, data_type: own_type };
-        let value = frame.compute(&call, Vec::new()).await?;
-        frame.assign(target, Typed { value, data_type: own_type }).await?;
-    }
-    Ok(true)
-}
-
-fn converted(frame: &mut Frame<'_>, typed: Typed, to: DataType) -> Result<Value> {
-    if typed.fits(to) { Ok(typed.value) } else { typed.into_type(to, &frame.context()) }
+    frame.set_elements(slot, None, &elements)
 }

@@ -6,11 +6,13 @@ use super::{
     conversion::{check_domain, into_result},
     cursors::may_name_file,
     frame::Frame,
+    row_types::{live_values, whole_row},
     rows::{RowReader, next_of_set},
     values::{Typed, result_of},
 };
 use crate::{
     base::{
+        sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
@@ -18,6 +20,7 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
+            held_rows::{HeldRows, before_effect},
             kept::row_store,
             nested::{self, TriggerCall, with_stack},
             visibility,
@@ -28,14 +31,24 @@ use crate::{
     fragment::scratch::RowStore,
     sql::{
         bind::overloads::{output_fields, resolved},
-        expr::host::RoutineCall,
+        expr::{functions::json::outline::OutlineKeeper, host::RoutineCall},
         parse::Parsed,
     },
 };
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
+
+/// What a body is called with. All but the parameters are for triggers: see [`TriggerCall`].
+#[derive(Default)]
+struct Inputs {
+    parameters: Vec<Typed>,
+    tables: Vec<(String, Typed)>,
+    held_rows: Option<Rc<HeldRows>>,
+    is_tentative: bool,
+}
 
 /// Answers the call of a kernel.
 pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, call: RoutineCall) -> Result<Value> {
+    before_effect(execution).await?;
     let code = routines.code.get(execution.connection, call.oid).await?;
     let RoutineCall { arguments, types, result, set, .. } = call;
     if code.routine.is_strict && arguments.iter().any(Value::is_null) {
@@ -48,7 +61,7 @@ pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, ca
     }
     let parameters =
         if matches!(code.body, Body::Program(_)) { with_outputs(&code.routine, arguments) } else { arguments };
-    let (value, rows) = run(routines, execution, &code, (parameters, Vec::new()), result).await?;
+    let (value, rows) = run(routines, execution, &code, Inputs { parameters, ..Inputs::default() }, result).await?;
     if let Some(set) = set {
         set.replace(Some(Box::new(rows)));
         return next_of_set(set).await;
@@ -76,7 +89,7 @@ fn with_outputs(routine: &Routine, arguments: Vec<Typed>) -> Vec<Typed> {
 /// Runs the body of DO.
 pub async fn run_block(routines: &Routines, execution: &mut Execution<'_>, text: Arc<str>) -> Result<Value> {
     let code = Code::of_block(execution.connection, &text).await?;
-    Ok(run(routines, execution, &code, (Vec::new(), Vec::new()), DataType::of(TypeKind::Void)).await?.0)
+    Ok(run(routines, execution, &code, Inputs::default(), DataType::of(TypeKind::Void)).await?.0)
 }
 
 /// Runs the function of a trigger.
@@ -86,12 +99,11 @@ pub async fn fire(
     call: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
     let code = routines.code.get(execution.connection, call.trigger.function).await?;
-    let (facts, row_type) = (execution.connection.facts(), DataType::of(TypeKind::Composite(call.relation)));
+    let (catalog, row_type) = (execution.connection.catalog(), DataType::of(TypeKind::Composite(call.relation)));
+    let fields = routines.row_types.fields(execution.connection, row_type);
+    let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {} does not exist", call.relation));
     let row = |values: Option<Vec<Value>>| {
-        let built = values.map(|values| {
-            let mut values = values.into_iter();
-            facts.style.types.build_row(row_type, |_| Ok(values.next().unwrap_or(Value::Null)))
-        });
+        let built = values.map(|values| whole_row(fields.as_deref().ok_or_else(missing)?, values));
         Ok::<_, Error>(Typed { value: built.transpose()?.unwrap_or(Value::Null), data_type: row_type })
     };
     let (trigger, name) = (call.trigger, |name: &str| Typed::of(Value::text(name), TypeKind::Name));
@@ -99,7 +111,7 @@ pub async fn fire(
     let arguments =
         Array { dimensions: vec![(count as u32, 0)], values: trigger.arguments.iter().map(Value::text).collect() };
     // In the order of `TRIGGER_VARIABLES`.
-    let variables = vec![
+    let parameters = vec![
         row(call.new)?,
         row(call.old)?,
         name(&trigger.name),
@@ -109,7 +121,7 @@ pub async fn fire(
         Typed::of(Value::Oid(call.relation), TypeKind::Oid),
         name(call.name),
         name(call.name),
-        name(facts.catalog.schema(call.schema).map_or("", |schema| &schema.name)),
+        name(catalog.schema(call.schema).map_or("", |schema| &schema.name)),
         Typed::of(Value::Int4(count as i32), TypeKind::Int4),
         Typed {
             value: if count == 0 { Value::Null } else { Value::Array(Arc::new(arguments)) },
@@ -119,14 +131,20 @@ pub async fn fire(
     let data_type = DataType { array: true, ..row_type };
     let (has_file, mark) = (call.tables.iter().any(|(_, rows)| may_name_file(rows)), routines.cursors.mark());
     let tables = call.tables.into_iter().map(|(name, value)| (name, Typed { value, data_type })).collect();
+    // A cursor over a spilled transition table is read ahead, and may call routines then.
+    let held_rows = call.held_rows.clone().filter(|_| !has_file);
+    if let Some(held) = call.held_rows.filter(|_| has_file) {
+        Box::pin(held.send(execution.connection)).await?;
+    }
+    let inputs = Inputs { parameters, tables, held_rows, is_tentative: call.is_tentative };
     routines.trigger_depth.update(|depth| depth + 1);
-    let returned = run(routines, execution, &code, (variables, tables), row_type).await;
+    let returned = run(routines, execution, &code, inputs, row_type).await;
     routines.trigger_depth.update(|depth| depth - 1);
     if has_file && returned.is_ok() {
         Box::pin(routines.cursors.read_ahead_since(execution, mark)).await?;
     }
     let Value::Record(values) = returned?.0 else { return Ok(None) };
-    Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
+    Ok(Some(live_values(fields.as_deref().ok_or_else(missing)?, &values).collect()))
 }
 
 /// Runs a body one level deeper, with its role and its settings. Gives its value, and its rows if it returns a set.
@@ -134,7 +152,7 @@ async fn run(
     routines: &Routines,
     outer: &mut Execution<'_>,
     code: &Code,
-    (parameters, tables): (Vec<Typed>, Vec<(String, Typed)>),
+    Inputs { parameters, tables, held_rows, is_tentative }: Inputs,
     result: DataType,
 ) -> Result<(Value, RowStore)> {
     let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
@@ -143,7 +161,8 @@ async fn run(
         // A recursion may never have to wait on its way down.
         outer.connection.core.shard.env().yield_if_needed().await;
     }
-    state.has_old_clock = outer.state.has_old_clock;
+    (state.has_old_clock, state.held_rows, state.is_tentative) = (outer.state.has_old_clock, held_rows, is_tentative);
+    let _outlines = OutlineKeeper::new();
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
         state.has_ended_transaction.clone_from(&outer.state.has_ended_transaction);

@@ -2,7 +2,7 @@
 //!
 //! Both are charged to the session memory of the core, which may evict them. What it has no room for is used once and not kept.
 
-use super::values::Typed;
+use super::{expressions::Analysis, values::Typed};
 use crate::{
     base::{
         ids::SchemaId,
@@ -28,7 +28,12 @@ use crate::{
         syntax::program::{Program, Sql},
     },
 };
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+};
 
 /// Routines whose code a session keeps, and plans that it keeps of each.
 const ROUTINES_MAX: usize = 128;
@@ -61,6 +66,9 @@ pub struct Code {
     pub routine: Arc<Routine>,
     pub body: Body,
     plans: RefCell<Vec<(PlanKey, Rc<Cached<ChargedPlan>>)>>,
+    /// By the numbers of their expressions.
+    analyses: RefCell<Vec<Option<Rc<Analysis>>>>,
+    shown: OnceCell<Rc<str>>,
     /// Types by their names, as of a catalog and a search path.
     types: RefCell<BTreeMap<String, (CatalogStamp, Rc<[String]>, DeclaredType)>>,
     /// That of its body, if it is kept.
@@ -104,7 +112,8 @@ impl Code {
             RoutineLanguage::PlPgSql => body::program(&routine).map(Body::Program),
         };
         let body = connection.preemptible().run(parse).await?;
-        Ok(Code { routine, body, plans: RefCell::default(), types: RefCell::default(), _memory: None })
+        let (plans, analyses, shown, types) = Default::default();
+        Ok(Code { routine, body, plans, analyses, shown, types, _memory: None })
     }
 
     /// The body of DO, as a procedure without parameters.
@@ -165,6 +174,20 @@ impl Code {
         Ok(plan)
     }
 
+    /// What was last found out about an expression.
+    #[inline]
+    pub fn analysis_of(&self, sql: &Sql) -> Option<Rc<Analysis>> {
+        self.analyses.borrow().get(sql.number)?.clone()
+    }
+
+    pub fn keep_analysis(&self, sql: &Sql, analysis: Rc<Analysis>) {
+        let mut analyses = self.analyses.borrow_mut();
+        if analyses.len() <= sql.number {
+            analyses.resize(sql.number + 1, None);
+        }
+        analyses[sql.number] = Some(analysis);
+    }
+
     /// The type of a name in a declaration.
     pub fn named_type(&self, connection: &Connection, name: &str) -> Result<DeclaredType> {
         let (catalog, path) = (connection.catalog(), connection.settings.search_path());
@@ -181,12 +204,14 @@ impl Code {
     }
 
     /// Its name and argument types, as the context of an error shows them.
-    pub fn shown(&self) -> String {
-        if self.routine.oid == 0 {
-            return self.routine.name.clone();
-        }
-        let types = Vec::from_iter(self.routine.inputs().map(|parameter| parameter.declared.data_type.to_string()));
-        format!("{}({})", sql::names::quote(&self.routine.name), types.join(","))
+    pub fn shown(&self) -> Rc<str> {
+        let with_types = || {
+            let types = Vec::from_iter(self.routine.inputs().map(|parameter| parameter.declared.data_type.to_string()));
+            format!("{}({})", sql::names::quote(&self.routine.name), types.join(","))
+        };
+        self.shown
+            .get_or_init(|| if self.routine.oid == 0 { self.routine.name.clone() } else { with_types() }.into())
+            .clone()
     }
 }
 

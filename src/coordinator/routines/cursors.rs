@@ -123,7 +123,7 @@ pub async fn open_bound(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql])
 
 pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows: Option<&Rows>) -> Result<()> {
     let cursors = &frame.routines.cursors;
-    if frame.get(cursor).value.is_null() {
+    if frame.value_of(cursor).is_null() {
         cursors.unnamed.update(|count| count + 1);
         let name = Typed::text(&format!("<unnamed portal {}>", cursors.unnamed.get()));
         frame.assign(&Target { slot: cursor, fields: Vec::new() }, name).await?;
@@ -188,6 +188,6 @@ fn take(frame: &Frame<'_>, cursor: usize) -> Result<(String, OpenCursor)> {
 
 fn name_of(frame: &Frame<'_>, cursor: usize) -> Result<String> {
     let message = || format!("cursor variable \"{}\" is null", frame.program.variables[cursor].name);
-    let name = frame.get(cursor).value.as_text();
-    name.map(str::to_owned).ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message()))
+    let name = frame.value_of(cursor);
+    name.as_text().map(str::to_owned).ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message()))
 }

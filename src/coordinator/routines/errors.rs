@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::{sqlstate::SqlState, types::TypeKind, value::Value},
     coordinator::{
-        execution::nested::send_notices,
+        execution::{held_rows::before_effect, nested::send_notices},
         state::{
             connection::{Connection, Notice},
             subtransaction::Subtransaction,
@@ -26,9 +26,13 @@ const NOTICE_BYTES_MAX: usize = 8 << 10;
 
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
 pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
+    before_effect(&mut frame.execution).await?;
     let (connection, cursors) = (&mut *frame.execution.connection, frame.routines.cursors.mark());
     let subtransaction = Subtransaction::begin(connection)?;
-    let error = match run_steps(frame, &block.body).await {
+    frame.guarded_blocks += 1;
+    let flow = run_steps(frame, &block.body).await;
+    frame.guarded_blocks -= 1;
+    let error = match flow {
         Ok(flow) => {
             subtransaction.release(frame.execution.connection);
             return Ok(flow);

@@ -3,9 +3,11 @@
 use super::{
     Routines,
     arrays::Splice,
+    assignments::with_plain_field,
     call::{nothing, with_place},
     code::{Code, check_parameters, split},
     conversion::{as_record, check_converted, check_domain, checked_oid},
+    expressions,
     rows::RowReader,
     steps::{Flow, run_block},
     values::{Typed, is_row, is_shapeless},
@@ -13,15 +15,16 @@ use super::{
 use crate::{
     base::{
         sqlstate::SqlState,
+        steps,
         types::{DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    coordinator::execution::{Execution, kept::row_store, nested::ALL_ROWS, plan::CachedPlan, visibility},
+    coordinator::execution::{Execution, kept::row_store, nested::ALL_ROWS, plan::CachedPlan},
     error::{Error, Result},
     fragment::scratch::RowStore,
     sql::{
         execute::memory::Held,
-        expr::{self, Context, Expr},
+        expr::{Context, Expr, functions::check_length},
         parse::{Script, names_in},
         plan::{Body, Node, Statement},
         syntax::{
@@ -38,6 +41,8 @@ struct Slot {
     domain: Option<u32>,
     /// It takes the type of each value, as a `record` does.
     is_open: bool,
+    /// What has been appended to its text since that was last read.
+    tail: String,
     /// Its part of [`Frame::held`].
     bytes: usize,
 }
@@ -62,11 +67,29 @@ pub struct Frame<'a> {
     pub place: Option<(u32, &'static str)>,
     /// The error that the innermost running handler has caught.
     pub caught: Option<Error>,
+    /// How many blocks with handlers are running their bodies.
+    pub guarded_blocks: u32,
+    /// How many of its SQL statements without INTO have run.
+    pub statements: u32,
+    /// For conversions and simple expressions.
+    context: Option<Arc<Context>>,
 }
 
 impl Slot {
     fn new(typed: Typed) -> Slot {
-        Slot { is_open: is_shapeless(typed.data_type), typed: typed.resolved(), domain: None, bytes: 0 }
+        let is_open = is_shapeless(typed.data_type);
+        Slot { is_open, typed: typed.resolved(), domain: None, tail: String::new(), bytes: 0 }
+    }
+
+    /// A copy of its value.
+    fn value(&self) -> Value {
+        match &self.typed.value {
+            Value::Text(start) if !self.tail.is_empty() => {
+                steps::count(start.len() + self.tail.len());
+                Value::text([&**start, self.tail.as_str()].concat())
+            }
+            value => value.clone(),
+        }
     }
 }
 
@@ -99,6 +122,9 @@ impl<'a> Frame<'a> {
             row_count: 0,
             place: None,
             caught: None,
+            guarded_blocks: 0,
+            statements: 0,
+            context: None,
         }
     }
 
@@ -118,7 +144,12 @@ impl<'a> Frame<'a> {
     /// Runs the body, and gives the function's value. A set is left in `rows`.
     pub async fn run(&mut self) -> Result<Value> {
         let (program, routine) = (self.program, &*self.code.routine);
-        match run_block(self, &program.block).await.map_err(|error| self.located(error))? {
+        let owns_held_rows = self.execution.state.held_rows.is_none();
+        let mut flow = run_block(self, &program.block).await.map_err(|error| self.located(error));
+        if let Some(held) = self.execution.state.held_rows.take_if(|_| owns_held_rows) {
+            flow = Box::pin(held.finish(self.execution.connection, flow)).await;
+        }
+        match flow? {
             Flow::Return(Some(value)) => Ok(value),
             _ if routine.returns_set => Ok(Value::Null),
             _ if routine.outputs().next().is_some() => Ok(self.outputs()),
@@ -139,7 +170,7 @@ impl<'a> Frame<'a> {
         let outputs = routine.parameters.iter().zip(&self.slots).filter(|(parameter, _)| parameter.mode.is_output());
         let mut value = |slot: &Slot| match slot.is_open {
             true => as_record(self.execution.connection, &slot.typed),
-            false => slot.typed.value.clone(),
+            false => slot.value(),
         };
         let mut values: Vec<Value> = outputs.map(|(_, slot)| value(slot)).collect();
         if values.len() == 1 && !routine.is_procedure { values.remove(0) } else { Value::Record(values.into()) }
@@ -160,16 +191,62 @@ impl<'a> Frame<'a> {
 
     /// For conversions.
     pub fn context(&mut self) -> Arc<Context> {
-        self.execution.context(Vec::new())
+        current_context(&mut self.context, &mut self.execution).clone()
     }
 
-    pub fn get(&self, slot: usize) -> &Typed {
-        &self.slots[slot].typed
+    /// A value in another type.
+    pub fn converted(&mut self, typed: Typed, to: DataType) -> Result<Value> {
+        if typed.fits(to) {
+            return Ok(typed.value);
+        }
+        typed.into_type(to, current_context(&mut self.context, &mut self.execution))
+    }
+
+    /// Lends the context with some variables as its parameters. See [`Frame::parameters`].
+    #[inline]
+    pub fn with_parameters<T>(&mut self, slots: &[usize], reads_clock: bool, work: impl FnOnce(&Context) -> T) -> T {
+        let context = Arc::make_mut(current_context(&mut self.context, &mut self.execution));
+        if reads_clock {
+            context.clock_micros = self.execution.connection.core.shard.env().wall_micros();
+        }
+        context.parameters.extend(slots.iter().map(|slot| self.slots[*slot].typed.value.clone()));
+        let result = work(context);
+        // An array that stayed here would be copied by its next change.
+        context.parameters.clear();
+        result
+    }
+
+    /// The values of some variables. A text is complete only after [`Frame::join_texts`].
+    pub fn parameters(&self, slots: &[usize]) -> impl Iterator<Item = Value> {
+        slots.iter().map(|slot| self.slots[*slot].typed.value.clone())
+    }
+
+    /// Precedes a read of some variables: joins what has been appended to their texts.
+    #[inline]
+    pub fn join_texts(&mut self, slots: &[usize]) {
+        for slot in slots {
+            let slot = &mut self.slots[*slot];
+            if !slot.tail.is_empty() {
+                slot.typed.value = slot.value();
+                slot.tail = String::new();
+            }
+        }
+    }
+
+    #[inline]
+    pub fn type_of(&self, slot: usize) -> DataType {
+        self.slots[slot].typed.data_type
+    }
+
+    pub fn value_of(&self, slot: usize) -> Value {
+        self.slots[slot].value()
     }
 
     /// Sets a variable that the language provides.
     pub fn provide(&mut self, slot: usize, typed: Typed) {
-        (self.slots[slot].typed, self.slots[slot].is_open) = (typed, false);
+        let slot = &mut self.slots[slot];
+        (slot.typed, slot.is_open) = (typed, false);
+        slot.tail.clear();
     }
 
     pub fn set_found(&mut self, found: bool) {
@@ -195,9 +272,9 @@ impl<'a> Frame<'a> {
             Declared::Implicit => return Ok(DataType::of(TypeKind::Record).into()),
             Declared::Named(name) => return code.named_type(self.execution.connection, name),
             Declared::Like(other, None) => {
-                return Ok(DeclaredType { data_type: self.get(*other).data_type, domain: self.slots[*other].domain });
+                return Ok(DeclaredType { data_type: self.type_of(*other), domain: self.slots[*other].domain });
             }
-            Declared::Like(other, Some(field)) => (self.get(*other).data_type, field),
+            Declared::Like(other, Some(field)) => (self.type_of(*other), field),
             Declared::Column(table, column) => (code.named_type(self.execution.connection, table)?.data_type, column),
         };
         let fields = Typed::null(row).fields(&self.context());
@@ -209,8 +286,16 @@ impl<'a> Frame<'a> {
     /// Stores a value in a variable or a field, in its type.
     pub async fn assign(&mut self, target: &Target, typed: Typed) -> Result<()> {
         let (slot, typed) = (&self.slots[target.slot], typed.resolved());
-        if !target.fields.is_empty() || !slot.is_open && !typed.fits(slot.typed.data_type) {
-            return self.change(target, typed.data_type, |_, _| Ok(typed)).await;
+        let own_type = slot.typed.data_type;
+        if !target.fields.is_empty() || !slot.is_open && !typed.fits(own_type) {
+            let value = match target.fields.is_empty() && !own_type.kind.is_row() {
+                true => Some(self.converted(typed.clone(), own_type)?),
+                false => with_plain_field(self, target, &typed)?,
+            };
+            return match value {
+                Some(value) => self.store(target.slot, Typed { value, data_type: own_type }).await,
+                None => Box::pin(self.change(target, typed.data_type, |_, _| Ok(typed))).await,
+            };
         }
         let is_record = !matches!(self.program.variables[target.slot].declared, Declared::Implicit);
         let data_type = match slot.is_open {
@@ -219,7 +304,7 @@ impl<'a> Frame<'a> {
                 let message = "cannot assign non-composite value to a record variable";
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
             }
-            _ => slot.typed.data_type,
+            _ => own_type,
         };
         self.store(target.slot, Typed { value: typed.value, data_type }).await
     }
@@ -231,7 +316,8 @@ impl<'a> Frame<'a> {
         from: DataType,
         change: impl FnOnce(Typed, &Context) -> Result<Typed>,
     ) -> Result<()> {
-        let (context, old) = (self.context(), self.get(target.slot).clone());
+        let (context, old) =
+            (self.context(), Typed { value: self.value_of(target.slot), data_type: self.type_of(target.slot) });
         let (name, data_type) = (self.program.variables[target.slot].name.as_str(), old.data_type);
         let value = old.with_field((name, &target.fields), &context, |field| change(field, &context))?;
         let typed = Typed { value, data_type };
@@ -243,10 +329,30 @@ impl<'a> Frame<'a> {
         self.store(target.slot, typed).await
     }
 
-    /// Whether the array in a variable may be changed in place: it has been weighed, and no domain has to check it first.
-    pub fn has_plain_array(&self, target: &Target) -> bool {
-        let Slot { typed, domain, is_open, bytes } = &self.slots[target.slot];
-        target.fields.is_empty() && typed.data_type.array && domain.is_none() && !is_open && *bytes > 0
+    /// Whether a variable has an array or a text that may be changed in place: it has been weighed, and no domain or length has to
+    /// be checked first.
+    #[inline]
+    pub fn may_change_in_place(&self, target: &Target) -> bool {
+        let Slot { typed: Typed { data_type, .. }, domain, is_open, bytes, .. } = &self.slots[target.slot];
+        let is_text = || matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar) && data_type.length().is_none();
+        *bytes > 0 && target.fields.is_empty() && domain.is_none() && !is_open && (data_type.array || is_text())
+    }
+
+    /// Appends to such a text. Returns false, and changes nothing, if a piece is NULL.
+    pub fn append_text<'t>(
+        &mut self,
+        slot: usize,
+        pieces: impl Iterator<Item = Option<&'t str>> + Clone,
+    ) -> Result<bool> {
+        let (slot, added) =
+            (&mut self.slots[slot], pieces.clone().map(|piece| piece.map(str::len)).sum::<Option<usize>>());
+        let (Value::Text(start), Some(added)) = (&slot.typed.value, added) else { return Ok(false) };
+        let bytes = start.len() + slot.tail.len() + added;
+        check_length(bytes)?;
+        recharge(&mut self.held, slot.bytes, bytes)?;
+        slot.tail.extend(pieces.flatten());
+        slot.bytes = bytes;
+        Ok(true)
     }
 
     /// Stores consecutive elements in such an array, from these subscripts on or else at its end. Returns false, and changes
@@ -258,6 +364,7 @@ impl<'a> Frame<'a> {
         let Some(bytes) = splice.bytes_after(array, slot.bytes) else { return Ok(false) };
         recharge(&mut self.held, slot.bytes, bytes)?;
         // This copies the array if another variable or a running statement still has it.
+        steps::count(if Arc::strong_count(array) > 1 { array.values.len() } else { 0 });
         splice.apply(Arc::make_mut(array));
         slot.bytes = bytes;
         Ok(true)
@@ -271,8 +378,9 @@ impl<'a> Frame<'a> {
         }
         check_domain(self.routines, &mut self.execution, &typed, self.slots[slot].domain).await?;
         let bytes = typed.value.heap_bytes();
-        recharge(&mut self.held, self.slots[slot].bytes, bytes)?;
-        (self.slots[slot].typed, self.slots[slot].bytes) = (typed, bytes);
+        let slot = &mut self.slots[slot];
+        recharge(&mut self.held, slot.bytes, bytes)?;
+        (slot.typed, slot.tail, slot.bytes) = (typed, String::new(), bytes);
         Ok(())
     }
 
@@ -280,7 +388,7 @@ impl<'a> Frame<'a> {
     pub async fn assign_row(&mut self, targets: &[Target], row: Typed) -> Result<()> {
         if let [only] = targets
             && only.fields.is_empty()
-            && is_row(self.get(only.slot).data_type)
+            && is_row(self.type_of(only.slot))
         {
             return self.assign(only, row).await;
         }
@@ -294,51 +402,20 @@ impl<'a> Frame<'a> {
     /// The plan of a statement, and the values of its parameters.
     pub async fn prepare(&mut self, sql: &Sql) -> Result<(Rc<CachedPlan>, Vec<Value>)> {
         let (names, tables) = self.tables_in(&sql.text).await?;
-        let (types, values) = split(sql.slots.iter().map(|slot| self.get(*slot).clone()).chain(tables));
+        self.join_texts(&sql.slots);
+        let (types, values) = split(sql.slots.iter().map(|slot| self.slots[*slot].typed.clone()).chain(tables));
         Ok((self.code.plan_of(&self.execution, sql, &types, &names).await?, values))
     }
 
     /// The value of an expression.
     pub async fn evaluate(&mut self, sql: &Sql) -> Result<Typed> {
-        visibility::next_statement(&mut self.execution);
-        let (plan, values) = self.prepare(sql).await?;
-        let statement = plan.statement(self.execution.connection).await?;
-        let [field] = statement.fields.as_slice() else {
-            let message = format!("query returned {} columns", statement.fields.len());
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
-        };
-        let Some(expression) = only_expression(&statement) else {
-            return Ok(Typed { value: Box::pin(self.only_value(&plan, values)).await?, data_type: field.data_type });
-        };
-        Ok(Typed { value: self.compute(expression, values).await?, data_type: field.data_type })
-    }
-
-    /// The value of a bound expression that reads nothing but these parameters.
-    pub async fn compute(&mut self, expression: &Expr, values: Vec<Value>) -> Result<Value> {
-        let context = self.execution.context(values);
-        let value = self
-            .execution
-            .evaluate_for(std::slice::from_ref(expression), || expr::constant(expression, &context))
-            .await?;
-        self.execution.apply_effects().await?;
-        Ok(value)
-    }
-
-    async fn only_value(&mut self, plan: &CachedPlan, values: Vec<Value>) -> Result<Value> {
-        let mut reader = RowReader::open(&mut self.execution, self.code, plan, values, ALL_ROWS).await?;
-        let Some(Typed { value: Value::Record(row), .. }) = reader.next(&mut self.execution).await? else {
-            return Ok(Value::Null);
-        };
-        match reader.next(&mut self.execution).await? {
-            None => Ok(row.first().cloned().unwrap_or(Value::Null)),
-            Some(_) => Err(Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")),
-        }
+        expressions::evaluate(self, sql).await
     }
 
     /// The value of an expression in a built-in type.
     pub async fn evaluate_as(&mut self, sql: &Sql, kind: TypeKind) -> Result<Value> {
-        let (typed, to) = (self.evaluate(sql).await?, DataType::of(kind));
-        if typed.fits(to) { Ok(typed.value) } else { typed.into_type(to, &self.context()) }
+        let typed = self.evaluate(sql).await?;
+        self.converted(typed, DataType::of(kind))
     }
 
     /// Whether a condition is true.
@@ -393,8 +470,27 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// The context of a call, made anew if the session's facts or its transaction have changed.
+#[inline]
+fn current_context<'c>(context: &'c mut Option<Arc<Context>>, execution: &mut Execution<'_>) -> &'c mut Arc<Context> {
+    let connection = &*execution.connection;
+    context.take_if(|context| {
+        !connection.current_facts().is_some_and(|facts| Arc::ptr_eq(facts, &context.session))
+            || connection.kv().is_none_or(|kv| kv.id().0 != context.transaction_id)
+    });
+    context.get_or_insert_with(|| {
+        let outer = execution.state.context.take();
+        let context = execution.context(Vec::new());
+        execution.state.context = outer;
+        context
+    })
+}
+
 /// Replaces the charge of one variable. After 53200, which a handler may catch, the old charge stays.
 fn recharge(held: &mut Held, old: usize, new: usize) -> Result<()> {
+    if new == old {
+        return Ok(());
+    }
     let before = held.bytes();
     if new > old {
         return held.grow(new - old).inspect_err(|_| held.change(before));

@@ -13,10 +13,14 @@ use crate::{
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
+    coordinator::execution::held_rows::send_held_rows,
     error::{Error, Result},
     sql::syntax::program::{LoopKind, Sql, Step, Target},
 };
 use std::sync::Arc;
+
+/// A loop may end only by the error of a row that is held, so these are sent after so many rounds.
+const HELD_ROUNDS_MAX: u64 = 4096;
 
 /// What decides whether a loop goes on, and sets its variables.
 enum Source<'p> {
@@ -27,7 +31,7 @@ enum Source<'p> {
 }
 
 pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &LoopKind, body: &[Step]) -> Result<Flow> {
-    let (mut source, mut has_run, place) = (Source::begin(frame, kind).await?, false, frame.place);
+    let (mut source, mut rounds, place) = (Source::begin(frame, kind).await?, 0_u64, frame.place);
     if let Source::Rows { reader, .. } = &mut source
         && frame.program.may_end_transaction
         && frame.execution.state.has_ended_transaction.is_some()
@@ -42,7 +46,10 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
         if !source.advance(frame).await? {
             break Flow::Next;
         }
-        has_run = true;
+        rounds += 1;
+        if rounds.is_multiple_of(HELD_ROUNDS_MAX) {
+            send_held_rows(&mut frame.execution).await?;
+        }
         match run_steps(frame, body).await? {
             Flow::Next => {}
             Flow::Leave { continues, label: left } if left.is_none() || left == *label => {
@@ -53,11 +60,11 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
             flow => break flow,
         }
     };
-    if let (Source::Rows { into, reader }, false) = (&source, has_run) {
+    if let (Source::Rows { into, reader }, 0) = (&source, rounds) {
         frame.assign_row(into, Typed::null(reader.row_type)).await?;
     }
     if !matches!(source, Source::While(_)) {
-        frame.set_found(has_run);
+        frame.set_found(rounds > 0);
     }
     Ok(flow)
 }

@@ -3,14 +3,18 @@
 //! Start at `call.rs`. PL/pgSQL is interpreted: `frame.rs` has the variables of a call, and `steps.rs` runs its statements.
 
 mod arrays;
+mod assignments;
 mod call;
 mod code;
 mod command;
 mod conversion;
 mod cursors;
 mod errors;
+mod expressions;
 mod frame;
+mod inserts;
 mod loops;
+mod row_types;
 mod rows;
 mod sequences;
 mod steps;
@@ -46,6 +50,7 @@ pub struct Routines {
     code: code::CodeCache,
     cursors: cursors::Cursors,
     domain_checks: DomainChecks,
+    row_types: row_types::RowTypes,
     /// Triggers that are running.
     trigger_depth: Cell<i32>,
 }

@@ -1,17 +1,21 @@
 //! Runs the statements of a PL/pgSQL body.
 
 use super::{
-    arrays,
+    assignments,
     conversion::into_result,
     cursors, errors,
     frame::Frame,
+    inserts,
     loops::run_loop,
     transactions,
     values::{Typed, is_row, is_shapeless, result_of},
 };
 use crate::{
     base::{sqlstate::SqlState, value::Value},
-    coordinator::execution::nested::{ALL_ROWS, with_stack},
+    coordinator::execution::{
+        held_rows::before_effect,
+        nested::{ALL_ROWS, with_stack},
+    },
     error::{Error, Result},
     sql::{
         access::Need,
@@ -49,7 +53,7 @@ pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
     let around = frame.place;
     for step in steps {
         frame.place = Some((step.line, step.action.name()));
-        match with_stack(Box::pin(run_action(frame, &step.action))).await? {
+        match run_action(frame, &step.action).await? {
             Flow::Next => {}
             flow => return Ok(flow),
         }
@@ -58,20 +62,20 @@ pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
     Ok(Flow::Next)
 }
 
-/// The rarer futures are boxed: this one is allocated for every statement that runs.
+/// The statements that loops mostly consist of allocate no future.
 async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
     match action {
-        Action::Block(block) => return Box::pin(run_block(frame, block)).await,
-        Action::Assign { target, subscripts, value } => assign(frame, target, subscripts, value).await?,
+        Action::Assign { target, subscripts, value } => assignments::run(frame, target, subscripts, value).await?,
         Action::Choose { operand, branches, otherwise } => {
             if let Some((slot, operand)) = operand {
                 let typed = frame.evaluate(operand).await?;
                 frame.provide(*slot, typed);
             }
-            let chosen = first_that_holds(frame, branches).await?.or(otherwise.as_deref());
-            return Box::pin(run_steps(frame, chosen.ok_or_else(no_case)?)).await;
+            let chosen = first_that_holds(frame, branches).await?.or(otherwise.as_deref()).ok_or_else(no_case)?;
+            if !chosen.is_empty() {
+                return with_stack(Box::pin(run_steps(frame, chosen))).await;
+            }
         }
-        Action::Loop { label, kind, body } => return Box::pin(run_loop(frame, label, kind, body)).await,
         Action::Leave { continues, label, condition } => {
             if let Some(condition) = condition
                 && !frame.holds(condition).await?
@@ -80,6 +84,29 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
             }
             return Ok(Flow::Leave { continues: *continues, label: label.clone() });
         }
+        _ => return with_stack(Box::pin(run_rare_action(frame, action))).await,
+    }
+    Ok(Flow::Next)
+}
+
+/// Whether a statement can have an effect without running SQL.
+fn has_own_effect(action: &Action) -> bool {
+    match action {
+        Action::Raise(raise) => raise.severity.is_some(),
+        Action::Open { .. } | Action::Fetch { .. } | Action::Close(_) | Action::EndTransaction { .. } => true,
+        _ => false,
+    }
+}
+
+/// The largest futures are boxed once more.
+async fn run_rare_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
+    if has_own_effect(action) {
+        before_effect(&mut frame.execution).await?;
+    }
+    match action {
+        Action::Assign { .. } | Action::Choose { .. } | Action::Leave { .. } | Action::Null => {}
+        Action::Block(block) => return Box::pin(run_block(frame, block)).await,
+        Action::Loop { label, kind, body } => return Box::pin(run_loop(frame, label, kind, body)).await,
         Action::Return(None) => return Ok(Flow::Return(None)),
         Action::Return(Some(value)) => return Ok(Flow::Return(Some(result(frame, value).await?))),
         Action::ReturnNext(None) => {
@@ -99,7 +126,17 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
                 Box::pin(async { frame.open_static(query).await?.finish(&mut frame.execution).await }).await?;
             frame.set_found(frame.row_count > 0);
         }
-        Action::Run { rows, into, is_strict } => Box::pin(run_statement(frame, rows, into, *is_strict)).await?,
+        Action::Run { rows, into, is_strict } => {
+            if let (Rows::Static(sql), []) = (rows, &into[..])
+                && inserts::is_due(frame)
+                && Box::pin(inserts::hold(frame, sql)).await?
+            {
+                frame.row_count = 1;
+                frame.set_found(true);
+            } else {
+                Box::pin(run_statement(frame, rows, into, *is_strict)).await?;
+            }
+        }
         Action::Call { call, arguments } => Box::pin(call_procedure(frame, call, arguments)).await?,
         Action::Diagnostics(items) => Box::pin(errors::diagnostics(frame, items)).await?,
         Action::Open { cursor, arguments, rows } => {
@@ -108,7 +145,6 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
         Action::Fetch { cursor, into } => Box::pin(cursors::fetch(frame, *cursor, into)).await?,
         Action::Close(cursor) => cursors::close(frame, *cursor)?,
         Action::EndTransaction { commits, chains } => Box::pin(transactions::end(frame, *commits, *chains)).await?,
-        Action::Null => {}
     }
     Ok(Flow::Next)
 }
@@ -124,25 +160,6 @@ async fn first_that_holds<'s>(frame: &mut Frame<'_>, branches: &'s [(Sql, Vec<St
 
 fn no_case() -> Error {
     Error::new(SqlState::CASE_NOT_FOUND, "case not found").with_hint("CASE statement is missing ELSE part.")
-}
-
-async fn assign(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], value: &Sql) -> Result<()> {
-    let is_plain = frame.has_plain_array(target);
-    if is_plain && subscripts.is_empty() && Box::pin(arrays::append(frame, target, value)).await? {
-        return Ok(());
-    }
-    let typed = frame.evaluate(value).await?;
-    if subscripts.is_empty() {
-        return frame.assign(target, typed).await;
-    }
-    let mut path = Vec::with_capacity(subscripts.len());
-    for subscript in subscripts {
-        path.push(frame.evaluate(subscript).await?);
-    }
-    if is_plain && arrays::set_element(frame, target.slot, &path, &typed)? {
-        return Ok(());
-    }
-    frame.change(target, typed.data_type, |whole, context| whole.with_element(path, typed, context)).await
 }
 
 /// The value of RETURN or RETURN NEXT, in the function's type.

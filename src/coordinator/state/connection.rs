@@ -74,8 +74,8 @@ pub struct Connection {
     pub lags: bool,
     /// It has written to a multi-leader table, which no rollback undoes.
     pub has_written_replicas: bool,
-    /// What expressions may know of the session, and the version of the settings that it was made from.
-    facts: Option<(u64, Arc<SessionFacts>)>,
+    /// What expressions may know of the session, with the version of the settings and the definer that it was made for.
+    facts: Option<((u64, Option<RoleId>), Arc<SessionFacts>)>,
     pub notices: Rc<Notices>,
     pub cancel: Rc<Cancel>,
     pub activity: Rc<SessionActivity>,
@@ -182,7 +182,6 @@ impl Connection {
 
     /// Enters or leaves a SECURITY DEFINER function; gives the definer so far.
     pub fn set_definer(&mut self, role: Option<RoleId>) -> Option<RoleId> {
-        self.facts = None;
         std::mem::replace(&mut self.definer, role)
     }
 
@@ -482,19 +481,22 @@ impl Connection {
         self.settings.limits().lock.into_iter().chain(left).min()
     }
 
-    /// The part of the context that changes only with settings; made anew when one did.
-    pub fn facts(&mut self) -> Arc<SessionFacts> {
-        let version = self.settings.version();
-        let is_current = |facts: &SessionFacts| match self.catalog_change() {
+    /// What [`Connection::facts`] gives, unless that has to be made anew.
+    #[inline]
+    pub fn current_facts(&self) -> Option<&Arc<SessionFacts>> {
+        let (made_for, facts) = self.facts.as_ref()?;
+        let has_catalog = || match self.catalog_change() {
             Some(change) => Arc::ptr_eq(&change.current, &facts.catalog),
             None if self.temporary.has_catalog() => Arc::ptr_eq(&self.catalog(), &facts.catalog),
             // Without taking a share of it: all cores count its shares in one place.
             None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
         };
-        if let Some((made_for, facts)) = &self.facts
-            && *made_for == version
-            && is_current(facts)
-        {
+        (*made_for == (self.settings.version(), self.definer) && has_catalog()).then_some(facts)
+    }
+
+    /// The part of the context that changes only with settings; made anew when one did.
+    pub fn facts(&mut self) -> Arc<SessionFacts> {
+        if let Some(facts) = self.current_facts() {
             return facts.clone();
         }
         self.show_superuser();
@@ -513,7 +515,7 @@ impl Connection {
             database_id: self.database,
             catalog: catalog.clone(),
         });
-        self.facts = Some((version, facts.clone()));
+        self.facts = Some(((version, self.definer), facts.clone()));
         facts
     }
 

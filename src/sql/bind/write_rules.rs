@@ -1,6 +1,10 @@
 //! Binds what the write pipeline needs of a table: its stored SQL, and queries for the rows with given keys.
 
-use super::{BindContext, Binder, planning::{plan_lookup, plan_query}, stored::Row};
+use super::{
+    BindContext, Binder,
+    planning::{plan_lookup, plan_query},
+    stored::Row,
+};
 use crate::{
     base::{
         types::{DataType, DeclaredType, TypeKind},

@@ -3,7 +3,7 @@
 use super::{
     KeyFormat, Program,
     change::{Action, Code, CompiledChange, Results},
-    is_plain, is_repeatable,
+    is_plain, is_repeatable, only_draws,
     parent::Parent,
     reads_clock,
     scalar::{is_leaf, is_supported},
@@ -174,7 +174,10 @@ fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Paren
     results.checks.iter().chain(&results.returning).all(is_plain).then_some(())?;
     let is_scalar = values.iter().all(is_scalar);
     let is_plain = is_scalar && parents.is_empty() && values.iter().all(is_plain);
+    let may_be_held =
+        parents.is_empty() && results.returning.is_empty() && (is_scalar || values.iter().all(only_draws));
     Some(Program::Insert(Arc::new(InsertProgram {
+        may_be_held,
         table: table.clone(),
         values,
         is_scalar,

@@ -9,15 +9,17 @@ mod key;
 mod parent;
 pub mod read;
 mod scalar;
+mod simple;
 mod write;
 
 pub use key::{KeyFormat, KeyTemplate, Operand};
 pub use parent::Parent;
 pub use read::ReadProgram;
+pub use simple::Simple;
 pub use write::{ChangeProgram, InsertProgram};
 
 use super::{
-    expr::{Expr, evaluate::own_volatility, function::Volatility},
+    expr::{Expr, evaluate::own_volatility, function::Volatility, functions::sequences::draws_value},
     plan::expressions::{any, is_volatile, needs_coordinator},
     statement::{Body, Statement},
 };
@@ -73,6 +75,15 @@ fn reads_clock(part: &Expr) -> bool {
 
 fn calls(part: &Expr, names: &[&str]) -> bool {
     matches!(part, Expr::Call { function, .. } if function.overloads().any(|it| names.contains(&it.name)))
+}
+
+/// Whether an expression has no other effect than to draw values from sequences.
+fn only_draws(expr: &Expr) -> bool {
+    !any(expr, &|part| match part {
+        Expr::Call { function, .. } if draws_value(*function) => false,
+        Expr::Call { function, .. } if function.runs_on_coordinator() => true,
+        _ => has_effects(part),
+    })
 }
 
 /// Like [`is_plain`], but it may also read the clock and draw random values.

@@ -24,6 +24,8 @@ pub struct InsertProgram {
     pub parents: Vec<Parent>,
     /// It has no volatile value and no foreign key.
     pub is_plain: bool,
+    /// It has no foreign key and no RETURNING, and its values have no effect but on sequences. So its writes can be sent later.
+    pub may_be_held: bool,
     pub(super) results: Results,
 }
 

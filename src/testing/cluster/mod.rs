@@ -106,6 +106,8 @@ mod restarts;
 #[cfg(test)]
 mod roles_tests;
 #[cfg(test)]
+mod routine_cost_tests;
+#[cfg(test)]
 mod scale_tests;
 #[cfg(test)]
 mod scan_tests;

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     coordinator::{
-        execution::{Execution, kept::spill_limits},
+        execution::{Execution, held_rows::RUNS_BEFORE_HOLDING, kept::spill_limits},
         state::constraints::{Event, EventKind},
     },
     error::Result,
@@ -86,7 +86,19 @@ pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, mut que
             }
         }
     }
+    let called = call_triggers(execution, pipeline, &mut queue).await;
+    match pipeline.held_rows.take() {
+        Some(held) => Box::pin(held.finish(execution.connection, called)).await,
+        None => called,
+    }
+}
+
+async fn call_triggers(execution: &mut Execution<'_>, pipeline: &mut Pipeline, queue: &mut EventQueue) -> Result<()> {
     while let Some(calls) = queue.calls.pop(execution).await? {
+        // An INSERT that is not held can run again after a schema change, which such a COPY cannot.
+        if calls.len() > RUNS_BEFORE_HOLDING as usize && !pipeline.output.ignores_snapshot {
+            pipeline.held_rows.get_or_insert_default();
+        }
         // Triggers nest, and each level keeps the events that it has read.
         let read_bytes = if queue.calls.has_stored() { calls.iter().map(Event::bytes).sum() } else { 0 };
         let _held = execution.connection.core.shard.scratch().budget().hold(read_bytes);
@@ -110,6 +122,9 @@ pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, mut que
             };
             caller.restore(execution);
             called?;
+            // A trigger may never have to wait.
+            execution.connection.core.shard.env().yield_if_needed().await;
+            execution.connection.cancel.check()?;
         }
     }
     Ok(())

@@ -7,7 +7,8 @@
 //! form the next round. Deferred events move to the transaction (`state/constraints`).
 //!
 //! Invariants:
-//! - Writes are sent before a trigger or a routine is called and before the pipeline reads, so that these see them.
+//! - Writes are sent before a trigger or a routine is called and before the pipeline reads, so that these see them. Only a BEFORE
+//!   trigger that turns out to do nothing but compute is called earlier.
 //! - A view is followed by a new statement number, so a query never sees the writes that its own rows cause.
 //! - A row is written only if it still has the values that were read. Other transactions are caught by the tablets, and
 //!   nested statements of this one by [`rows`].
@@ -40,7 +41,7 @@ pub use foreign_keys::Reference;
 
 use crate::{
     base::ids::TableId,
-    coordinator::execution::{Execution, plan::with_bind_context},
+    coordinator::execution::{Execution, held_rows::HeldRows, plan::with_bind_context},
     error::{Error, Result},
     fragment::scratch::KeyMap,
     sql::{
@@ -52,7 +53,7 @@ use crate::{
 };
 use event_queue::EventQueue;
 use output::Output;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 use transitions::Transitions;
 use triggers::StatementTriggers;
 
@@ -71,6 +72,8 @@ pub struct Pipeline {
     pub calls: RoutineCalls,
     /// The keys of updated and deleted rows that another part of the statement may meet, and must skip.
     changed: KeyMap,
+    /// Present while many AFTER triggers are called.
+    held_rows: Option<Rc<HeldRows>>,
 }
 
 impl Pipeline {
@@ -85,6 +88,7 @@ impl Pipeline {
             rules: BTreeMap::new(),
             calls: RoutineCalls::None,
             changed: changed::key_map(execution),
+            held_rows: None,
             as_replica: is_replica(execution),
         }
     }

@@ -5,7 +5,8 @@ use super::{
     foreign_keys::{self, Link},
     output::Origin,
     program::{evaluate, evaluate_unchecked, input_of},
-    triggers::RowTriggers,
+    row_locks::may_come_from_old_values,
+    triggers::{Backoff, Fired, RowTriggers},
     unique,
 };
 use crate::{
@@ -51,6 +52,7 @@ pub struct Row {
     pub place: usize,
     /// Its line of COPY, or 0.
     pub line: u64,
+    pub fired: Fired,
 }
 
 impl Row {
@@ -132,10 +134,40 @@ impl Stage {
         rows: Vec<Row>,
         origin: Option<Origin>,
     ) -> Result<Vec<Row>> {
+        if self.triggers.has_before() && rows.len() > 1 && self.calls != RoutineCalls::Volatile && !self.rules.is_view {
+            return Box::pin(self.apply_with_triggers(execution, pipeline, rows, origin)).await;
+        }
         let at_once = if self.takes_single_rows() { 1 } else { rows.len() };
         let (mut rows, mut changed) = (rows.into_iter().peekable(), Vec::new());
         while rows.peek().is_some() {
             let part = self.prepare(execution, pipeline, rows.by_ref().take(at_once).collect(), origin).await?;
+            self.store(execution, pipeline, &part).await?;
+            changed.extend(part);
+        }
+        Ok(changed)
+    }
+
+    /// The same for several rows with BEFORE triggers. Consecutive rows whose triggers only compute go together.
+    async fn apply_with_triggers(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rows: Vec<Row>,
+        origin: Option<Origin>,
+    ) -> Result<Vec<Row>> {
+        let (mut rows, mut changed, mut backoff) = (rows.into_iter(), Vec::new(), Backoff::default());
+        while !rows.as_slice().is_empty() {
+            let rules = &*self.rules;
+            let fired = self.triggers.fire_ahead(execution, (pipeline, rules), rows.as_mut_slice(), &mut backoff).await;
+            let keys = Vec::from_iter(rows.as_slice()[..fired].iter().map(|row| row.key.clone()));
+            let part = match self.prepare(execution, pipeline, rows.by_ref().take(fired.max(1)).collect(), origin).await
+            {
+                // Their writes would have locked them, and found out if another transaction has changed one.
+                Err(error) if may_come_from_old_values(&error) || error.state() == SqlState::INSUFFICIENT_PRIVILEGE => {
+                    return self.triggers.lock_rows(execution, (pipeline, rules), &keys).await.and(Err(error));
+                }
+                part => part?,
+            };
             self.store(execution, pipeline, &part).await?;
             changed.extend(part);
         }

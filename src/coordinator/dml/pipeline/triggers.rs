@@ -22,7 +22,10 @@ use crate::{
         state::constraints::{Event, EventKind},
     },
     error::Result,
-    sql::plan::write::{Change, TableRules},
+    sql::plan::{
+        expressions::is_volatile,
+        write::{Change, TableRules},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -36,6 +39,24 @@ pub struct RowTriggers {
     lock: Option<RowLockMode>,
     /// The transition tables that a row or statement trigger reads.
     sides: Vec<Side>,
+}
+
+/// What the BEFORE triggers have made of a row, if they have run ahead of its turn.
+#[derive(Default)]
+pub enum Fired {
+    #[default]
+    NotYet,
+    Skipped,
+    /// With its new values.
+    Passed(Vec<Value>),
+}
+
+/// Keeps triggers that always have effects from being started twice for each row.
+#[derive(Default)]
+pub struct Backoff {
+    /// Rows that take their turns before the next try, and how many did so before the last one.
+    left: usize,
+    last: usize,
 }
 
 /// The statement triggers of a statement. Each fires once, however many actions change its table.
@@ -125,6 +146,52 @@ impl RowTriggers {
         !self.before.is_empty()
     }
 
+    /// Fires the BEFORE triggers for the first rows, for as long as they only compute. These rows then need not be locked and written
+    /// one at a time. Returns their number.
+    pub async fn fire_ahead(
+        &self,
+        execution: &mut Execution<'_>,
+        (pipeline, rules): (&mut Pipeline, &TableRules),
+        rows: &mut [Row],
+        backoff: &mut Backoff,
+    ) -> usize {
+        let mut conditions = self.before.iter().filter_map(|place| rules.triggers[*place].1.as_ref());
+        if backoff.left > 0 || conditions.any(|it| !it.routines.is_empty() || it.expressions.iter().any(is_volatile)) {
+            backoff.left = backoff.left.saturating_sub(1);
+            return 0;
+        }
+        let mut count = 0;
+        for row in rows {
+            let given = row.new.clone();
+            let passes = self.fire_for(execution, pipeline, rules, row, true).await;
+            let new = std::mem::replace(&mut row.new, given);
+            // In its turn the call has its effects, or fails again.
+            let Some(passes) = passes.ok().filter(|_| execution.connection.cancel.check().is_ok()) else { break };
+            row.fired = if passes { Fired::Passed(new) } else { Fired::Skipped };
+            count += 1;
+            execution.connection.core.shard.env().yield_if_needed().await;
+        }
+        backoff.last = if count == 0 { 2 * backoff.last + 1 } else { 0 };
+        backoff.left = backoff.last;
+        count
+    }
+
+    /// Whether the write of a row takes as strong a lock as its BEFORE triggers need.
+    fn is_locked_by_write(&self) -> bool {
+        self.event == TriggerEvent::Delete || self.lock == Some(RowLockMode::NoKeyUpdate)
+    }
+
+    /// Locks old rows as for their BEFORE triggers.
+    pub async fn lock_rows(
+        &self,
+        execution: &mut Execution<'_>,
+        (pipeline, rules): (&mut Pipeline, &TableRules),
+        keys: &[Vec<u8>],
+    ) -> Result<()> {
+        let Some(mode) = self.lock else { return Ok(()) };
+        row_locks::lock(execution, pipeline, &rules.table, keys, mode).await
+    }
+
     /// The rows that no trigger has skipped, with the new values that the triggers returned.
     pub async fn fire_before(
         &self,
@@ -133,26 +200,58 @@ impl RowTriggers {
         rules: &TableRules,
         rows: Vec<Row>,
     ) -> Result<Vec<Row>> {
-        let mut remaining = Vec::with_capacity(rows.len());
-        'rows: for mut row in rows {
-            if let Some(mode) = self.lock {
-                row_locks::lock(execution, pipeline, &rules.table, std::slice::from_ref(&row.key), mode).await?;
-            }
-            for &place in &self.before {
-                if !conditions(execution, pipeline, rules, place, std::slice::from_ref(&row)).await?[0] {
-                    continue;
+        let (mut remaining, mut unlocked) = (Vec::with_capacity(rows.len()), Vec::new());
+        for mut row in rows {
+            let passes = match std::mem::take(&mut row.fired) {
+                Fired::NotYet => {
+                    self.lock_rows(execution, (pipeline, rules), std::slice::from_ref(&row.key)).await?;
+                    self.fire_for(execution, pipeline, rules, &mut row, false).await?
                 }
-                let rows = self.live_rows(rules, &row);
-                let Some(new) = call(execution, pipeline, (rules, place), self.event, rows).await? else {
-                    continue 'rows;
-                };
-                if self.event != TriggerEvent::Delete {
-                    row.new = by_position(&rules.table, &rules.live, new);
+                Fired::Skipped => {
+                    unlocked.push(std::mem::take(&mut row.key));
+                    false
                 }
-            }
-            remaining.push(row);
+                Fired::Passed(new) => {
+                    unlocked.extend((!self.is_locked_by_write()).then(|| row.key.clone()));
+                    row.new = new;
+                    true
+                }
+            };
+            remaining.extend(passes.then_some(row));
         }
+        self.lock_rows(execution, (pipeline, rules), &unlocked).await?;
         Ok(remaining)
+    }
+
+    /// Gives a row the values that its BEFORE triggers return. False if one skips it.
+    async fn fire_for(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rules: &TableRules,
+        row: &mut Row,
+        is_tentative: bool,
+    ) -> Result<bool> {
+        for &place in &self.before {
+            let (trigger, condition) = &rules.triggers[place];
+            if condition.is_some()
+                && !conditions(execution, pipeline, rules, place, std::slice::from_ref(row)).await?[0]
+            {
+                continue;
+            }
+            let rows = self.live_rows(rules, row);
+            let returned = if is_tentative {
+                let call = TriggerCall { is_tentative, ..TriggerCall::new(trigger, &rules.table, self.event, rows) };
+                call_trigger(execution, call).await?
+            } else {
+                call(execution, pipeline, (rules, place), self.event, rows).await?
+            };
+            let Some(new) = returned else { return Ok(false) };
+            if self.event != TriggerEvent::Delete {
+                row.new = by_position(&rules.table, &rules.live, new);
+            }
+        }
+        Ok(true)
     }
 
     /// Queues the AFTER triggers whose conditions hold, and adds the rows to the transition tables.
@@ -229,7 +328,11 @@ pub async fn call(
     pipeline.output.flush(execution).await?;
     let trigger = &rules.triggers[place].0;
     let tables = pipeline.transitions.of(trigger, rules.table.id, event).await?;
-    let call = TriggerCall { tables, ..TriggerCall::new(trigger, &rules.table, event, rows) };
+    let call = TriggerCall {
+        tables,
+        held_rows: pipeline.held_rows.clone(),
+        ..TriggerCall::new(trigger, &rules.table, event, rows)
+    };
     Box::pin(call_trigger(execution, call)).await
 }
 
@@ -293,6 +396,10 @@ pub async fn call_queued(
 ) -> Result<()> {
     if pipeline.events.has_events_of(rules.table.id) {
         return Ok(());
+    }
+    // Its condition may call a routine.
+    if let Some(held) = &pipeline.held_rows {
+        held.send(execution.connection).await?;
     }
     pipeline.statement_triggers.fired_early.insert((rules.triggers[place].0.oid, event));
     call_for_statement(execution, pipeline, (rules, place), event).await

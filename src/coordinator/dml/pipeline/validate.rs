@@ -8,7 +8,10 @@ use super::{
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState, value::Value},
-    coordinator::{execution::{Execution, nested::row_of}, state::replica_constraints},
+    coordinator::{
+        execution::{Execution, nested::row_of},
+        state::replica_constraints,
+    },
     error::{Error, Result},
     sql::bind::write_rules::{check_condition, possible_orphans},
 };

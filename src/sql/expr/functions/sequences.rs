@@ -9,6 +9,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         Expr,
+        function::Function,
         host::{self, HostCall, SequenceCall},
         kinds::{BOOL, INT8, REGCLASS},
         registry::{Entry, find_internal, internal, scalar},
@@ -34,6 +35,11 @@ pub(crate) const ENTRIES: &[Entry] = &[
 pub fn identity_value(oid: u32) -> Result<Expr> {
     let (function, data_type) = (find_internal(IDENTITY_VALUE)?, DataType::of(TypeKind::Int8));
     Ok(Expr::Call { function, arguments: vec![regclass(oid)], data_type })
+}
+
+/// Whether a function gives the next value of a sequence.
+pub fn draws_value(function: Function) -> bool {
+    function.entry().is_some_and(|entry| matches!(entry.signature.name, "nextval" | IDENTITY_VALUE))
 }
 
 /// One column of `SELECT * FROM sequence`.

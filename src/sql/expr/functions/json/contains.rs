@@ -137,7 +137,10 @@ mod tests {
             for (part, part_tree) in &documents {
                 let expected = tree_contains(whole_tree, part_tree);
                 assert_eq!(contains(*whole, *part), expected, "{whole:?} {part:?}");
-                assert!(!contains_at_top(*whole, *part) || whole.0.contains(required_text(*part)), "{whole:?} {part:?}");
+                assert!(
+                    !contains_at_top(*whole, *part) || whole.0.contains(required_text(*part)),
+                    "{whole:?} {part:?}"
+                );
                 found += usize::from(expected && whole.0 != part.0 && part.0.len() > 4);
             }
         }

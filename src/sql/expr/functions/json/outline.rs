@@ -46,7 +46,8 @@ impl Drop for OutlineKeeper {
     fn drop(&mut self) {
         KEEPERS.set(KEEPERS.get() - 1);
         // The list is gone if the thread is ending.
-        let _ = SEEN.try_with(|seen| seen.borrow_mut().retain(|(text, _)| KEEPERS.get() > 0 && text.strong_count() > 0));
+        let _ =
+            SEEN.try_with(|seen| seen.borrow_mut().retain(|(text, _)| KEEPERS.get() > 0 && text.strong_count() > 0));
     }
 }
 
