@@ -482,16 +482,15 @@ impl Connection {
     }
 
     /// What [`Connection::facts`] gives, unless that has to be made anew.
-    #[inline]
     pub fn current_facts(&self) -> Option<&Arc<SessionFacts>> {
         let (made_for, facts) = self.facts.as_ref()?;
-        let has_catalog = || match self.catalog_change() {
+        let has_catalog = match self.catalog_change() {
             Some(change) => Arc::ptr_eq(&change.current, &facts.catalog),
             None if self.temporary.has_catalog() => Arc::ptr_eq(&self.catalog(), &facts.catalog),
             // Without taking a share of it: all cores count its shares in one place.
             None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
         };
-        (*made_for == (self.settings.version(), self.definer) && has_catalog()).then_some(facts)
+        (*made_for == (self.settings.version(), self.definer) && has_catalog).then_some(facts)
     }
 
     /// The part of the context that changes only with settings; made anew when one did.
