@@ -201,4 +201,18 @@ pub struct CopyOptions {
     pub force_quote: Vec<usize>,
     pub force_not_null: Vec<usize>,
     pub force_null: Vec<usize>,
+    /// The field that stands for a column's default.
+    pub default: Option<String>,
+    /// With `ON_ERROR ignore`.
+    pub skips: Option<CopySkips>,
+}
+
+/// How COPY FROM leaves out the rows with a field that its type does not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopySkips {
+    /// REJECT_LIMIT.
+    pub rows_max: u64,
+    /// Whether their number is told, and whether each is.
+    pub tells_count: bool,
+    pub tells_rows: bool,
 }

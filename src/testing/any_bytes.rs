@@ -381,6 +381,8 @@ pub fn copy(bytes: &[u8]) {
         force_quote: Vec::new(),
         force_not_null: if choice & 16 != 0 { vec![0] } else { Vec::new() },
         force_null: if choice & 32 != 0 { vec![1] } else { Vec::new() },
+        default: None,
+        skips: None,
     };
     let whole = copied(&options, stream, stream.len().max(1));
     let parts = copied(&options, stream, usize::from(*chunk).max(1));

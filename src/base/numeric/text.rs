@@ -13,7 +13,9 @@ pub fn parse(text: &str) -> Result<Numeric> {
     let trimmed = text.trim_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
     match word(trimmed) {
         Some(number) => Ok(number),
-        None => finite(trimmed).unwrap_or_else(|| Err(invalid(TypeKind::Numeric, text))),
+        None => finite(trimmed)
+            .or_else(|| finite(&crate::base::text::digits::to_decimal(trimmed)?))
+            .unwrap_or_else(|| Err(invalid(TypeKind::Numeric, text))),
     }
 }
 

@@ -11,6 +11,7 @@
 mod array;
 pub(crate) mod bits;
 mod columns;
+pub(crate) mod digits;
 pub(crate) mod network;
 mod number;
 mod plain;

@@ -32,7 +32,9 @@ pub(super) fn parse_integer(text: &str, kind: TypeKind, min: i64, max: i64) -> R
     let trimmed = trim(text);
     let digits = trimmed.strip_prefix(['-', '+']).unwrap_or(trimmed);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(invalid(kind, text));
+        let decimal = super::digits::to_decimal(trimmed)
+            .filter(|it| !it.contains(|next: char| next == '.' || next.is_alphabetic()));
+        return parse_integer(&decimal.ok_or_else(|| invalid(kind, text))?, kind, min, max);
     }
     let number = trimmed.parse::<i64>().ok().filter(|number| (min..=max).contains(number));
     number.ok_or_else(|| {

@@ -7,6 +7,7 @@
 use super::{
     copy_lock::{ignores_snapshot, is_locking_copy},
     copy_rows::{ParsedRows, RowWriter},
+    copy_skips::SkippedRows,
     multi::Inserter,
     pipeline::bind,
 };
@@ -80,6 +81,7 @@ pub struct CopyIn {
     writer: Option<Box<RowWriter>>,
     /// One value per stored position, reused from row to row.
     values: Vec<Value>,
+    skipped: SkippedRows,
     rows: u64,
 }
 
@@ -198,13 +200,18 @@ async fn start_copy_in(
     let absent: Vec<usize> = absent.collect();
     let (rules, program) =
         bind(execution, |bind| Ok((table_rules(table, bind)?, column_defaults(table, &absent, bind)?))).await?;
+    let asked = columns.iter().filter(|_| options.default.is_some());
+    let asked =
+        bind(execution, |bind| asked.map(|&at| Ok((at, column_defaults(table, &[at], bind)?))).collect()).await?;
     let needs_writer = table.needs_pipeline()
+        || options.default.is_some()
         || rules.domains.is_some()
         || filter.is_some()
         || program.expressions.iter().any(needs_coordinator);
     let (mut defaults, mut writer) = (Vec::new(), None);
     if needs_writer {
-        let begun = RowWriter::begin(execution, Arc::new(rules), (absent, program), filter.clone(), context.clone());
+        let begun =
+            RowWriter::begin(execution, Arc::new(rules), (absent, program), (filter.clone(), asked), context.clone());
         writer = Some(Box::new(begun.await?));
     } else {
         let is_null = |default: &Expr| matches!(default, Expr::Literal { value: Value::Null, .. });
@@ -235,6 +242,7 @@ async fn start_copy_in(
         context,
         style,
         values: vec![Value::Null; table.columns.len()],
+        skipped: SkippedRows::new(options.skips),
         rows: 0,
         table: table.clone(),
     })))
@@ -268,6 +276,7 @@ pub async fn finish_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>) -
                 (None, Some(writer)) => Box::pin(writer.finish(execution)).await,
                 (None, None) => end_load(execution, &mut copy.loader).await,
             };
+            copy.skipped.take_notices().into_iter().for_each(|notice| execution.connection.notice(notice));
             ended.map(|()| copy.rows)
         }
         Err(error) => Err(error),
@@ -471,7 +480,13 @@ impl CopyIn {
         if !found.map_err(|error| self.located(error, None))? {
             return Ok(false);
         }
-        self.parse()?;
+        if let Err(error) = self.parse() {
+            self.values.fill(Value::Null);
+            return self.skipped.skip(error).map(|()| true);
+        }
+        if let Some(parsed) = &mut self.parsed {
+            parsed.ask_for_defaults(self.fields.defaults.iter().filter_map(|field| self.columns.get(*field).copied()));
+        }
         self.fields.release();
         if let Some(parsed) = &mut self.parsed {
             let values = std::mem::replace(&mut self.values, vec![Value::Null; self.table.columns.len()]);

@@ -26,7 +26,7 @@ use crate::{
         },
     },
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 const ROWS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 1 << 20;
@@ -35,6 +35,8 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 #[derive(Default)]
 pub struct ParsedRows {
     rows: Vec<Row>,
+    /// The values that ask for their default: the place of the row, and the stored position.
+    defaulted: Vec<(usize, usize)>,
     bytes: usize,
 }
 
@@ -42,6 +44,12 @@ impl ParsedRows {
     pub fn push(&mut self, values: Vec<Value>, line: u64) {
         self.bytes += values.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum::<usize>();
         self.rows.push(Row { new: values, line, ..Row::default() });
+    }
+
+    /// The next row asks for the defaults at these positions.
+    pub fn ask_for_defaults(&mut self, positions: impl Iterator<Item = usize>) {
+        let place = self.rows.len();
+        self.defaulted.extend(positions.map(|position| (place, position)));
     }
 
     pub fn is_full(&self) -> bool {
@@ -55,6 +63,8 @@ pub struct RowWriter {
     /// The stored positions that the stream lacks, and their defaults.
     defaults: (Vec<usize>, RowProgram),
     filter: Option<RowProgram>,
+    /// With the option DEFAULT, the default of each column of the stream, by stored position.
+    asked_defaults: BTreeMap<usize, RowProgram>,
     /// `None` for a multi-leader table.
     pipeline: Option<(Pipeline, Stage)>,
 }
@@ -65,29 +75,44 @@ impl RowWriter {
         execution: &mut Execution<'_>,
         rules: Arc<TableRules>,
         defaults: (Vec<usize>, RowProgram),
-        filter: Option<RowProgram>,
+        (filter, asked_defaults): (Option<RowProgram>, BTreeMap<usize, RowProgram>),
         context: Arc<Context>,
     ) -> Result<RowWriter> {
         if rules.table.is_multi() {
-            return Ok(RowWriter { context, defaults, filter, pipeline: None });
+            return Ok(RowWriter { context, defaults, filter, asked_defaults, pipeline: None });
         }
         let mut pipeline = Pipeline::new(execution, context.clone());
         pipeline.output.ignores_snapshot = ignores_snapshot(execution.connection);
         begin_change(execution, &mut pipeline, &rules, TriggerEvent::Insert, &[]).await?;
-        let may_load = !filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions).any(may_run_statements);
-        pipeline.calls = RoutineCalls::of(filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions));
+        let expressions =
+            || filter.iter().chain([&defaults.1]).chain(asked_defaults.values()).flat_map(|it| &it.expressions);
+        let may_load = !expressions().any(may_run_statements);
+        pipeline.calls = RoutineCalls::of(expressions());
         let stage = Stage::new(execution, &pipeline, &rules, TriggerEvent::Insert, &[]).loading(may_load);
         pipeline.calls = RoutineCalls::None;
-        Ok(RowWriter { context, defaults, filter, pipeline: Some((pipeline, stage)) })
+        Ok(RowWriter { context, defaults, filter, asked_defaults, pipeline: Some((pipeline, stage)) })
     }
 
     /// Returns how many of the rows were inserted.
     pub async fn write(
         &mut self,
         execution: &mut Execution<'_>,
-        ParsedRows { rows, .. }: ParsedRows,
+        ParsedRows { mut rows, defaulted, .. }: ParsedRows,
         mut inserter: Option<&mut Inserter>,
     ) -> Result<u64> {
+        for (position, default) in &self.asked_defaults {
+            let places = Vec::from_iter(defaulted.iter().filter(|it| it.1 == *position).map(|it| it.0));
+            if places.is_empty() {
+                continue;
+            }
+            let values =
+                Box::pin(evaluate(execution, default, input_of(default, &places, |_, _| Value::Null), &self.context))
+                    .await?;
+            places
+                .iter()
+                .enumerate()
+                .for_each(|(number, place)| rows[*place].new[*position] = values.columns[0].value(number));
+        }
         let expressions = || self.filter.iter().chain([&self.defaults.1]).flat_map(|it| &it.expressions);
         // A volatile routine sees the earlier rows, and `currval` the value that its own row has drawn.
         if RoutineCalls::of(expressions()) != RoutineCalls::Volatile && expressions().map(effects).sum::<usize>() < 2 {

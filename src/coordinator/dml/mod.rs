@@ -9,6 +9,7 @@ mod by_key;
 pub mod copy;
 pub mod copy_lock;
 mod copy_rows;
+mod copy_skips;
 mod insert;
 mod lock_order;
 mod modify;

@@ -70,6 +70,9 @@ impl Binder<'_> {
         let ast::Function { name, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over: _ } =
             call;
         let span = name.span();
+        if let Some((name, items)) = crate::sql::parse::sql_json::items(call) {
+            return self.sql_json(name, &items, scope, span);
+        }
         let (schema, name) = self.qualified_function(name, span)?;
         if *uses_odbc_syntax || !matches!(parameters, FunctionArguments::None) {
             return Err(self.other_dialect("this form of a call", span));
@@ -193,6 +196,9 @@ impl Binder<'_> {
         match (name, trees.as_slice()) {
             ("coalesce", _) => self.coalesce(&trees, scope, span),
             ("nullif", _) => self.null_if(&trees, scope, span),
+            ("merge_action", []) if self.lookup_routines(schema, name).is_empty() => {
+                self.merge_action_call(scope, span)
+            }
             ("pg_cancel_backend" | "pg_terminate_backend", [id]) => {
                 self.context.need_built_in(name, &[kinds::INT4]);
                 let kind = if name == "pg_cancel_backend" { SubplanKind::Cancel } else { SubplanKind::Terminate };

@@ -14,7 +14,7 @@ use crate::{
         names,
         plan::write::RowProgram,
         syntax::copy::{CopyOptionValue, CopyTree},
-        utility::{Copy, CopyFormat, CopyOptions, CopySource, Utility},
+        utility::{Copy, CopyFormat, CopyOptions, CopySkips, CopySource, Utility},
     },
 };
 use sqlparser::ast::{self, Spanned};
@@ -106,6 +106,8 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
         force_quote: Vec::new(),
         force_not_null: Vec::new(),
         force_null: Vec::new(),
+        default: None,
+        skips: None,
     };
     let mut escape = None;
     for (number, (name, value)) in copy.options.iter().enumerate() {
@@ -114,7 +116,8 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
             return Err(error.with_hint(format!("Give the option {name} only once.")));
         }
         match name.as_str() {
-            "format" => {}
+            "format" | "on_error" | "reject_limit" | "log_verbosity" => {}
+            "default" => options.default = Some(text(name, value)?),
             // It spares PostgreSQL a later vacuum of the rows. There is none here, so they are as good as frozen.
             "freeze" => is_on(name, value).map(|_| ())?,
             "delimiter" => options.delimiter = one_byte(name, value)?,
@@ -135,6 +138,7 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
         check_applies(name, format, copy.from)?;
     }
     options.escape = escape.unwrap_or(options.quote);
+    options.skips = skips(copy, format)?;
     check(&options)?;
     if options.header && !copy.from {
         options.encoding.encode(&mut names.concat().into_bytes(), 0)?;
@@ -142,10 +146,38 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
     Ok(options)
 }
 
+/// ON_ERROR, REJECT_LIMIT and LOG_VERBOSITY.
+fn skips(copy: &CopyTree, format: CopyFormat) -> Result<Option<CopySkips>> {
+    let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    let given = |wanted: &str| {
+        let found = copy.options.iter().find(|(name, _)| name == wanted);
+        found.map(|(name, value)| text(name, value).map(|it| it.to_lowercase())).transpose()
+    };
+    let (limit, verbosity) = (given("reject_limit")?, given("log_verbosity")?.unwrap_or("default".into()));
+    if !["silent", "default", "verbose"].contains(&verbosity.as_str()) {
+        return Err(invalid(format!("COPY LOG_VERBOSITY \"{verbosity}\" not recognized"))
+            .with_hint("Use silent, default or verbose."));
+    }
+    match given("on_error")?.as_deref() {
+        None | Some("stop") if limit.is_none() => return Ok(None),
+        None | Some("stop") => return Err(invalid("COPY REJECT_LIMIT requires ON_ERROR to be set to IGNORE".into())),
+        Some("ignore") if format == CopyFormat::Binary => {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "only ON_ERROR STOP is allowed in BINARY mode"));
+        }
+        Some("ignore") => {}
+        Some(other) => {
+            return Err(invalid(format!("COPY ON_ERROR \"{other}\" not recognized")).with_hint("Use stop or ignore."));
+        }
+    }
+    let rows_max = limit.map_or(Some(u64::MAX), |limit| limit.parse().ok().filter(|limit| *limit > 0));
+    let rows_max = rows_max.ok_or_else(|| invalid("REJECT_LIMIT must be greater than zero".into()))?;
+    Ok(Some(CopySkips { rows_max, tells_count: verbosity != "silent", tells_rows: verbosity == "verbose" }))
+}
+
 /// Refuses an option that means nothing in this format or direction.
 fn check_applies(name: &str, format: CopyFormat, from: bool) -> Result<()> {
     let only = match name {
-        "delimiter" | "null" if format == CopyFormat::Binary => {
+        "delimiter" | "null" | "default" if format == CopyFormat::Binary => {
             let message = format!("cannot specify {} in BINARY mode", name.to_uppercase());
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }
@@ -153,7 +185,7 @@ fn check_applies(name: &str, format: CopyFormat, from: bool) -> Result<()> {
             "available only in CSV mode"
         }
         "force_quote" if from => "only available using COPY TO",
-        "force_not_null" | "force_null" if !from => "only available using COPY FROM",
+        "force_not_null" | "force_null" | "default" | "on_error" if !from => "only available using COPY FROM",
         _ => return Ok(()),
     };
     let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("COPY {} {only}", name.replace('_', " ")));
@@ -247,6 +279,13 @@ fn check(options: &CopyOptions) -> Result<()> {
     }
     if options.null.contains(['\n', '\r']) {
         return invalid("COPY null representation cannot use newline or carriage return");
+    }
+    let is_special = |byte: u8| {
+        [b'\n', b'\r', options.delimiter].contains(&byte) || options.format == CopyFormat::Csv && byte == options.quote
+    };
+    if options.default.as_ref().is_some_and(|default| *default == options.null || default.bytes().any(is_special)) {
+        let message = "COPY DEFAULT must differ from NULL, and have no delimiter, quote or line end";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     if options.format == CopyFormat::Csv && options.delimiter == options.quote {
         return invalid("COPY delimiter and quote must be different");

@@ -8,6 +8,7 @@ use super::{
     row_identity::with_row_identity,
     scope::{Namespace, ScopeColumn, plain},
     size::{count_implied, too_complex},
+    trace::UNNAMED_SUBQUERY,
     view::Stored,
 };
 use crate::{
@@ -95,15 +96,22 @@ impl Binder<'_> {
                 None => self.function_source(functions, base)?,
             },
             Factor::Subquery { query, is_lateral } => {
-                let Some(alias) = alias else {
-                    return Err(self
-                        .error(SqlState::SYNTAX_ERROR, "subquery in FROM must have an alias", tree.span())
-                        .with_hint("For example, FROM (SELECT ...) [AS] foo."));
-                };
                 let bound =
                     if is_lateral { self.laterally(base, |binder| binder.query(query)) } else { self.query(query) }?;
-                let (plan, columns) = self.derived(bound, alias)?;
-                ((plan, Namespace::of_table(&names::fold(alias.name), None, columns)), alias.name.span)
+                let (name, span) = match alias {
+                    Some(alias) => (names::fold(alias.name), alias.name.span),
+                    None => {
+                        self.context.statistics.require_recent_sql()?;
+                        (format!("{UNNAMED_SUBQUERY} {}", self.relations), Span::empty())
+                    }
+                };
+                let fields = bound.fields.iter().enumerate();
+                let columns = fields
+                    .map(|(position, field)| plain(&field.name, position, field.data_type, field.origin))
+                    .collect();
+                let columns =
+                    self.renamed_columns(columns, &name, alias.map_or(&[], |it| it.columns.as_slice()), span)?;
+                ((bound.plan, Namespace::of_table(&name, None, columns)), span)
             }
             Factor::Join(joins) => {
                 let ((plan, namespace), span) = fiber::recurse(|| self.table_with_joins(joins, base))?;

@@ -26,7 +26,7 @@ use crate::{
             Field,
             expressions::{column, data_type},
             logical::Logical,
-            write::ChangeSource,
+            write::{ChangeSource, NEW_ROW, OLD_ROW},
         },
     },
 };
@@ -340,7 +340,16 @@ impl Binder<'_> {
         namespace: &Namespace,
     ) -> Result<Option<Returning>> {
         let Some(items) = items else { return Ok(None) };
-        let outputs = self.outputs(items, namespace, Clause::Returning)?;
+        let subplans = self.subplans.len();
+        let outputs = match self.outputs(items, namespace, Clause::Returning) {
+            // Any other meaning of these names comes first, such as the variables of a trigger.
+            Err(error) if matches!(error.state(), SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN) => {
+                self.subplans.truncate(subplans);
+                self.modifying_with.has_both_rows = true;
+                self.outputs(items, &with_old_and_new(namespace), Clause::Returning)?
+            }
+            outputs => outputs?,
+        };
         let mut expressions = Vec::with_capacity(outputs.len());
         let mut fields = Vec::with_capacity(outputs.len());
         for output in outputs {
@@ -350,6 +359,21 @@ impl Binder<'_> {
         }
         Ok(Some(Returning { expressions, fields }))
     }
+}
+
+/// The names of RETURNING with `old` and `new`, which are copies of the target.
+fn with_old_and_new(namespace: &Namespace) -> Namespace {
+    let mut all = namespace.clone();
+    let Some(target) = namespace.tables.iter().find(|table| table.is_target) else { return all };
+    for (name, start) in [("old", OLD_ROW), ("new", NEW_ROW)] {
+        if namespace.tables.iter().all(|table| table.name != name) {
+            let mut row = Namespace::of_table(name, None, target.columns.clone());
+            row.shift(start);
+            row.may_miss_rows();
+            all.tables.append(&mut row.tables);
+        }
+    }
+    all
 }
 
 /// Applications tell an inserted row from an updated one by `RETURNING xmax = 0`, so that system column exists there. With

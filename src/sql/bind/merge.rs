@@ -1,9 +1,9 @@
 //! MERGE: the source, left-joined with the target, and for each row the number of its action and its new values.
 
 use super::{
-    Binder, Bound,
+    Binder, Bound, Returning,
     refusal::{no_such_clause, reject_clauses},
-    scope::{Clause, Namespace, Scope},
+    scope::{Clause, Namespace, Scope, plain},
     target::Target,
     write::ChangeParts,
 };
@@ -21,7 +21,7 @@ use crate::{
             JoinKind,
             expressions::{column, columns, columns_of, conjuncts},
             logical::Logical,
-            write::{ChangeSource, MergeAction},
+            write::{ACTION, ChangeSource, MergeAction},
         },
     },
 };
@@ -32,16 +32,23 @@ use sqlparser::{
 
 const INT4: DataType = DataType::of(TypeKind::Int4);
 
+/// The item of FROM whose column is `merge_action()`.
+const MERGE: &str = "*MERGE*";
+
 /// The join of source and target. The target's live columns and its key come last.
 struct Joined<'t> {
     target: &'t Target,
     /// What WHEN NOT MATCHED may name.
     source: Namespace,
+    /// With WHEN NOT MATCHED BY SOURCE, a column that is NULL for such a row.
+    source_mark: Option<Expr>,
     both: Namespace,
     /// Where the target's columns begin.
     offset: usize,
     key: Expr,
 }
+
+type NewValues = Vec<(usize, Expr)>;
 
 /// The WHEN clauses that are bound so far.
 #[derive(Default)]
@@ -50,9 +57,9 @@ struct Clauses {
     branches: Vec<(Expr, Expr)>,
     actions: Vec<MergeAction>,
     /// For each action, its new values by stored position.
-    values: Vec<Vec<(usize, Expr)>>,
-    /// Whether there was a clause without a condition: for unmatched rows, and for matched ones.
-    is_exhausted: [bool; 2],
+    values: Vec<NewValues>,
+    /// Whether there was a clause without a condition: for rows of the source alone, of both, and of the target alone.
+    is_exhausted: [bool; 3],
 }
 
 fn action_number(number: Option<usize>) -> Expr {
@@ -65,8 +72,11 @@ impl Binder<'_> {
         // Optimizer hints are comments.
         let ast::Merge { merge_token, optimizer_hints: _, into, table, source, on, clauses, output } = merge;
         let span = merge_token.0.span;
-        let foreign =
-            [(!into, "a table without INTO"), (output.is_some(), "RETURNING"), (clauses.is_empty(), "no WHEN clause")];
+        let foreign = [
+            (!into, "a table without INTO"),
+            (matches!(output, Some(ast::OutputClause::Output { .. })), "OUTPUT"),
+            (clauses.is_empty(), "no WHEN clause"),
+        ];
         reject_clauses(self.source, "MERGE", &foreign, span)?;
         let target = self.target("MERGE", table, Privileges::NONE, span)?;
         if target.is_view() || target.table.is_multi() {
@@ -74,9 +84,15 @@ impl Binder<'_> {
             return Err(Error::unsupported(format_args!("MERGE into {kind}"))
                 .with_hint("Use INSERT … ON CONFLICT, UPDATE and DELETE."));
         }
-        let (source, _) = self.factor(source, self.around.len())?;
-        let (source_names, offset) = (source.1.clone(), source.0.width());
-        let (mut plan, both) = self.cross(source, target.rows(), JoinKind::Left, span)?;
+        let ((mut source, source_names), _) = self.factor(source, self.around.len())?;
+        let keeps_target = clauses.iter().any(|clause| clause.clause_kind == MergeClauseKind::NotMatchedBySource);
+        let source_mark = keeps_target.then(|| column(source.width(), INT4));
+        if keeps_target {
+            let marked = columns(source.types()).into_iter().chain([action_number(Some(0))]).collect();
+            source = source.projected(marked);
+        }
+        let (offset, kind) = (source.width(), if keeps_target { JoinKind::Full } else { JoinKind::Left });
+        let (mut plan, both) = self.cross((source, source_names.clone()), target.rows(), kind, span)?;
         let bound = self.condition(on, "JOIN/ON", Scope { namespace: &both, clause: Clause::JoinCondition })?;
         let own = offset..plan.width() - 1;
         let reads_target = |expression: &Expr| columns_of(expression).iter().any(|position| own.contains(position));
@@ -85,7 +101,7 @@ impl Binder<'_> {
             *condition = conjuncts(bound);
         }
         let key = column(plan.width() - 1, DataType::of(TypeKind::Bytea));
-        let joined = Joined { target: &target, source: source_names, both, offset, key };
+        let joined = Joined { target: &target, source: source_names, source_mark, both, offset, key };
         let mut bound = Clauses::default();
         for clause in clauses {
             self.merge_clause(clause, &joined, &mut bound)?;
@@ -96,30 +112,60 @@ impl Binder<'_> {
         if joins_by_target || expressions.any(reads_target) || bound.actions.len() < clauses.len() {
             self.need(&target.table, Privileges::SELECT);
         }
-        let input = rows_with_actions(plan, &joined, bound.branches, bound.values);
+        let returning = match output {
+            Some(ast::OutputClause::Returning { select_items, .. }) => self.merge_returning(select_items, &joined)?,
+            _ => None,
+        };
+        let input = rows_with_actions(plan, &joined, (bound.branches, bound.values), returning.is_some());
         let source = ChangeSource::Merge(bound.actions);
-        self.pipelined(&target, ChangeParts { source, input, on_conflict: None, returning: None })
+        self.pipelined(&target, ChangeParts { source, input, on_conflict: None, returning })
+    }
+
+    /// RETURNING, over the columns that [`rows_with_actions`] gives.
+    fn merge_returning(&mut self, items: &[ast::SelectItem], joined: &Joined<'_>) -> Result<Option<Returning>> {
+        let (mut namespace, own) = (joined.source.clone(), joined.target.namespace());
+        namespace.shift(2 * joined.target.table.live_columns().count() + 2);
+        let action = plain("action", ACTION, DataType::of(TypeKind::Text), None);
+        namespace.tables.extend(own.tables.into_iter().chain(Namespace::of_table(MERGE, None, vec![action]).tables));
+        namespace.columns.extend(own.columns);
+        let returning = self.returning(Some(items), &namespace)?;
+        self.need_to_read_target(joined.target, returning.iter().flat_map(|it| &it.expressions))?;
+        Ok(returning)
+    }
+
+    pub(super) fn merge_action_call(&mut self, scope: Scope<'_>, span: Span) -> Result<Expr> {
+        self.column(&[MERGE, "action"].map(|name| ast::Ident::with_quote('"', name)), scope).map_err(|_| {
+            self.error(
+                SqlState::SYNTAX_ERROR,
+                "MERGE_ACTION() can only be used in the RETURNING list of a MERGE command",
+                span,
+            )
+        })
     }
 
     fn merge_clause(&mut self, clause: &ast::MergeClause, joined: &Joined<'_>, bound: &mut Clauses) -> Result<()> {
         let ast::MergeClause { when_token, clause_kind, predicate, action } = clause;
         let span = when_token.0.span;
-        let is_matched = match clause_kind {
-            MergeClauseKind::Matched => true,
-            MergeClauseKind::NotMatched => false,
-            _ => return Err(no_such_clause(self.source, "MERGE", "NOT MATCHED BY", span)),
+        let is_null = |operand: &Expr, negated| Expr::IsNull { operand: Box::new(operand.clone()), negated };
+        let (has_source, has_target) =
+            (joined.source_mark.iter().map(|mark| is_null(mark, true)), is_null(&joined.key, true));
+        let mut own = joined.target.namespace();
+        own.shift(joined.offset);
+        let (kind, namespace, mut condition) = match (clause_kind, &joined.source_mark) {
+            (MergeClauseKind::NotMatchedBySource, Some(mark)) => (2, &own, is_null(mark, false)),
+            (MergeClauseKind::Matched, None) => (1, &joined.both, has_target),
+            (MergeClauseKind::Matched, _) => (1, &joined.both, Expr::And(has_source.chain([has_target]).collect())),
+            _ => (0, &joined.source, is_null(&joined.key, false)),
         };
-        if std::mem::replace(&mut bound.is_exhausted[usize::from(is_matched)], predicate.is_none()) {
+        if std::mem::replace(&mut bound.is_exhausted[kind], predicate.is_none()) {
             let message = "unreachable WHEN clause specified after unconditional WHEN clause";
             return Err(self.error(SqlState::SYNTAX_ERROR, message, span));
         }
-        let namespace = if is_matched { &joined.both } else { &joined.source };
-        let mut condition = Expr::IsNull { operand: Box::new(joined.key.clone()), negated: is_matched };
         if let Some(predicate) = predicate {
             let predicate = self.row_condition(predicate, "WHEN", namespace)?;
             condition = Expr::And(vec![condition, predicate]);
         }
-        let action = self.merge_action(action, joined, span)?;
+        let action = self.merge_action(action, (joined, namespace), span)?;
         bound.branches.push((condition, action_number(action.as_ref().map(|_| bound.actions.len()))));
         if let Some((action, values)) = action {
             bound.actions.push(action);
@@ -132,7 +178,7 @@ impl Binder<'_> {
     fn merge_action(
         &mut self,
         action: &ast::MergeAction,
-        joined: &Joined<'_>,
+        (joined, namespace): (&Joined<'_>, &Namespace),
         span: Span,
     ) -> Result<Option<(MergeAction, Vec<(usize, Expr)>)>> {
         let target = joined.target;
@@ -149,7 +195,7 @@ impl Binder<'_> {
                 delete_predicate: None,
             }) => {
                 self.need(&target.table, Privileges::UPDATE);
-                let values = self.assignments(set, target, &joined.both, joined.offset)?;
+                let values = self.assignments(set, target, namespace, joined.offset)?;
                 (MergeAction::Update(values.iter().map(|(position, _)| *position).collect()), values)
             }
             ast::MergeAction::Insert(ast::MergeInsertExpr {
@@ -176,8 +222,8 @@ impl Binder<'_> {
 fn rows_with_actions(
     plan: Logical,
     joined: &Joined<'_>,
-    branches: Vec<(Expr, Expr)>,
-    mut values: Vec<Vec<(usize, Expr)>>,
+    (branches, mut values): (Vec<(Expr, Expr)>, Vec<NewValues>),
+    returns_source: bool,
 ) -> Logical {
     let mut read = columns(plan.types());
     let action = column(read.len(), INT4);
@@ -196,6 +242,7 @@ fn rows_with_actions(
             false => Expr::Case { branches, otherwise: None, data_type },
         });
     }
+    output.extend(read[..joined.offset].iter().filter(|_| returns_source).cloned());
     read.push(Expr::Case { branches, otherwise: None, data_type: INT4 });
     let has_action = Expr::IsNull { operand: Box::new(action), negated: true };
     plan.projected(read).fenced().filtered(vec![has_action]).projected(output)

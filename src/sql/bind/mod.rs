@@ -82,6 +82,7 @@ mod set_operation;
 mod share;
 mod size;
 mod special;
+mod sql_json;
 pub(crate) mod stored;
 mod subquery;
 mod system_time;

@@ -189,7 +189,15 @@ impl Binder<'_> {
 
     fn named_column(&mut self, names: &[String], scope: Scope<'_>, span: Span) -> Result<Expr> {
         let found = match self.find_column(names, scope, span) {
-            Err(error) => return self.column_around(names, span, &error)?.ok_or(error),
+            Err(error) => {
+                return match self.column_around(names, span, &error)? {
+                    // It is no keyword here, so that columns and variables keep this name.
+                    None if names == ["system_user"] && self.source.variables.find(names).is_none() => {
+                        self.call_bound("system_user", Vec::new(), span)
+                    }
+                    around => around.ok_or(error),
+                };
+            }
             Ok(found) => found,
         };
         count_implied(self.context, expressions::size(&found.expression) - 1)?;

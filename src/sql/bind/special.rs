@@ -71,7 +71,11 @@ impl Binder<'_> {
                 let test = self.call("is_normalized", &[expr, &form], scope, span)?;
                 Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
             }
-            E::IsJson { expr: _, kind: _, unique_keys: _, negated: _ } => Err(self.unsupported("IS JSON", span)),
+            E::IsJson { expr, kind, unique_keys, negated } => {
+                let kind = kind.as_ref().map(ToString::to_string).unwrap_or_default();
+                let test = self.is_json(expr, &kind, unique_keys.is_some(), scope)?;
+                Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
+            }
             _ => Err(self.other_dialect("this expression", span)),
         }
     }

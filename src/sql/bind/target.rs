@@ -24,6 +24,7 @@ use crate::{
         plan::{
             expressions::{any, columns, conjuncts},
             logical::Logical,
+            write::{ACTION, OLD_ROW},
         },
     },
 };
@@ -240,7 +241,7 @@ impl Binder<'_> {
         expressions: impl IntoIterator<Item = &'e Expr>,
     ) -> Result<()> {
         let own = target.table.readable_columns().count();
-        let is_own = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position < own);
+        let is_own = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position % OLD_ROW < own && *position != ACTION);
         match expressions.into_iter().any(|expression| any(expression, &is_own)) {
             true => self.need_on_target(target, Privileges::SELECT),
             false => Ok(()),

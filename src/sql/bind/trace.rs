@@ -14,6 +14,9 @@ use std::{
     ops::ControlFlow,
 };
 
+/// Begins the name of a subquery in FROM that has no alias.
+pub(in crate::sql) const UNNAMED_SUBQUERY: &str = "*SELECT*";
+
 /// The meaning of the expressions and column names of one text.
 #[derive(Default)]
 pub(in crate::sql) struct Trace {

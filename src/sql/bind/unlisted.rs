@@ -56,10 +56,12 @@ const MISSING: &[(&str, &str)] = &[
     ("full-text search", "*to_tsvector *to_tsquery ts_rank ts_rank_cd ts_headline setweight get_current_ts_config"),
     ("a range type", "int4range int8range numrange daterange tsrange tstzrange *multirange range_agg isempty"),
     ("a geometric type", "point box circle line lseg polygon"),
-    ("XML", "xmlagg xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
+    ("XML", "xmlagg xmltext xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
     ("a large object", "lo_* loread lowrite"),
     ("password hashing or encryption", "crypt gen_salt encrypt decrypt pgp_*"),
-    ("the similarity of words", "*word_similarity"),
+    ("a special function", "erf erfc gamma lgamma"),
+    ("Unicode's tables", "unicode_version icu_unicode_version unicode_assigned"),
+    ("removing statistics", "pg_clear_relation_stats pg_clear_attribute_stats"),
     ("seeding random()", "setseed"),
     ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
     ("a file of the write-ahead log", "pg_walfile_* pg_switch_wal pg_ls_waldir"),
@@ -79,6 +81,13 @@ impl Binder<'_> {
             MISSING.iter().find(|(_, names)| names.split(' ').any(|pattern| fits(name, pattern)))
         {
             return Err(self.unsupported(&format!("{feature}, as in the function {name},"), span));
+        }
+        if name == "casefold" && arguments.len() == 1 {
+            self.context.statistics.require_recent_sql()?;
+            return self.call_bound("lower", arguments, span);
+        }
+        if super::sql_json::is_plain_form(name) {
+            return self.plain_sql_json(name, arguments, span);
         }
         // As an overload it would make `age('2000-01-01')` ambiguous.
         if name == "age" && matches!(&arguments[..], [(only, _)] if only.data_type().kind == TypeKind::Xid) {

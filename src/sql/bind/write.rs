@@ -49,6 +49,8 @@ pub(super) struct ModifyingWith {
     /// The addresses of those at the top level, the only place where they may stand.
     allowed: Vec<*const ast::Query>,
     bound: Vec<(usize, Change)>,
+    /// RETURNING names `old` or `new`, which only the pipeline has both of.
+    pub has_both_rows: bool,
 }
 
 /// The parts of a statement that changes rows.
@@ -127,11 +129,10 @@ impl Binder<'_> {
 
     /// The rows of a WITH query that changes rows; `None` for any other.
     pub(super) fn modifying_cte(&mut self, query: &ast::Query, name: &str) -> Result<Option<Query>> {
-        let Some(statement) = modifying_body(query) else { return Ok(None) };
-        let refuse = |message: &str| Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, query.span()));
-        if matches!(statement, ast::Statement::Merge(_)) {
-            return refuse("MERGE not supported in WITH query");
+        if modifying_body(query).is_none() {
+            return Ok(None);
         }
+        let refuse = |message: &str| Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, query.span()));
         if !self.modifying_with.allowed.contains(&std::ptr::from_ref(query)) {
             return refuse("WITH clause containing a data-modifying statement must be at the top level");
         }
@@ -201,7 +202,10 @@ impl Binder<'_> {
 
     /// Whether a change must use the pipeline, whatever its table and its expressions.
     pub(super) fn always_needs_pipeline(&self, target: &Target) -> bool {
-        self.has_modifying_with() || target.has_instead_triggers() || !target.view_checks().is_empty()
+        self.has_modifying_with()
+            || self.modifying_with.has_both_rows
+            || target.has_instead_triggers()
+            || !target.view_checks().is_empty()
     }
 
     /// Refuses what the writers of a multi-leader table cannot do.
@@ -210,7 +214,7 @@ impl Binder<'_> {
             return Ok(());
         }
         Err(Error::unsupported(format_args!("this change of multi-leader table \"{}\"", target.table.name))
-            .with_detail("Its rows are written outside of transactions, without views or WITH changes.")
+            .with_detail("Its rows are written outside of transactions, without views, WITH changes, or old and new in RETURNING.")
             .with_hint("Change the table itself, with a plain INSERT, UPDATE or DELETE."))
     }
 

@@ -128,7 +128,7 @@ fn finish(
     if is_null {
         fields.bytes.truncate(start);
         fields.push_null();
-    } else {
+    } else if was_quoted || !fields.push_if_default(&rest[begin..end], options) {
         fields.push(start);
     }
 }

@@ -22,6 +22,8 @@ pub struct Fields {
     pub(super) bytes: Vec<u8>,
     /// Start and end of each field in `bytes`; `None` for NULL.
     pub(super) spans: Vec<Option<(usize, usize)>>,
+    /// The numbers of the fields that ask for their default. They are NULL in `spans`.
+    pub(crate) defaults: Vec<usize>,
 }
 
 impl Fields {
@@ -43,6 +45,7 @@ impl Fields {
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.spans.clear();
+        self.defaults.clear();
     }
 
     /// Empties it, and gives back the memory of a long row.
@@ -54,6 +57,16 @@ impl Fields {
     /// Ends the field that began at `start`.
     pub(super) fn push(&mut self, start: usize) {
         self.push_span(Some((start, self.bytes.len())));
+    }
+
+    /// Ends a field that stands for a default, if its text as it was written is the one of that option.
+    pub(super) fn push_if_default(&mut self, written: &[u8], options: &CopyOptions) -> bool {
+        let is_default = options.default.as_ref().is_some_and(|default| default.as_bytes() == written);
+        if is_default && self.spans.len() < FIELDS_MAX {
+            self.defaults.push(self.spans.len());
+            self.push_null();
+        }
+        is_default
     }
 
     pub(super) fn push_null(&mut self) {

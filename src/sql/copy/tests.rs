@@ -30,6 +30,8 @@ fn options(format: CopyFormat) -> CopyOptions {
         force_quote: Vec::new(),
         force_not_null: Vec::new(),
         force_null: Vec::new(),
+        default: None,
+        skips: None,
     }
 }
 

@@ -71,7 +71,7 @@ fn split(line: &[u8], options: &CopyOptions, fields: &mut Fields) -> Result<()> 
         if &line[field_at..at] == null {
             fields.bytes.truncate(start);
             fields.push_null();
-        } else {
+        } else if !fields.push_if_default(&line[field_at..at], options) {
             fields.push(start);
         }
         if !delimited {

@@ -16,6 +16,7 @@ use crate::{
             operator, registry,
         },
         names::{fold, quote},
+        parse::sql_json::{self, Item, Operand},
     },
 };
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
@@ -123,7 +124,28 @@ impl Printer<'_> {
         trees.iter().zip(used).enumerate().map(piece).collect()
     }
 
+    /// An SQL/JSON function with its clauses.
+    fn sql_json(&self, name: &str, items: &[Item<'_>]) -> String {
+        let mut text = String::new();
+        for Item { words, operand } in items {
+            let operand = match *operand {
+                Operand::None => String::new(),
+                Operand::Value(tree) => format!(" {}", self.expression(tree, None).text),
+                Operand::Type(tree) => format!(
+                    " {}",
+                    self.written_type(tree).map_or_else(|| tree.to_string(), |it| self.names.declared_type(it))
+                ),
+                Operand::Name(name) => format!(" {}", quote(name)),
+            };
+            text += &format!("{}{words}{operand}", if *words == "," { "" } else { " " });
+        }
+        format!("{}({})", name.to_ascii_uppercase(), text.trim_start())
+    }
+
     fn function(&self, call: &ast::Function, bound: Option<&Expr>) -> String {
+        if let Some((name, items)) = sql_json::items(call) {
+            return self.sql_json(name, &items);
+        }
         let (name, routine) = self.function_name(&call.name);
         let list = match &call.args {
             FunctionArguments::None => return name.to_ascii_uppercase(),

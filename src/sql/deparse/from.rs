@@ -5,7 +5,11 @@ use crate::{
     base::ids::{ColumnId, TableId},
     catalog::TypeDefinition,
     sql::{
-        bind::{lookup::recorded, stored::Row, trace::TracedColumn},
+        bind::{
+            lookup::recorded,
+            stored::Row,
+            trace::{TracedColumn, UNNAMED_SUBQUERY},
+        },
         expr::Expr,
         names::{fold, quote},
     },
@@ -46,6 +50,7 @@ impl Printer<'_> {
         let qualifier = match (self.row, &column.table) {
             (Some(Row::Value(_)), _) => return ("VALUE".to_owned(), name),
             (Some(Row::None | Row::Table(_)), _) | (_, None) => String::new(),
+            (_, Some(table)) if table.starts_with(UNNAMED_SUBQUERY) => String::new(),
             (Some(Row::OldNew(_)), Some(table)) => format!("{table}."),
             (None, Some(table)) => format!("{}.", quote(self.exposed(table))),
         };

@@ -248,6 +248,9 @@ impl<'p> Target<'p> {
     }
 
     fn merge(&self, merge: &ast::Merge) -> Option<String> {
+        if merge.output.is_some() {
+            return None;
+        }
         let printer = self.printer;
         let source = printer.indented(LEVEL, || printer.factor(&merge.source));
         let mut text = format!(" MERGE INTO {}{}USING {source}", self.name("AS "), printer.line(3));

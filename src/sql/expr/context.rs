@@ -358,13 +358,18 @@ impl Context {
     /// The next 128 random bits: a hash of the seed, the statement's times and a counter. Two statements meet only when
     /// all of these do.
     pub(super) fn draw(&self) -> u128 {
+        self.numbered_draw().1
+    }
+
+    /// The same, with the number of the draws before it.
+    pub(super) fn numbered_draw(&self) -> (u64, u128) {
         let number = self.effects.draws.fetch_add(1, Ordering::Relaxed);
         let mut bytes = [0; 28];
         bytes[..8].copy_from_slice(&number.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.statement_micros.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.clock_micros.to_le_bytes());
         bytes[24..].copy_from_slice(&self.session.process_id.to_le_bytes());
-        xxhash_rust::xxh3::xxh3_128_with_seed(&bytes, self.seed)
+        (number, xxhash_rust::xxh3::xxh3_128_with_seed(&bytes, self.seed))
     }
 }
 

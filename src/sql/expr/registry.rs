@@ -33,6 +33,7 @@ use std::{
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
     functions::arithmetic::ENTRIES,
+    functions::array_order::ENTRIES,
     functions::arrays::ENTRIES,
     functions::assign::ENTRIES,
     functions::backend::ENTRIES,
@@ -44,18 +45,22 @@ const MODULES: &[&[Entry]] = &[
     functions::current_of::ENTRIES,
     functions::datetime::ENTRIES,
     functions::degrees::ENTRIES,
+    functions::digits::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
     functions::json::build::ENTRIES,
     functions::json::edit::ENTRIES,
     functions::json::path::ENTRIES,
+    functions::json::path::query::ENTRIES,
     functions::json::record::ENTRIES,
+    functions::json::standard::ENTRIES,
     functions::locks::ENTRIES,
     functions::log_positions::ENTRIES,
     functions::math::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
     functions::quote::ENTRIES,
+    functions::random::ENTRIES,
     functions::regexp::ENTRIES,
     functions::regexp::entries::ENTRIES,
     functions::routines::ENTRIES,
@@ -71,6 +76,9 @@ const MODULES: &[&[Entry]] = &[
     functions::transactions::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,
+    functions::uuids::ENTRIES,
+    functions::word_similarity::ENTRIES,
+    functions::zoned::ENTRIES,
 ];
 
 /// Computes one value. A strict function gets no NULL.

@@ -146,6 +146,12 @@ impl Adapter<'_> {
             ("when" | "not", "matched", "then" | "and") if self.is_merge_clause(index) => {
                 self.make_keyword(index, "matched");
             }
+            ("not", "matched", "by")
+                if self.is_merge_clause(index) && matches!(self.text(index + 2), "source" | "target") =>
+            {
+                self.make_keyword(index, "matched");
+                self.make_keyword(index + 2, if self.text(index + 2) == "source" { "source" } else { "target" });
+            }
             ("on", "conflict", "(") => return self.conflict(index + 1),
             _ => {}
         }

@@ -209,6 +209,13 @@ impl Postgres {
             }
             Precedence::Is => self.is(parser, left, operators),
             Precedence::Like => self.membership(parser, left),
+            Precedence::TimeZone if peek(parser, 1) == "local" => {
+                let span = parser.next_token().span;
+                let setting =
+                    Expr::Value(ast::Value::SingleQuotedString("TimeZone".into()).with_span(parser.next_token().span));
+                let zone = operand::call(ast::Ident::with_span(span, "current_setting"), Some(vec![setting]));
+                Ok(Expr::AtTimeZone { timestamp: left, time_zone: Box::new(zone) })
+            }
             Precedence::TimeZone => {
                 for word in ["at", "time", "zone"] {
                     self.expect(parser, word)?;
@@ -288,6 +295,7 @@ impl Postgres {
             ("false", true) => Expr::IsNotFalse(left),
             ("unknown", false) => Expr::IsUnknown(left),
             ("unknown", true) => Expr::IsNotUnknown(left),
+            ("json", negated) => return Ok(super::sql_json::predicate(parser, left, negated)),
             ("document", _) => return self.refuse(parser, Error::unsupported("IS DOCUMENT")),
             (word @ ("normalized" | "nfc" | "nfd" | "nfkc" | "nfkd"), negated) => {
                 use ast::NormalizationForm as Form;
@@ -380,7 +388,7 @@ fn next_precedence(parser: &Parser<'_>, operators: Operators) -> Option<Preceden
             ("isnull" | "notnull", _) => Precedence::Is,
             ("between" | "in" | "like" | "ilike", _) | ("similar", "to") => Precedence::Like,
             ("not", "between" | "in" | "like" | "ilike" | "similar") => Precedence::Like,
-            ("at", "time") => Precedence::TimeZone,
+            ("at", "time" | "local") => Precedence::TimeZone,
             ("collate", _) => Precedence::Collate,
             _ => return None,
         },

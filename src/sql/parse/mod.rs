@@ -43,6 +43,7 @@ mod session;
 pub(crate) mod session_commands;
 mod source;
 pub(super) mod special;
+pub(crate) mod sql_json;
 pub(crate) mod statements;
 mod statistics;
 mod strings;

@@ -4,7 +4,7 @@
 
 use super::errors;
 use crate::{
-    base::{fiber, limits::IDENTIFIER_BYTES_MAX},
+    base::{fiber, limits::IDENTIFIER_BYTES_MAX, text::digits},
     error::Result,
 };
 use std::ops::Range;
@@ -184,17 +184,23 @@ impl<'t> Scanner<'t> {
     }
 
     fn number(&mut self) -> Result<Kind> {
-        let start = self.at;
-        self.skip_while(|byte| byte.is_ascii_digit());
-        if self.rest().starts_with(b".") && !self.rest().starts_with(b"..") {
+        const JUNK: &str = "trailing junk after numeric literal";
+        let (start, is_digit) = (self.at, |byte: u8| byte.is_ascii_digit() || byte == b'_');
+        let has_radix = digits::radix_of(self.rest()).is_some();
+        self.skip_while(|byte| is_digit(byte) || has_radix && byte.is_ascii_alphabetic());
+        if !has_radix && self.rest().starts_with(b".") && !self.rest().starts_with(b"..") {
             self.at += 1;
-            self.skip_while(|byte| byte.is_ascii_digit());
+            self.skip_while(is_digit);
         }
         if let [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] | [b'e' | b'E', b'0'..=b'9', ..] = self.rest() {
             self.at += 2;
-            self.skip_while(|byte| byte.is_ascii_digit());
+            self.skip_while(is_digit);
         }
-        self.refuse_junk(start, "trailing junk after numeric literal")?;
+        self.refuse_junk(start, JUNK)?;
+        let written = self.text.get(start..self.at).unwrap_or_default();
+        if (has_radix || written.contains('_')) && digits::to_decimal(written).is_none() {
+            return Err(errors::near(self.text, start..self.at, JUNK));
+        }
         Ok(Kind::Number)
     }
 

@@ -58,6 +58,9 @@ impl Postgres {
             }
             "grouping" => Postgres::plain_call,
             "normalize" => Postgres::normalize,
+            "json" | "json_array" | "json_exists" | "json_object" | "json_query" | "json_scalar" | "json_serialize"
+            | "json_value" => Postgres::json_function,
+            "json_arrayagg" | "json_objectagg" => Postgres::json_aggregate,
             "exists" => |dialect, parser, _| Ok(Expr::Exists { subquery: dialect.subquery(parser)?, negated: false }),
             "extract" => |_, parser, _| parser.parse_extract_expr(),
             "overlay" => Postgres::overlay,

@@ -65,6 +65,13 @@ pub struct Change {
     pub row_calls: RoutineCalls,
 }
 
+/// In RETURNING, the live columns of the old row begin at this position, and those of the new row at twice it. They are NULL if there
+/// is no such row.
+pub const OLD_ROW: usize = 1 << 24;
+pub const NEW_ROW: usize = 2 * OLD_ROW;
+/// The position of `merge_action()`.
+pub const ACTION: usize = 3 * OLD_ROW;
+
 /// The kind of a change, and the columns of its input. All begin with the table's live columns.
 #[derive(Clone, Debug)]
 pub enum ChangeSource {
@@ -75,7 +82,7 @@ pub enum ChangeSource {
     Update(Vec<usize>),
     /// The same without new values.
     Delete,
-    /// The old row and its key or NULLs, the number of the action, and the live columns of the new row.
+    /// The old row and its key or NULLs, the number of the action, the live columns of the new row, and columns for RETURNING.
     Merge(Vec<MergeAction>),
 }
 

@@ -30,8 +30,8 @@ use std::sync::Arc;
 const EXPRESSION_PARTS_MAX: usize = 64;
 
 /// Volatile functions without side effects, whose results a program may discard.
-const RANDOM: &[&str] = &["random", "gen_random_uuid", "uuid_generate_v4"];
-const CLOCKS: &[&str] = &["clock_timestamp", "timeofday"];
+const RANDOM: &[&str] = &["random", "gen_random_uuid", "uuid_generate_v4", "uuidv4"];
+const CLOCKS: &[&str] = &["clock_timestamp", "timeofday", "uuidv7"];
 
 /// The compiled form of a statement.
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ use crate::{
     sql::plan::{
         Node,
         expressions::RoutineCalls,
-        write::{Change, ChangeSource, MergeAction, Needs, RowProgram},
+        write::{ACTION, Change, ChangeSource, MergeAction, NEW_ROW, Needs, OLD_ROW, RowProgram},
     },
 };
 use std::collections::VecDeque;
@@ -143,6 +143,11 @@ impl Part {
             let live = &change.rules.live;
             let shown = |row: &Row, place: usize| match live.get(place) {
                 Some(position) => row.values()[*position].clone(),
+                None if place == ACTION => Value::text(stage.event.name()),
+                None if place >= OLD_ROW => {
+                    let values = if place >= NEW_ROW { &row.new } else { &row.old };
+                    values.get(live[place % OLD_ROW]).cloned().unwrap_or(Value::Null)
+                }
                 // `xmax`, which is 0 for an inserted row.
                 None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
                 None => batch.columns[place].value(row.place),

@@ -5,6 +5,7 @@
 //! gives XX000. Results are bounded by [`RESULT_BYTES_MAX`].
 
 pub mod arithmetic;
+pub(crate) mod array_order;
 pub mod arrays;
 pub(crate) mod assign;
 pub(crate) mod backend;
@@ -17,6 +18,7 @@ pub(crate) mod current_of;
 pub mod datetime;
 mod datetime_operators;
 pub(crate) mod degrees;
+pub(crate) mod digits;
 mod format;
 mod hash;
 pub(crate) mod indirect;
@@ -27,6 +29,7 @@ pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub mod quote;
+pub(crate) mod random;
 pub mod regexp;
 pub(crate) mod routines;
 pub(crate) mod row_identity;
@@ -41,6 +44,9 @@ pub(crate) mod text_search;
 pub(crate) mod transactions;
 pub(crate) mod unicode;
 pub(crate) mod user_types;
+pub(crate) mod uuids;
+pub(crate) mod word_similarity;
+pub(crate) mod zoned;
 
 use super::registry::{Entry, Kernel, Rows};
 use super::{Context, function::Function};

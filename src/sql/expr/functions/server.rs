@@ -32,6 +32,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // The statistics views are read anew by each statement, and count it at once.
     scalar("pg_stat_clear_snapshot", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
+    scalar("system_user", &[], TEXT, system_user).stable().reads_catalog().reads_settings().on_coordinator(),
     scalar("pg_jit_available", &[], BOOL, |_, _| Ok(Value::Bool(false))).stable(),
     scalar("pg_encoding_max_length", &[INT4], INT4, encoding_max_length),
     // Transaction ids do not wrap around, so nothing ages.
@@ -59,6 +60,15 @@ fn sleep_until(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Timestamptz(end)] = arguments else { return Err(Error::internal("a sleep has no end")) };
     call.context.sleep(end.saturating_sub(call.context.clock_timestamp()) as f64 / 1e6);
     Ok(Value::text(""))
+}
+
+/// How the client has logged in, and as whom. It is NULL while clients need not.
+fn system_user(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+    let session = &call.context.session;
+    Ok(match session.catalog.roles().require_authentication() {
+        true => Value::text(format!("scram-sha-256:{}", session.login_name())),
+        false => Value::Null,
+    })
 }
 
 /// UTF8 is the only encoding with a number here.

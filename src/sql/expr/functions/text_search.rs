@@ -18,13 +18,19 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("unaccent", &[TEXT], TEXT, unaccent).stable().of_extension("unaccent"),
 ];
 
-const THRESHOLD_SETTING: &str = "pg_trgm.similarity_threshold";
-const DEFAULT_THRESHOLD: f64 = 0.3;
 /// A trigram takes 12 bytes, so this bounds the memory of a call.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// The distinct trigrams of a text's words, in order. A word is padded with two spaces before it and one behind.
-fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
+pub(crate) fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
+    let mut found = word_trigrams(source)?;
+    found.sort_unstable();
+    found.dedup();
+    Ok(found)
+}
+
+/// The same as they stand in the text, with repetitions.
+pub(super) fn word_trigrams(source: &str) -> Result<Vec<[char; 3]>> {
     if source.len() > TEXT_BYTES_MAX {
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "text is too long for a trigram comparison")
             .with_hint("Compare at most 1 MiB, for example with left()."));
@@ -38,8 +44,6 @@ fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
             found.push(window);
         }
     }
-    found.sort_unstable();
-    found.dedup();
     Ok(found)
 }
 
@@ -55,13 +59,16 @@ fn is_similar(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// The least similarity for which an operator holds.
-pub(crate) fn threshold_of(_operator: &str, context: &crate::sql::expr::Context) -> Result<f64> {
-    Ok(match context.setting(THRESHOLD_SETTING).filter(|value| !value.is_empty()) {
-        None => DEFAULT_THRESHOLD,
-        Some(value) => value.parse::<f64>().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or_else(|| {
-            let message = format!("invalid value for parameter \"{THRESHOLD_SETTING}\": \"{value}\"");
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Set it to a number from 0 to 1.")
-        })?,
+pub(crate) fn threshold_of(operator: &str, context: &crate::sql::expr::Context) -> Result<f64> {
+    let (setting, default) = match operator {
+        "<%" | "%>" => ("pg_trgm.word_similarity_threshold", 0.6),
+        "<<%" | "%>>" => ("pg_trgm.strict_word_similarity_threshold", 0.5),
+        _ => ("pg_trgm.similarity_threshold", 0.3),
+    };
+    let Some(value) = context.setting(setting).filter(|value| !value.is_empty()) else { return Ok(default) };
+    value.parse::<f64>().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or_else(|| {
+        let message = format!("invalid value for parameter \"{setting}\": \"{value}\"");
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Set it to a number from 0 to 1.")
     })
 }
 

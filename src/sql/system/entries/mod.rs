@@ -1,6 +1,7 @@
 //! What expressions get from the system catalog: the registry entries of the catalog functions, and the names of objects.
 
 mod catalog;
+mod input;
 mod reflection;
 mod type_facts;
 
@@ -16,7 +17,8 @@ use crate::{
 };
 
 impl SystemCatalog for Context {
-    const MODULES: &'static [&'static [Entry]] = &[catalog::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES];
+    const MODULES: &'static [&'static [Entry]] =
+        &[catalog::ENTRIES, input::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES];
 
     fn object_oid(&self, text: &str, kind: TypeKind) -> Result<u32> {
         let session = &self.session;

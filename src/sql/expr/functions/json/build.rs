@@ -143,7 +143,7 @@ fn row_to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     to_json(call, arguments)
 }
 
-fn build_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn build_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut writer = Writer::new(call.context);
     writer.push("[")?;
     for (position, (value, data_type)) in arguments.iter().zip(call.types).enumerate() {
@@ -175,7 +175,7 @@ fn key_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     key_of(value, *data_type, call.context).map(Value::text)
 }
 
-fn build_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn build_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((pairs, []), (types, _)) = (arguments.as_chunks::<2>(), call.types.as_chunks::<2>()) else {
         return Err(
             invalid("argument list must have even number of elements").with_hint("Pass keys and values in turn.")
@@ -228,7 +228,7 @@ fn object_of_texts(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// The state is the pieces of the text, each with the separator before it.
-fn add_element(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
+pub(super) fn add_element(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
     let [value, text] = arguments else { return Err(Error::internal("json_agg lacks its JSON argument")) };
     let separator = match value {
         _ if state.is_empty() => "",
@@ -239,7 +239,7 @@ fn add_element(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
     Ok(())
 }
 
-fn add_member(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
+pub(super) fn add_member(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
     let [_, _, key, value] = arguments else { return Err(Error::internal("json_object_agg lacks its JSON arguments")) };
     let mut piece = String::from(if state.is_empty() { "" } else { ", " });
     write_string(key.as_text().ok_or_else(|| invalid("field name must not be null"))?, &mut piece);
@@ -247,11 +247,11 @@ fn add_member(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
     Ok(())
 }
 
-fn finish_array(state: &[Value], result: DataType) -> Result<Value> {
+pub(super) fn finish_array(state: &[Value], result: DataType) -> Result<Value> {
     joined(state, ["[", "]"], result)
 }
 
-fn finish_object(state: &[Value], result: DataType) -> Result<Value> {
+pub(super) fn finish_object(state: &[Value], result: DataType) -> Result<Value> {
     joined(state, ["{ ", " }"], result)
 }
 

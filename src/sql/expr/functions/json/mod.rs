@@ -11,6 +11,7 @@ pub(crate) mod outline;
 pub(crate) mod path;
 mod raw;
 pub(crate) mod record;
+pub(crate) mod standard;
 
 use super::{check_length, text};
 use crate::{
