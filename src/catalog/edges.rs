@@ -6,7 +6,7 @@ use super::{
     objects::Entry, salting::NO_SCHEMA,
 };
 use crate::base::{
-    ids::{ColumnId, IndexId, TableId},
+    ids::{ColumnId, IndexId, SchemaId, TableId},
     types::{TypeCatalog, user_array_oid},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -208,6 +208,15 @@ impl Catalog {
         for oid in used.symmetric_difference(&old_used) {
             self.objects.users.set(*oid, holder, used.contains(oid));
         }
+    }
+
+    /// The oid of a statistics object. The tables that have one in a schema depend on that schema.
+    pub fn statistics_object(&self, schema: SchemaId, name: &str) -> Option<u32> {
+        let tables = self.users_of(schema.0).filter_map(|oid| self.table(TableId(oid)));
+        tables
+            .flat_map(|table| &table.recorded.statistics)
+            .find(|it| it.schema == schema && it.name == name)
+            .map(|it| it.oid)
     }
 }
 

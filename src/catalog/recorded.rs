@@ -1,8 +1,8 @@
 //! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
 //! All need the feature `recent_sql`.
 
-use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
-use crate::base::ids::{ColumnId, SchemaId, TableId};
+use super::{CheckConstraint, Column, ForeignKey, StoredSql};
+use crate::base::ids::{ColumnId, SchemaId};
 use serde::{Deserialize, Serialize};
 
 /// Those of one table.
@@ -55,36 +55,10 @@ impl Recorded {
     }
 }
 
-impl Table {
-    /// The named not-null constraint of a column, valid or not.
-    pub fn not_null_constraint(&self, column: ColumnId) -> Option<&CheckConstraint> {
-        self.checks.iter().chain(&self.recorded.checks).find(|it| it.is_not_null && it.columns == [column])
-    }
-
-    /// Whether a node without the feature `recent_sql` would lose or misread something of the table.
-    pub fn needs_recent_sql(&self) -> bool {
-        !self.recorded.is_empty()
-            || self.checks.iter().any(|check| check.is_not_null)
-            || self.indexes.iter().any(|index| index.exclusion.is_some())
-            || self.columns.iter().any(|column| column.is_virtual || !column.options.is_empty())
-    }
-}
-
 impl Column {
     /// The option `n_distinct`: a number of values, or if it is negative, that part of the rows.
     pub fn declared_distinct(&self) -> Option<f64> {
         let written = self.options.iter().find_map(|option| option.strip_prefix("n_distinct="))?;
         written.parse().ok().filter(|number| *number != 0.0)
-    }
-}
-
-impl Catalog {
-    /// The oid of a statistics object. The tables that have one in a schema depend on that schema.
-    pub fn statistics_object(&self, schema: SchemaId, name: &str) -> Option<u32> {
-        let tables = self.users_of(schema.0).filter_map(|oid| self.table(TableId(oid)));
-        tables
-            .flat_map(|table| &table.recorded.statistics)
-            .find(|it| it.schema == schema && it.name == name)
-            .map(|it| it.oid)
     }
 }

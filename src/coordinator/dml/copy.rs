@@ -5,9 +5,9 @@
 //! of others come first. TO: a query whose batches are written in the format asked for.
 
 use super::{
+    copy_errors::{SkippedRows, at_row, line_of, shortened},
     copy_lock::{ignores_snapshot, is_locking_copy},
     copy_rows::{ParsedRows, RowWriter},
-    copy_skips::SkippedRows,
     multi::Inserter,
     pipeline::bind,
 };
@@ -49,8 +49,6 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc};
 
-/// Values and rows longer than this are cut in the CONTEXT line of an error.
-const CONTEXT_BYTES_MAX: usize = 100;
 /// Rows read between two chances for others.
 const STEP_ROWS: usize = 32;
 
@@ -566,27 +564,6 @@ impl CopyIn {
         }
         error.with_context(context)
     }
-}
-
-fn line_of(table: &Table, line: u64) -> String {
-    format!("COPY {}, line {line}", table.name)
-}
-
-/// Adds the line to an error that a shard has met with one of the rows.
-fn at_row(table: &Table, error: Error) -> Error {
-    match error.row() {
-        Some(row) => error.with_context(line_of(table, row)),
-        None => error,
-    }
-}
-
-/// Bytes of the stream as an error shows them.
-fn shortened(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(2 * CONTEXT_BYTES_MAX)]);
-    if text.len() <= CONTEXT_BYTES_MAX {
-        return text.into_owned();
-    }
-    format!("{}...", &text[..text.floor_char_boundary(CONTEXT_BYTES_MAX)])
 }
 
 /// A plan that reads columns of a table, and where in its batches each of them is.

@@ -7,9 +7,9 @@
 pub mod batch;
 mod by_key;
 pub mod copy;
+mod copy_errors;
 pub mod copy_lock;
 mod copy_rows;
-mod copy_skips;
 mod insert;
 mod lock_order;
 mod modify;

@@ -71,7 +71,7 @@ impl Binder<'_> {
             call;
         let span = name.span();
         if let Some((name, items)) = crate::sql::parse::sql_json::items(call) {
-            return self.sql_json(name, &items, scope, span);
+            return super::sql_json::sql_json(self, name, &items, scope, span);
         }
         let (schema, name) = self.qualified_function(name, span)?;
         if *uses_odbc_syntax || !matches!(parameters, FunctionArguments::None) {

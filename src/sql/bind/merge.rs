@@ -72,9 +72,13 @@ impl Binder<'_> {
         // Optimizer hints are comments.
         let ast::Merge { merge_token, optimizer_hints: _, into, table, source, on, clauses, output } = merge;
         let span = merge_token.0.span;
+        let returned = match output {
+            Some(ast::OutputClause::Returning { returning_token: _, select_items }) => Some(select_items),
+            _ => None,
+        };
         let foreign = [
             (!into, "a table without INTO"),
-            (matches!(output, Some(ast::OutputClause::Output { .. })), "OUTPUT"),
+            (output.is_some() && returned.is_none(), "OUTPUT"),
             (clauses.is_empty(), "no WHEN clause"),
         ];
         reject_clauses(self.source, "MERGE", &foreign, span)?;
@@ -112,9 +116,9 @@ impl Binder<'_> {
         if joins_by_target || expressions.any(reads_target) || bound.actions.len() < clauses.len() {
             self.need(&target.table, Privileges::SELECT);
         }
-        let returning = match output {
-            Some(ast::OutputClause::Returning { select_items, .. }) => self.merge_returning(select_items, &joined)?,
-            _ => None,
+        let returning = match returned {
+            Some(items) => self.merge_returning(items, &joined)?,
+            None => None,
         };
         let input = rows_with_actions(plan, &joined, (bound.branches, bound.values), returning.is_some());
         let source = ChangeSource::Merge(bound.actions);

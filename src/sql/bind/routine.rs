@@ -105,7 +105,7 @@ impl<'a> Binder<'a> {
             function::resolve(name, &types).ok().filter(|it| has_built_in && !it.function.implementation().is_recent);
         let (built_in, has_built_in) = (
             built_in.map(|found| found.arguments),
-            has_built_in || schema.is_none() && super::sql_json::is_plain_form(name),
+            has_built_in || schema.is_none() && crate::sql::parse::sql_json::is_plain_form(name),
         );
         let chosen = match choose(&routines, built_in, &given) {
             Ok(chosen) => chosen,

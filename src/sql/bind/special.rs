@@ -73,7 +73,7 @@ impl Binder<'_> {
             }
             E::IsJson { expr, kind, unique_keys, negated } => {
                 let kind = kind.as_ref().map(ToString::to_string).unwrap_or_default();
-                let test = self.is_json(expr, &kind, unique_keys.is_some(), scope)?;
+                let test = super::sql_json::is_json(self, expr, &kind, unique_keys.is_some(), scope)?;
                 Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
             }
             _ => Err(self.other_dialect("this expression", span)),

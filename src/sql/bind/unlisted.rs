@@ -86,8 +86,8 @@ impl Binder<'_> {
             self.context.statistics.require_recent_sql()?;
             return self.call_bound("lower", arguments, span);
         }
-        if super::sql_json::is_plain_form(name) {
-            return self.plain_sql_json(name, arguments, span);
+        if crate::sql::parse::sql_json::is_plain_form(name) {
+            return super::sql_json::plain_sql_json(self, name, arguments, span);
         }
         // As an overload it would make `age('2000-01-01')` ambiguous.
         if name == "age" && matches!(&arguments[..], [(only, _)] if only.data_type().kind == TypeKind::Xid) {

@@ -175,6 +175,10 @@ impl Rewriter<'_> {
             (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
             ("from" | "join" | "lateral" | ",", "xmltable", "(") => return Err(Error::unsupported("XMLTABLE")),
+            ("from" | "join" | "lateral" | ",", "json_table", "(") => {
+                return Err(Error::unsupported("JSON_TABLE")
+                    .with_hint("Use jsonb_path_query in FROM, and JSON_VALUE for the columns."));
+            }
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),

@@ -2,7 +2,7 @@
 
 use super::{
     dialect::{Postgres, Step, accept, peek},
-    operand, tokens,
+    operand, sql_json, tokens,
 };
 use crate::error::Error;
 use sqlparser::{
@@ -58,9 +58,8 @@ impl Postgres {
             }
             "grouping" => Postgres::plain_call,
             "normalize" => Postgres::normalize,
-            "json" | "json_array" | "json_exists" | "json_object" | "json_query" | "json_scalar" | "json_serialize"
-            | "json_value" => Postgres::json_function,
-            "json_arrayagg" | "json_objectagg" => Postgres::json_aggregate,
+            name if name == "json" || sql_json::is_plain_form(name) => sql_json::json_function,
+            "json_arrayagg" | "json_objectagg" => sql_json::json_aggregate,
             "exists" => |dialect, parser, _| Ok(Expr::Exists { subquery: dialect.subquery(parser)?, negated: false }),
             "extract" => |_, parser, _| parser.parse_extract_expr(),
             "overlay" => Postgres::overlay,

@@ -33,6 +33,14 @@ pub(crate) enum Operand<'t> {
     Name(&'t str),
 }
 
+/// Whether a call of this name without clauses is one of these functions, unless a user's function takes it.
+pub(crate) fn is_plain_form(name: &str) -> bool {
+    matches!(
+        name,
+        "json_array" | "json_exists" | "json_object" | "json_query" | "json_scalar" | "json_serialize" | "json_value"
+    )
+}
+
 /// The name and the items of a call with clauses; `None` for any other call.
 pub(crate) fn items(call: &ast::Function) -> Option<(&str, Vec<Item<'_>>)> {
     let ([marker, name], ast::FunctionArguments::List(list)) = (&call.name.0[..], &call.args) else { return None };
@@ -146,149 +154,146 @@ fn cast(tree: Expr, data_type: ast::DataType) -> Expr {
     Expr::Cast { kind: ast::CastKind::DoubleColon, expr: Box::new(tree), data_type, format: None }
 }
 
-impl Postgres {
-    /// What follows the name of a function that is no aggregate.
-    pub(super) fn json_function(&self, parser: &mut Parser<'_>, name: Ident) -> Step<Expr> {
-        let mut read = Read::default();
-        self.expect(parser, "(")?;
-        if matches!(peek(parser, 0), "select" | "with") && name.value == "json_array" {
-            let error = Error::unsupported("JSON_ARRAY of a query").with_hint("Use JSON_ARRAYAGG in a subquery.");
-            return self.refuse(parser, error);
-        }
-        if !matches!(peek(parser, 0), ")" | "returning") {
-            self.json_operands(parser, &mut read)?;
-        }
-        if accept(parser, "passing") {
-            self.json_variables(parser, &mut read)?;
-        }
-        read.optional(parser, NULLS);
-        read.optional(parser, KEYS);
-        self.json_returning(parser, &mut read)?;
-        read.optional(parser, WRAPPER);
-        read.optional(parser, QUOTES);
-        self.json_behaviours(parser, &mut read)?;
-        self.expect(parser, ")")?;
-        Ok(read.into_call(name))
+/// What follows the name of a function that is no aggregate.
+pub(super) fn json_function(dialect: &Postgres, parser: &mut Parser<'_>, name: Ident) -> Step<Expr> {
+    let mut read = Read::default();
+    dialect.expect(parser, "(")?;
+    if matches!(peek(parser, 0), "select" | "with") && name.value == "json_array" {
+        let error = Error::unsupported("JSON_ARRAY of a query").with_hint("Use JSON_ARRAYAGG in a subquery.");
+        return dialect.refuse(parser, error);
     }
-
-    /// `value [FORMAT JSON], …` or `key : value [FORMAT JSON], …`
-    fn json_operands(&self, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
-        let mut separator = "";
-        loop {
-            read.0.push((separator, Some(self.expression(parser)?)));
-            if parser.consume_token(&Token::Colon) || accept(parser, "value") {
-                read.0.push((":", Some(self.expression(parser)?)));
-            }
-            read.optional(parser, FORMAT);
-            if !accept(parser, ",") {
-                return Ok(());
-            }
-            separator = ",";
-        }
+    if !matches!(peek(parser, 0), ")" | "returning") {
+        json_operands(dialect, parser, &mut read)?;
     }
-
-    /// `value [FORMAT JSON] AS name, …`
-    fn json_variables(&self, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
-        let mut separator = "PASSING";
-        loop {
-            read.0.push((separator, Some(self.expression(parser)?)));
-            read.optional(parser, FORMAT);
-            self.expect(parser, "as")?;
-            let name = self.label(parser)?;
-            read.0.push((
-                "AS",
-                Some(Expr::Value(ast::Value::SingleQuotedString(crate::sql::names::fold(&name)).with_span(name.span))),
-            ));
-            if !accept(parser, ",") {
-                return Ok(());
-            }
-            separator = ",";
-        }
+    if accept(parser, "passing") {
+        json_variables(dialect, parser, &mut read)?;
     }
+    read.optional(parser, NULLS);
+    read.optional(parser, KEYS);
+    json_returning(dialect, parser, &mut read)?;
+    read.optional(parser, WRAPPER);
+    read.optional(parser, QUOTES);
+    json_behaviours(dialect, parser, &mut read)?;
+    dialect.expect(parser, ")")?;
+    Ok(read.into_call(name))
+}
 
-    fn json_returning(&self, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
-        if accept(parser, "returning") {
-            let null = Expr::Value(ast::Value::Null.with_span(parser.peek_token_ref().span));
-            read.0.push(("RETURNING", Some(cast(null, self.data_type(parser)?))));
-            // It is the only format.
-            clause(parser, FORMAT);
+/// `value [FORMAT JSON], …` or `key : value [FORMAT JSON], …`
+fn json_operands(dialect: &Postgres, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
+    let mut separator = "";
+    loop {
+        read.0.push((separator, Some(dialect.expression(parser)?)));
+        if parser.consume_token(&Token::Colon) || accept(parser, "value") {
+            read.0.push((":", Some(dialect.expression(parser)?)));
         }
-        Ok(())
+        read.optional(parser, FORMAT);
+        if !accept(parser, ",") {
+            return Ok(());
+        }
+        separator = ",";
     }
+}
 
-    /// `[behaviour ON EMPTY] [behaviour ON ERROR]`
-    fn json_behaviours(&self, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
-        while !read.has("ON ERROR") {
-            let behaviour = match clause(parser, BEHAVIOURS) {
-                Some(words) => (words, None),
-                None if accept(parser, "default") => ("DEFAULT", Some(self.expression(parser)?)),
-                None => break,
-            };
-            self.expect(parser, "on")?;
-            let is_on_empty = !read.has("ON EMPTY") && accept(parser, "empty");
-            if !is_on_empty {
-                self.expect(parser, "error")?;
-            }
-            read.0.extend([behaviour, (if is_on_empty { "ON EMPTY" } else { "ON ERROR" }, None)]);
+/// `value [FORMAT JSON] AS name, …`
+fn json_variables(dialect: &Postgres, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
+    let mut separator = "PASSING";
+    loop {
+        read.0.push((separator, Some(dialect.expression(parser)?)));
+        read.optional(parser, FORMAT);
+        dialect.expect(parser, "as")?;
+        let name = dialect.label(parser)?;
+        read.0.push((
+            "AS",
+            Some(Expr::Value(ast::Value::SingleQuotedString(crate::sql::names::fold(&name)).with_span(name.span))),
+        ));
+        if !accept(parser, ",") {
+            return Ok(());
         }
-        Ok(())
+        separator = ",";
     }
+}
 
-    /// `JSON_ARRAYAGG` or `JSON_OBJECTAGG`, as a call of the aggregate that has its options.
-    pub(super) fn json_aggregate(&self, parser: &mut Parser<'_>, name: Ident) -> Step<Expr> {
-        let (mut read, mut clauses) = (Read::default(), Vec::new());
-        self.expect(parser, "(")?;
-        self.json_operands(parser, &mut read)?;
-        if accept(parser, "order") {
-            self.expect(parser, "by")?;
-            clauses
-                .push(ast::FunctionArgumentClause::OrderBy(parser.parse_comma_separated(Parser::parse_order_by_expr)?));
-        }
-        read.optional(parser, NULLS);
-        read.optional(parser, KEYS);
-        self.json_returning(parser, &mut read)?;
-        self.expect(parser, ")")?;
-        let returning = match read.0.pop_if(|(words, _)| *words == "RETURNING") {
-            Some((_, Some(Expr::Cast { data_type, .. }))) => Some(data_type),
-            _ => None,
+fn json_returning(dialect: &Postgres, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
+    if accept(parser, "returning") {
+        let null = Expr::Value(ast::Value::Null.with_span(parser.peek_token_ref().span));
+        read.0.push(("RETURNING", Some(cast(null, dialect.data_type(parser)?))));
+        // It is the only format.
+        clause(parser, FORMAT);
+    }
+    Ok(())
+}
+
+/// `[behaviour ON EMPTY] [behaviour ON ERROR]`
+fn json_behaviours(dialect: &Postgres, parser: &mut Parser<'_>, read: &mut Read) -> Step<()> {
+    while !read.has("ON ERROR") {
+        let behaviour = match clause(parser, BEHAVIOURS) {
+            Some(words) => (words, None),
+            None if accept(parser, "default") => ("DEFAULT", Some(dialect.expression(parser)?)),
+            None => break,
         };
-        let function = match (name.value == "json_arrayagg", read.has("WITH UNIQUE KEYS"), read.has("ABSENT ON NULL")) {
-            (true, ..) if read.has("NULL ON NULL") => "json_agg",
-            (true, ..) | (false, false, false) => name.value.as_str(),
-            (false, false, true) => "json_object_agg_strict",
-            (false, true, false) => "json_object_agg_unique",
-            (false, true, true) => "json_object_agg_unique_strict",
-        };
-        let (function, has_format) = (Ident::with_span(name.span, function), read.has("FORMAT JSON"));
-        let mut arguments = Vec::from_iter(read.0.into_iter().filter_map(|(_, tree)| tree));
-        if let Some(value) = arguments.pop_if(|_| has_format) {
-            arguments.push(cast(value, ast::DataType::JSON));
+        dialect.expect(parser, "on")?;
+        let is_on_empty = !read.has("ON EMPTY") && accept(parser, "empty");
+        if !is_on_empty {
+            dialect.expect(parser, "error")?;
         }
-        let mut call = operand::call(function, Some(arguments));
-        if let Expr::Function(function) = &mut call {
-            if let ast::FunctionArguments::List(list) = &mut function.args {
-                list.clauses = clauses;
-            }
-            self.filter_and_window(parser, function)?;
-        }
-        Ok(match returning {
-            Some(data_type) => cast(call, data_type),
-            None => call,
-        })
+        read.0.extend([behaviour, (if is_on_empty { "ON EMPTY" } else { "ON ERROR" }, None)]);
     }
+    Ok(())
+}
 
-    fn filter_and_window(&self, parser: &mut Parser<'_>, call: &mut ast::Function) -> Step<()> {
-        if peek(parser, 1) == "(" && accept(parser, "filter") {
-            ["(", "where"].into_iter().try_for_each(|word| self.expect(parser, word))?;
-            call.filter = Some(Box::new(self.expression(parser)?));
-            self.expect(parser, ")")?;
-        }
-        if accept(parser, "over") {
-            call.over = Some(match accept(parser, "(") {
-                true => ast::WindowType::WindowSpec(parser.parse_window_spec()?),
-                false => ast::WindowType::NamedWindow(self.label(parser)?),
-            });
-        }
-        Ok(())
+/// `JSON_ARRAYAGG` or `JSON_OBJECTAGG`, as a call of the aggregate that has its options.
+pub(super) fn json_aggregate(dialect: &Postgres, parser: &mut Parser<'_>, name: Ident) -> Step<Expr> {
+    let (mut read, mut clauses) = (Read::default(), Vec::new());
+    dialect.expect(parser, "(")?;
+    json_operands(dialect, parser, &mut read)?;
+    if accept(parser, "order") {
+        dialect.expect(parser, "by")?;
+        clauses.push(ast::FunctionArgumentClause::OrderBy(parser.parse_comma_separated(Parser::parse_order_by_expr)?));
     }
+    read.optional(parser, NULLS);
+    read.optional(parser, KEYS);
+    json_returning(dialect, parser, &mut read)?;
+    dialect.expect(parser, ")")?;
+    let returning = match read.0.pop_if(|(words, _)| *words == "RETURNING") {
+        Some((_, Some(Expr::Cast { data_type, .. }))) => Some(data_type),
+        _ => None,
+    };
+    let function = match (name.value == "json_arrayagg", read.has("WITH UNIQUE KEYS"), read.has("ABSENT ON NULL")) {
+        (true, ..) if read.has("NULL ON NULL") => "json_agg",
+        (true, ..) | (false, false, false) => name.value.as_str(),
+        (false, false, true) => "json_object_agg_strict",
+        (false, true, false) => "json_object_agg_unique",
+        (false, true, true) => "json_object_agg_unique_strict",
+    };
+    let (function, has_format) = (Ident::with_span(name.span, function), read.has("FORMAT JSON"));
+    let mut arguments = Vec::from_iter(read.0.into_iter().filter_map(|(_, tree)| tree));
+    if let Some(value) = arguments.pop_if(|_| has_format) {
+        arguments.push(cast(value, ast::DataType::JSON));
+    }
+    let mut call = operand::call(function, Some(arguments));
+    if let Expr::Function(function) = &mut call {
+        if let ast::FunctionArguments::List(list) = &mut function.args {
+            list.clauses = clauses;
+        }
+        filter_and_window(dialect, parser, function)?;
+    }
+    Ok(match returning {
+        Some(data_type) => cast(call, data_type),
+        None => call,
+    })
+}
+
+fn filter_and_window(dialect: &Postgres, parser: &mut Parser<'_>, call: &mut ast::Function) -> Step<()> {
+    if peek(parser, 1) == "(" && accept(parser, "filter") {
+        ["(", "where"].into_iter().try_for_each(|word| dialect.expect(parser, word))?;
+        call.filter = Some(Box::new(dialect.expression(parser)?));
+        dialect.expect(parser, ")")?;
+    }
+    if accept(parser, "over") {
+        call.over = Some(match accept(parser, "(") {
+            true => ast::WindowType::WindowSpec(parser.parse_window_spec()?),
+            false => ast::WindowType::NamedWindow(dialect.label(parser)?),
+        });
+    }
+    Ok(())
 }

@@ -1,11 +1,14 @@
-//! The rows that COPY FROM leaves out under `ON_ERROR ignore`.
+//! The bad rows of a COPY FROM: how errors name them, and how `ON_ERROR ignore` leaves them out.
 
 use crate::{
     base::sqlstate::SqlState,
+    catalog::Table,
     error::{Error, Result},
     sql::utility::CopySkips,
 };
 
+/// Values and rows longer than this are cut in the CONTEXT line of an error.
+const CONTEXT_BYTES_MAX: usize = 100;
 /// The rows that `LOG_VERBOSITY verbose` names.
 const ROWS_TOLD_MAX: usize = 1000;
 
@@ -50,4 +53,25 @@ impl SkippedRows {
         }
         std::mem::take(&mut self.notices)
     }
+}
+
+pub fn line_of(table: &Table, line: u64) -> String {
+    format!("COPY {}, line {line}", table.name)
+}
+
+/// Adds the line to an error that a shard has met with one of the rows.
+pub fn at_row(table: &Table, error: Error) -> Error {
+    match error.row() {
+        Some(row) => error.with_context(line_of(table, row)),
+        None => error,
+    }
+}
+
+/// Bytes of the stream as an error shows them.
+pub fn shortened(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(2 * CONTEXT_BYTES_MAX)]);
+    if text.len() <= CONTEXT_BYTES_MAX {
+        return text.into_owned();
+    }
+    format!("{}...", &text[..text.floor_char_boundary(CONTEXT_BYTES_MAX)])
 }
