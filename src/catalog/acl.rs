@@ -56,6 +56,11 @@ impl Privileges {
     pub const TEMPORARY: Privileges = Privileges(1 << 10);
     /// Open a session in a database.
     pub const CONNECT: Privileges = Privileges(1 << 11);
+    /// Those that can be granted on columns.
+    pub const OF_COLUMNS: Privileges =
+        Privileges(Self::INSERT.0 | Self::SELECT.0 | Self::UPDATE.0 | Self::REFERENCES.0);
+    /// No privilege, and never stored. It marks a statement's need that comes with the needs of single columns.
+    pub const BY_COLUMNS: Privileges = Privileges(1 << 15);
 
     /// Analyze, vacuum, reindex, refresh and lock a table. Needs the feature `recent_sql`.
     pub const MAINTAIN: Privileges = Privileges(1 << 14);
@@ -234,8 +239,13 @@ impl Acl {
 
     /// Removes the privileges that no chain of grant options leads to from the owner. Whether there were any.
     pub fn remove_abandoned(&mut self, owner: RoleId) -> bool {
+        self.remove_abandoned_within(owner, &Acl::default())
+    }
+
+    /// The same for the list of a column, for which the grant options on its relation count too.
+    pub fn remove_abandoned_within(&mut self, owner: RoleId, relation: &Acl) -> bool {
         let mut passed_on: BTreeMap<RoleId, Vec<&Grant>> = BTreeMap::new();
-        self.0.iter().for_each(|grant| passed_on.entry(grant.grantor).or_default().push(grant));
+        self.0.iter().chain(&relation.0).for_each(|grant| passed_on.entry(grant.grantor).or_default().push(grant));
         let (mut options, mut pending) = (BTreeMap::from([(owner, Privileges(u16::MAX))]), vec![owner]);
         while let Some(grantor) = pending.pop() {
             let held = options.get(&grantor).copied().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Descriptors: one serialisable struct per kind of object.
 
 use super::{
-    Defaults, HiddenColumn, Index, IndexColumn, Locale, MultiOptions, StoredSql,
+    Defaults, HiddenColumn, Index, IndexColumn, Locale, MultiOptions, RowSecurity, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
     recorded::Recorded,
     replacement::ReplicationChange,
@@ -99,6 +99,8 @@ pub struct Table {
     pub referenced_by: Vec<TableId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<Trigger>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub row_security: RowSecurity,
     /// After DISABLE TRIGGER ALL, changes of this table neither check foreign keys nor run their actions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub foreign_keys_disabled: bool,
@@ -156,6 +158,7 @@ impl Table {
             foreign_keys: Vec::new(),
             referenced_by: Vec::new(),
             triggers: Vec::new(),
+            row_security: RowSecurity::default(),
             foreign_keys_disabled: false,
             unlogged: false,
             recorded: Recorded::default(),

@@ -48,6 +48,7 @@ pub enum PartKind {
     Constraint,
     Statistics,
     Trigger,
+    Policy,
 }
 
 /// The OID of a primary key or unique constraint in `pg_constraint`, from that of its index.
@@ -56,7 +57,7 @@ pub fn key_constraint_oid(index: u32) -> u32 {
 }
 
 impl Catalog {
-    /// The indexes, constraints and triggers of a table, view or domain.
+    /// The indexes, constraints, triggers and policies of a table, view or domain.
     pub fn parts_of(&self, holder: u32) -> Vec<Part<'_>> {
         fn part(oid: u32, kind: PartKind, name: &str) -> Part<'_> {
             Part { oid, kind, name }
@@ -76,6 +77,7 @@ impl Catalog {
             parts.extend(table.recorded.constraints().map(|(name, oid)| part(oid, PartKind::Constraint, name)));
             parts.extend(table.recorded.statistics.iter().map(|it| part(it.oid, PartKind::Statistics, &it.name)));
             parts.extend(table.triggers.iter().map(|it| part(it.oid, PartKind::Trigger, &it.name)));
+            parts.extend(table.row_security.policies.iter().map(|it| part(it.oid, PartKind::Policy, &it.name)));
         }
         if let Some(view) = self.view(holder) {
             parts.extend(view.triggers.iter().map(|it| part(it.oid, PartKind::Trigger, &it.name)));
@@ -129,6 +131,9 @@ impl Catalog {
             edges.indexes(table);
             edges.constraints(table);
             edges.triggers(holder, &table.triggers);
+            for policy in &table.row_security.policies {
+                edges.add(Node::Object(policy.oid), policy.conditions().flat_map(StoredSql::dependencies));
+            }
         }
         match self.entry(holder) {
             Some(Entry::Sequence(it)) => edges.add(Node::Object(holder), it.dependencies()),

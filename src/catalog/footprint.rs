@@ -174,6 +174,8 @@ impl Collector<'_> {
         if old.is_none_or(|old| old.keyspace != new.keyspace) {
             self.needs(new.keyspace.0);
         }
+        let roles = |it: &Table| it.row_security.policies.iter().flat_map(|it| &it.roles).map(|role| role.0).collect();
+        self.needs_new(old.map(roles), Some(roles(new)));
         // No edge leads to a routine that a body finds by name, yet a change of it must see the index.
         let built = new.indexes.iter().filter(|index| old.is_none_or(|old| old.index(index.id).is_none()));
         for &routine in built.flat_map(|index| &index.zone_rules).flat_map(|rules| &rules.routines) {
@@ -267,7 +269,11 @@ impl Collector<'_> {
         if owner(old) != owner(new) && self.new.table(TableId(oid)).is_some() {
             self.writes(Aspect::Definition, oid);
         }
-        let roles = |it: &Security| it.acl.iter().flat_map(roles_in).chain([it.owner.0]).collect();
+        // A grant on a column needs that column.
+        if new.is_some_and(|it| !it.columns.is_empty()) {
+            self.footprint.shared.insert(Resource::of(Aspect::Definition, oid));
+        }
+        let roles = |it: &Security| it.lists().flat_map(roles_in).chain([it.owner.0]).collect();
         self.needs_new(old.map(roles), new.map(roles));
     }
 

@@ -150,6 +150,7 @@ impl Catalog {
         // Their oids are the backup's, and may be those of other objects here.
         (staged.checks, staged.foreign_keys, staged.referenced_by, staged.triggers) = Default::default();
         staged.recorded = Default::default();
+        staged.row_security = Default::default();
         staged
             .columns
             .iter_mut()

@@ -98,6 +98,9 @@ pub struct Role {
     pub can_create_roles: bool,
     pub can_create_databases: bool,
     pub can_log_in: bool,
+    /// BYPASSRLS. Needs the feature `row_security`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_row_security: bool,
     /// Sessions on one node.
     pub connection_limit: Option<u32>,
     /// When its password expires, as a `timestamptz`.
@@ -164,6 +167,7 @@ impl Role {
             can_create_roles: false,
             can_create_databases: false,
             can_log_in: false,
+            bypasses_row_security: false,
             connection_limit: None,
             valid_until: None,
             verifier: None,

@@ -3,17 +3,18 @@
 //! This lies beside the object's descriptor, under its oid, so a grant changes no table version and disturbs no writer. Oids are
 //! never used twice: an object that is created under an old name has none of the old grants.
 
-use super::{Acl, Catalog, Database, ObjectKind, Privileges, descriptor::SecuredFunction};
+use super::{Acl, Catalog, Database, ObjectKind, Policy, Privileges, Table, descriptor::SecuredFunction};
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, SchemaId, TableId},
+        ids::{ColumnId, DatabaseId, RoleId, SchemaId, TableId},
+        modes::is_default,
         sqlstate::SqlState,
         types::DeclaredType,
     },
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 /// Something that has an owner and privileges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +65,9 @@ pub struct Security {
     pub owner: RoleId,
     /// `None` until something is granted or revoked.
     pub acl: Option<Acl>,
+    /// The columns that have grants. Needs the feature `row_security`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub columns: BTreeMap<ColumnId, Acl>,
 }
 
 /// The privileges that a role has on an object, and those that it may grant.
@@ -243,6 +247,7 @@ impl Catalog {
             let (before, now) = (old.held(role, object), self.held(role, object));
             !now.privileges.contains(before.privileges)
                 || !now.grantable.contains(before.grantable)
+                || old.column_acls(object).any(|(column, acl)| self.column_acl(object, column) != Some(acl))
                 || old.is_owned_by(object, role) && !self.is_owned_by(object, role)
         };
         let changed = old.security.changes(&self.security);
@@ -271,13 +276,19 @@ impl Catalog {
             let acl = acl.get_or_insert_with(|| Acl::initial(object.kind(), owner, object.kind().public_privileges()));
             added.acl.grants().iter().for_each(|grant| acl.grant(*grant));
         }
-        self.put_security(Security { object, owner, acl });
+        self.put_security(Security { object, owner, acl, columns: BTreeMap::new() });
     }
 
     /// Changes the owner of an object, and of the sequences that belong to it.
     pub fn set_owner(&mut self, object: Object, owner: RoleId) {
-        let acl = self.changed_acl(object).map(|acl| acl.with_owner(self.owner(object), owner));
-        self.put_security(Security { object, owner, acl });
+        let mut security = self.security_of(object);
+        let former = std::mem::replace(&mut security.owner, owner);
+        security
+            .acl
+            .iter_mut()
+            .chain(security.columns.values_mut())
+            .for_each(|acl| *acl = acl.with_owner(former, owner));
+        self.put_security(security);
         if let Object::Table(table) = object {
             self.owned_sequences(table).into_iter().for_each(|oid| self.set_owner(Object::Sequence(oid), owner));
         }
@@ -285,7 +296,7 @@ impl Catalog {
 
     /// Replaces the list of an object.
     pub fn set_acl(&mut self, object: Object, acl: Acl) {
-        self.put_security(Security { object, owner: self.owner(object), acl: Some(acl) });
+        self.put_security(Security { acl: Some(acl), ..self.security_of(object) });
     }
 
     /// Whether a built-in function has privileges of its own. Builds without `Feature::ObjectLocks` would ignore them.
@@ -338,10 +349,130 @@ impl Catalog {
         }
     }
 
+    pub(super) fn security_of(&self, object: Object) -> Security {
+        match self.security.get(&object.oid()) {
+            Some(security) => Security { object, ..Security::clone(security) },
+            None => Security { object, owner: RoleId::ADMINISTRATOR, acl: None, columns: BTreeMap::new() },
+        }
+    }
+
     pub(super) fn put_security(&mut self, security: Security) {
         match security {
-            Security { object, owner: RoleId::ADMINISTRATOR, acl: None } => _ = self.security.remove(&object.oid()),
+            Security { object, owner: RoleId::ADMINISTRATOR, acl: None, columns } if columns.is_empty() => {
+                _ = self.security.remove(&object.oid())
+            }
             security => self.security.insert(security.object.oid(), Arc::new(security)),
         }
+    }
+}
+
+/// Privileges on single columns of tables and views. They add to those on the whole relation.
+impl Catalog {
+    /// The columns of a relation that have grants, with their lists.
+    #[inline]
+    pub fn column_acls(&self, object: Object) -> impl Iterator<Item = (ColumnId, &Acl)> {
+        let columns = self.security.get(&object.oid()).into_iter().flat_map(|security| &security.columns);
+        columns.map(|(column, acl)| (*column, acl))
+    }
+
+    /// The list of one column, if it has grants.
+    pub fn column_acl(&self, object: Object, column: ColumnId) -> Option<&Acl> {
+        self.security.get(&object.oid())?.columns.get(&column)
+    }
+
+    /// Replaces the lists of some columns.
+    pub fn set_column_acls(&mut self, object: Object, lists: impl IntoIterator<Item = (ColumnId, Acl)>) {
+        let mut security = self.security_of(object);
+        security.columns.extend(lists);
+        security.columns.retain(|_, acl| !acl.grants().is_empty());
+        self.put_security(security);
+    }
+
+    /// What a role holds on a column, by grants on it or on its relation.
+    pub fn held_on_column(&self, role: RoleId, object: Object, column: ColumnId) -> HeldPrivileges {
+        self.held_with(role, object, self.column_acl(object, column).into_iter())
+    }
+
+    /// What it holds on a relation or on at least one of its columns.
+    pub fn held_on_any_column(&self, role: RoleId, object: Object) -> HeldPrivileges {
+        self.held_with(role, object, self.column_acls(object).map(|(_, acl)| acl))
+    }
+
+    /// Fails with 42501 unless a role has privileges on a column.
+    pub fn require_on_column(&self, role: RoleId, object: Object, column: ColumnId, wanted: Privileges) -> Result<()> {
+        self.require(role, object, wanted - self.held_on_column(role, object, column).privileges)
+    }
+
+    /// The same for a relation. With [`Privileges::BY_COLUMNS`] any one column will do.
+    pub fn require_on_relation(&self, role: RoleId, object: Object, wanted: Privileges) -> Result<()> {
+        match wanted.contains(Privileges::BY_COLUMNS) {
+            true => {
+                let held = self.held_on_any_column(role, object).privileges;
+                self.require(role, object, wanted - Privileges::BY_COLUMNS - held)
+            }
+            false => self.require(role, object, wanted),
+        }
+    }
+
+    fn held_with<'a>(&self, role: RoleId, object: Object, lists: impl Iterator<Item = &'a Acl>) -> HeldPrivileges {
+        let (mut held, mut grants) = (self.held(role, object), lists.flat_map(Acl::grants).peekable());
+        if grants.peek().is_none() {
+            return held;
+        }
+        let roles = self.roles.inherited(role);
+        let is_public = !roles.is_empty() || role == RoleId::PUBLIC;
+        for grant in grants.filter(|it| roles.contains(&it.grantee) || is_public && it.grantee == RoleId::PUBLIC) {
+            held.privileges = held.privileges | grant.privileges;
+            held.grantable = held.grantable | grant.grantable;
+        }
+        held
+    }
+}
+
+impl Security {
+    /// The list of the object, if it was changed, and those of its columns.
+    pub fn lists(&self) -> impl Iterator<Item = &Acl> {
+        self.acl.iter().chain(self.columns.values())
+    }
+}
+
+/// Row-level security.
+impl Catalog {
+    /// Whether the policies of a table bind a role.
+    #[inline]
+    pub fn restricts_rows(&self, role: RoleId, table: &Table) -> bool {
+        let bypasses = || self.roles.get(role).is_some_and(|it| it.is_superuser || it.bypasses_row_security);
+        table.row_security.is_enabled
+            && !bypasses()
+            && (table.row_security.is_forced || !self.is_owned_by(Object::Table(table.id), role))
+    }
+
+    /// Whether a role may see any value of a table, as in statistics, bounds and the details of errors.
+    pub fn reveals_rows(&self, role: RoleId, table: &Table) -> bool {
+        self.allows(role, Object::Table(table.id), Privileges::SELECT) && !self.restricts_rows(role, table)
+    }
+
+    /// Fails with 42501 if policies bind a role, for a way to the rows that cannot apply them.
+    #[inline]
+    pub fn require_all_rows(&self, role: RoleId, table: &Table) -> Result<()> {
+        if !self.restricts_rows(role, table) {
+            return Ok(());
+        }
+        let message =
+            format!("permission denied: this request cannot apply the row-level security of table {}", table.name);
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint("Use SQL, or a role with BYPASSRLS."))
+    }
+
+    /// All policies, each with its table, in all databases.
+    pub fn policies(&self) -> impl Iterator<Item = (&Table, &Policy)> {
+        let tables = self.tables_to_back_up();
+        tables.flat_map(|table| table.row_security.policies.iter().map(move |policy| (&**table, policy)))
+    }
+
+    /// Whether it has something that builds without `Feature::RowSecurity` would ignore.
+    pub fn needs_row_security(&self) -> bool {
+        self.tables().any(|table| !is_default(&table.row_security))
+            || self.secured_objects().any(|security| !security.columns.is_empty())
+            || self.roles.iter().any(|role| role.bypasses_row_security)
     }
 }

@@ -251,7 +251,9 @@ fn require(catalog: &Catalog, role: RoleId, table: &Table, privileges: Privilege
     if let Some(database) = catalog.parent_of(Object::Schema(table.schema)) {
         catalog.require(role, database, Privileges::CONNECT)?;
     }
-    catalog.require_on_table(role, table.id, privileges)
+    catalog.require_on_table(role, table.id, privileges)?;
+    // These requests reach rows, keys or statistics without a plan.
+    if privileges.is_empty() { Ok(()) } else { catalog.require_all_rows(role, table) }
 }
 
 /// A request opens no session, so it reads the stored setting each time.

@@ -2,7 +2,7 @@
 
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, TableId},
+        ids::{ColumnId, DatabaseId, RoleId, TableId},
         text::Style,
     },
     catalog::{Object, Privileges},
@@ -44,6 +44,8 @@ pub enum Need {
     Named(Object, Privileges),
     /// These privileges on what a view or a stored body uses, of the view's owner or else of the role itself.
     ThroughView(Option<RoleId>, Object, Privileges),
+    /// A privilege on a column, of the same role. It counts only if the relation's need has that privilege.
+    Column(Option<RoleId>, Object, ColumnId, Privileges),
     /// EXECUTE on a routine that the statement calls.
     Routine { oid: u32, may_write: bool },
     /// EXECUTE on a built-in function whose privileges are stored under this oid.

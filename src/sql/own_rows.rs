@@ -4,10 +4,9 @@
 //! and a list of the transaction's own. The optimizer then pushes filters down and chooses indexes as in any union.
 
 use super::{
-    bind::{Bound, Query},
+    bind::{Bound, copy::copied_columns},
     expr::Expr,
     plan::{
-        Field,
         expressions::column,
         logical::{BoundSubplan, Logical, scan_types},
     },
@@ -24,7 +23,6 @@ use crate::{
     catalog::{HiddenColumn, Table},
     error::Result,
 };
-use std::sync::Arc;
 
 /// A row as its transaction has left it.
 #[derive(Clone, Copy)]
@@ -68,7 +66,9 @@ pub(super) fn add_to(bound: &mut Bound, subplans: &mut [BoundSubplan], own: OwnR
         ..
     })) = &*bound
     {
-        *bound = Bound::CopyQuery(query_of(table, columns), options.clone());
+        let scanned = table.readable_columns().map(|(position, _)| position).collect();
+        let rows = Logical::Scan { table: table.clone(), columns: scanned, filter: Vec::new(), with_key: false };
+        *bound = Bound::CopyQuery(copied_columns(rows, table, columns), options.clone());
     }
     let mut pending = Vec::from_iter(subplans.iter_mut().map(|subplan| &mut subplan.plan).chain(bound.plan_mut()));
     while let Some(plan) = pending.pop() {
@@ -79,18 +79,6 @@ pub(super) fn add_to(bound: &mut Bound, subplans: &mut [BoundSubplan], own: OwnR
         }
     }
     Ok(())
-}
-
-/// The query that gives the same rows as COPY TO of a table.
-fn query_of(table: &Arc<Table>, positions: &[usize]) -> Query {
-    let columns = Vec::from_iter(table.live_columns().map(|(position, _)| position));
-    let output =
-        |position: &usize| column(columns.partition_point(|it| it < position), table.columns[*position].data_type);
-    let expressions = positions.iter().map(output).collect();
-    let listed = positions.iter().map(|position| &table.columns[*position]);
-    let fields = listed.map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None }).collect();
-    let input = Box::new(Logical::Scan { table: table.clone(), columns, filter: Vec::new(), with_key: false });
-    Query { plan: Logical::Project { input, expressions }, fields }
 }
 
 /// What stands for a scan of a table that has own rows. `None` for any other operator.

@@ -7,7 +7,7 @@ use super::{
         Node, Subplan, SubplanRuns,
         expressions::{RoutineCalls, walk},
         logical::Logical,
-        write::{Change, Needs, PreludeStep, RowProgram},
+        write::{Change, Needs, PolicyChecks, PreludeStep, RowProgram},
     },
 };
 use crate::{base::fiber, catalog::trigger::TriggerTiming};
@@ -85,10 +85,11 @@ fn needs(of_input: Vec<usize>, change: Option<&Change>, steps: &[PreludeStep], r
     };
     let update = change.and_then(|change| change.conflict.as_ref()?.update.as_deref());
     let of_conflict = update.into_iter().flat_map(|update| update.condition.iter().chain([&update.values]));
+    let policies = change.and_then(|change| change.policies.as_deref());
     let checks = change.and_then(|change| change.view_checks.as_ref()).map(|(_, program)| program);
     let of_rows = checks.into_iter().chain(change.and_then(|change| change.returning.as_ref()));
     Needs {
-        input: subqueries(of_input),
+        input: subqueries([of_input, named_by(policies.into_iter().flat_map(PolicyChecks::programs))].concat()),
         conflict: reached(named_by(of_conflict), steps, reads),
         rows: subqueries(named_by(of_rows)),
     }

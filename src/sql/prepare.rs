@@ -184,12 +184,12 @@ impl Whole<'_> {
                     }
                 }
             }
-            Bound::Insert { table, input, on_conflict, returning } => {
+            Bound::Insert { table, input, on_conflict, returning, policies } => {
                 let (input, estimate) = optimize::query(input, known);
                 expected = estimate;
                 let returning = returning.map(|it| it.expressions);
                 let on_conflict = on_conflict.map(folded);
-                Body::Insert(Insert { table, input, on_conflict, returning })
+                Body::Insert(Insert { table, input, on_conflict, returning, policies })
             }
             Bound::Update { table, input, assignments, returning } => {
                 let (input, estimate) = rows(input, known)?;
@@ -204,11 +204,11 @@ impl Whole<'_> {
                 let returning = returning.map(|it| it.expressions);
                 Body::Delete(Delete { table, input, returning })
             }
-            Bound::ChangeFound { table, input, updated, returning } => {
+            Bound::ChangeFound { table, input, updated, returning, policies } => {
                 let (input, estimate) = optimize::query(input, known);
                 expected = estimate;
                 let returning = returning.map(|it| it.expressions);
-                Body::ChangeFound(ChangeFound { table, input, updated, returning })
+                Body::ChangeFound(ChangeFound { table, input, updated, returning, policies })
             }
             Bound::Write(write) => return Ok(self.write(*write, known)),
             Bound::Explain { statement, shape } => {

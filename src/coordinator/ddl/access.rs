@@ -63,6 +63,9 @@ pub fn check_readable_by_all_nodes(execution: &Execution<'_>) -> Result<()> {
     if change.current.has_secured_functions() && !change.base.has_secured_functions() {
         router.require_feature(Feature::ObjectLocks)?;
     }
+    if !router.is_enabled(Feature::RowSecurity) && change.current.needs_row_security() {
+        router.require_feature(Feature::RowSecurity)?;
+    }
     Ok(())
 }
 

@@ -87,6 +87,8 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
             Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message))
         }
         A::SetUnlogged(unlogged) => change_table(execution, id, |table| table.unlogged = *unlogged).map(drop),
+        A::EnableRowSecurity(is_on) => change_table(execution, id, |it| it.row_security.is_enabled = *is_on).map(drop),
+        A::ForceRowSecurity(is_on) => change_table(execution, id, |it| it.row_security.is_forced = *is_on).map(drop),
         A::SetOwner(owner) => {
             let catalog = execution.connection.catalog_mut()?;
             let sequences = catalog.owned_sequences(id).into_iter().map(Object::Sequence);

@@ -182,6 +182,7 @@ fn check_changeable(catalog: &Catalog, table: &Table, position: usize, change: &
             (Node::Object(oid), _) if catalog.view(oid).is_some() => "a view or rule",
             (Node::Object(oid), _) if catalog.routine(oid).is_some() => "a function or procedure",
             (Node::Object(oid), _) if table.triggers.iter().any(|trigger| trigger.oid == oid) => "a trigger definition",
+            (Node::Object(oid), _) if catalog.policies().any(|(_, policy)| policy.oid == oid) => "a policy definition",
             _ => continue,
         };
         let error =

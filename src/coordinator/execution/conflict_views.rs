@@ -10,7 +10,7 @@ use crate::{
         time::Timestamp,
         value::Value,
     },
-    catalog::{Catalog, Object, Privileges, Table, key_text},
+    catalog::{Catalog, Table, key_text},
     coordinator::state::{connection::UNIX_TO_2000_MICROS, shared::Core},
     error::Result,
     kv::conflicts::ConflictLog,
@@ -22,8 +22,7 @@ use crate::{
 fn readable(catalog: &Catalog, (database, role): (DatabaseId, RoleId)) -> impl Iterator<Item = (&str, &Table)> {
     catalog.tables().filter(|table| table.conflict() == Some(Conflict::Lww)).filter_map(move |table| {
         let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
-        let may_read = catalog.allows(role, Object::Table(table.id), Privileges::SELECT)
-            && catalog.require_schema_of(role, table.id.0).is_ok();
+        let may_read = catalog.reveals_rows(role, table) && catalog.require_schema_of(role, table.id.0).is_ok();
         may_read.then_some((schema.name.as_str(), &**table))
     })
 }

@@ -36,7 +36,7 @@ pub(super) fn check_statement(connection: &Connection, statement: &Statement) ->
         Need::Superuser(owner, _) => owner.is_some_and(has_lost),
         Need::Named(object, _) => is_replaced(object),
         Need::Routine { oid, .. } => new.has_replaced(&old, oid),
-        Need::Table(..) | Need::BuiltIn(_) => false,
+        Need::Table(..) | Need::Column(..) | Need::BuiltIn(_) => false,
     };
     let role = connection.actor(&old).role;
     run_again_if(

@@ -8,7 +8,7 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    catalog::{Catalog, Engine, Keyspace, Object, Privileges, ReplicationMode, Schema, Table},
+    catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
     coordinator::state::{
         job_list::{self, JobStatus},
         report::ClusterReport,
@@ -98,8 +98,7 @@ async fn rows(
         }
         "partitions" => {
             // The bounds are data of the table.
-            let tables =
-                || tables().filter(|(_, table, _)| catalog.allows(role, Object::Table(table.id), Privileges::SELECT));
+            let tables = || tables().filter(|(_, table, _)| catalog.reveals_rows(role, table));
             held.grow(tables().map(|(_, _, keyspace)| keyspace.partitions().len() * ROW_BYTES).sum())?;
             let (report, mut rows) = (ClusterReport::collect(core).await, Vec::new());
             for (schema, table, keyspace) in tables() {

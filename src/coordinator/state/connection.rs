@@ -413,7 +413,8 @@ impl Connection {
     /// Whether errors may show values of a table. A cascade, a view or a default can reach values that the role may not read.
     pub fn may_show_values(&self, table: TableId) -> bool {
         let catalog = self.catalog();
-        catalog.allows(self.actor(&catalog).role, Object::Table(table), Privileges::SELECT)
+        let role = self.actor(&catalog).role;
+        catalog.table(table).map_or(catalog.roles().is_superuser(role), |table| catalog.reveals_rows(role, table))
     }
 
     /// The error for a key that exists already. It has the key's values only if the acting role may read its table.

@@ -24,17 +24,37 @@ use crate::{
 pub fn check_needs(needs: &[Need], catalog: &Catalog, role: RoleId) -> Result<()> {
     let is_superuser = !needs.is_empty() && catalog.roles().is_superuser(role);
     needs.iter().try_for_each(|need| match *need {
-        Need::ThroughView(owner, object, privileges) => catalog.require(owner.unwrap_or(role), object, privileges),
+        Need::ThroughView(owner, object, privileges) => {
+            catalog.require_on_relation(owner.unwrap_or(role), object, privileges)
+        }
+        Need::Column(owner, object, column, privilege) if is_needed(needs, object, privilege) => {
+            catalog.require_on_column(owner.unwrap_or(role), object, column, privilege)
+        }
+        Need::Column(..) => Ok(()),
         Need::Superuser(owner, _) if catalog.roles().is_superuser(owner.unwrap_or(role)) => Ok(()),
         Need::Superuser(_, name) => Err(denied(format!("permission denied for table {name}"))),
         _ if is_superuser => Ok(()),
-        Need::Table(table, privileges) => catalog.require_on_table(role, table, privileges),
-        Need::Named(object, privileges) => {
-            catalog.require_schema_of(role, object.oid()).and_then(|()| catalog.require(role, object, privileges))
+        Need::Table(table, privileges) => {
+            catalog.require_schema_of(role, table.0)?;
+            catalog.require_on_relation(role, Object::Table(table), privileges)
         }
+        Need::Named(object, privileges) => catalog
+            .require_schema_of(role, object.oid())
+            .and_then(|()| catalog.require_on_relation(role, object, privileges)),
         Need::Routine { oid, .. } | Need::BuiltIn(oid) => {
             catalog.require(role, Object::Routine(oid), Privileges::EXECUTE)
         }
+    })
+}
+
+/// Whether a statement needs a privilege on a relation. A write through a view binds columns that it may never read.
+fn is_needed(needs: &[Need], relation: Object, privilege: Privileges) -> bool {
+    needs.iter().any(|need| match *need {
+        Need::Table(table, needed) => Object::Table(table) == relation && needed.contains(privilege),
+        Need::Named(object, needed) | Need::ThroughView(_, object, needed) => {
+            object == relation && needed.contains(privilege)
+        }
+        _ => false,
     })
 }
 

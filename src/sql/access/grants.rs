@@ -1,6 +1,6 @@
 //! GRANT and REVOKE of privileges, and ALTER DEFAULT PRIVILEGES.
 
-use super::{Edit, built_in, denied, too_many};
+use super::{Edit, built_in, columns, denied, too_many};
 use crate::{
     base::{
         fiber,
@@ -33,25 +33,29 @@ pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Ta
     let grantees = grantees(edit, change)?;
     for object in objects {
         let wanted = wanted_on(edit, change, object)?;
+        // First, while a grantor still has the options that the statement may take from it.
+        columns::change(edit, change, object, &grantees, wanted)?;
         let (owner, mut acl) = (edit.catalog.owner(object), edit.catalog.acl(object).into_owned());
         let (grantor, allowed) = choose_grantor(edit, object, &acl, wanted);
         if allowed != wanted {
             warn_of_missing_options(edit, change, object, allowed)?;
         }
-        if allowed.is_empty() {
-            continue;
-        }
-        for &grantee in &grantees {
-            if change.is_grant && change.grant_option && grantor != owner {
-                check_not_circular(&acl, owner, grantor, grantee, allowed)?;
+        let mut has_dependents = false;
+        if !allowed.is_empty() {
+            for &grantee in &grantees {
+                if change.is_grant && change.grant_option && grantor != owner {
+                    check_not_circular(&acl, owner, grantor, grantee, allowed)?;
+                }
+                edit_acl(&mut acl, change, grantor, grantee, allowed)?;
             }
-            edit_acl(&mut acl, change, grantor, grantee, allowed)?;
+            has_dependents = acl.remove_abandoned(owner);
+            edit.catalog.set_acl(object, acl);
         }
-        if acl.remove_abandoned(owner) && !change.cascade {
+        has_dependents |= columns::remove_abandoned(&mut edit.catalog, object, &[]);
+        if has_dependents && !change.cascade {
             let error = Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist");
             return Err(error.with_hint("Use CASCADE to revoke them too."));
         }
-        edit.catalog.set_acl(object, acl);
     }
     if change.kind == ObjectKind::Function {
         built_in::forget_unchanged(edit);
@@ -59,7 +63,7 @@ pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Ta
     Ok(())
 }
 
-fn edit_acl(
+pub(super) fn edit_acl(
     acl: &mut Acl,
     change: &PrivilegeChange,
     grantor: RoleId,
@@ -78,7 +82,7 @@ fn edit_acl(
 }
 
 /// In whose name the actor grants, and which of the wanted privileges that role may grant.
-fn choose_grantor(edit: &Edit<'_>, object: Object, acl: &Acl, wanted: Privileges) -> (RoleId, Privileges) {
+pub(super) fn choose_grantor(edit: &Edit<'_>, object: Object, acl: &Acl, wanted: Privileges) -> (RoleId, Privileges) {
     let actor = edit.scope.actor.role;
     if edit.catalog.is_owned_by(object, actor) {
         return (edit.catalog.owner(object), wanted);
@@ -111,7 +115,13 @@ fn warn_of_missing_options(
 }
 
 /// Fails if the grantor has the grant options only through the grantee.
-fn check_not_circular(acl: &Acl, owner: RoleId, grantor: RoleId, grantee: RoleId, options: Privileges) -> Result<()> {
+pub(super) fn check_not_circular(
+    acl: &Acl,
+    owner: RoleId,
+    grantor: RoleId,
+    grantee: RoleId,
+    options: Privileges,
+) -> Result<()> {
     fiber::charge(100 * acl.grants().len());
     let mut without = acl.clone();
     without.remove_grantee(grantee);
@@ -257,6 +267,6 @@ pub(super) fn change_defaults(
     Ok(())
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+pub(super) fn invalid(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }

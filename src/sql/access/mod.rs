@@ -5,6 +5,7 @@
 
 mod authorize;
 mod built_in;
+mod columns;
 mod grants;
 mod owners;
 mod roles;

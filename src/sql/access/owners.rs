@@ -1,9 +1,9 @@
 //! OWNER TO, REASSIGN OWNED and DROP OWNED, and what keeps a role from being dropped.
 
-use super::{Edit, Scope, denied, grants::find_object};
+use super::{Edit, Scope, columns, denied, grants::find_object};
 use crate::{
     base::{fiber, ids::RoleId, sqlstate::SqlState},
-    catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security},
+    catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security, Table},
     error::{Error, Result},
     sql::{
         edit::drop_nodes,
@@ -95,6 +95,10 @@ pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool)
         acl.remove_abandoned(owner);
         edit.catalog.set_acl(object, acl);
     }
+    for object in in_reach(edit, |security| !security.columns.is_empty()) {
+        columns::remove_abandoned(&mut edit.catalog, object, &roles);
+    }
+    leave_policies(edit, &roles);
     let database = edit.scope.database;
     let holders = edit.catalog.roles().iter().filter(|role| !role.default_privileges.is_empty());
     for holder in holders.map(|role| role.id).collect::<Vec<_>>() {
@@ -110,6 +114,22 @@ pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool)
         });
     }
     Ok(())
+}
+
+/// Takes roles out of the policies of the session's database. A policy that is left without roles is dropped.
+fn leave_policies(edit: &mut Edit<'_>, roles: &[RoleId]) {
+    let (catalog, here) = (&edit.catalog, Object::Database(edit.scope.database));
+    let naming = catalog.policies().filter(|(_, policy)| policy.roles.iter().any(|role| roles.contains(role)));
+    let mut tables = Vec::from_iter(naming.map(|(table, _)| table));
+    tables.dedup_by_key(|table| table.id);
+    tables.retain(|table| catalog.ancestry(Object::Table(table.id)).any(|above| above == here));
+    for mut table in Vec::from_iter(tables.into_iter().map(Table::clone)) {
+        table.row_security.policies.retain_mut(|policy| {
+            policy.roles.retain(|role| !roles.contains(role));
+            !policy.roles.is_empty()
+        });
+        edit.catalog.put_table(table);
+    }
 }
 
 /// The roles of REASSIGN OWNED or DROP OWNED, if the actor may act for them.
@@ -143,8 +163,9 @@ fn in_reach(edit: &Edit<'_>, is_chosen: impl Fn(&Security) -> bool) -> Vec<Objec
 
 /// Fails with 2BP01 if a role owns something or has privileges, in any database.
 pub(super) fn check_unused(catalog: &Catalog, role: &Role) -> Result<()> {
-    let objects = catalog.secured_objects().filter_map(|Security { object, owner, acl }| {
-        let is_mentioned = acl.as_ref().is_some_and(|acl| acl.mentions(role.id));
+    let objects = catalog.secured_objects().filter_map(|security| {
+        let Security { object, owner, .. } = security;
+        let is_mentioned = security.lists().any(|acl| acl.mentions(role.id));
         let how = if *owner == role.id { "owner of" } else { is_mentioned.then_some("privileges for")? };
         let database = catalog.ancestry(*object).last().filter(|top| top != object).and_then(|it| catalog.name_of(it));
         let place = database.map(|name| format!(" in database {name}")).unwrap_or_default();
@@ -154,7 +175,9 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Role) -> Result<()> {
         let own = holder.default_privileges.iter().filter(move |it| holder.id == role.id || it.acl.mentions(role.id));
         own.map(move |it| format!("default privileges on new {}s belonging to role {}", it.kind.name(), holder.name))
     });
-    let lines: Vec<String> = objects.chain(defaults).take(LISTED_MAX).collect();
+    let policies = catalog.policies().filter(|(_, policy)| policy.roles.contains(&role.id));
+    let policies = policies.map(|(table, policy)| format!("target of policy {} on table {}", policy.name, table.name));
+    let lines: Vec<String> = objects.chain(policies).chain(defaults).take(LISTED_MAX).collect();
     if lines.is_empty() {
         return Ok(());
     }

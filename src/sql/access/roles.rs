@@ -87,6 +87,13 @@ fn set_options(edit: &mut Edit<'_>, role: &mut Role, options: &RoleOptions) -> R
     role.can_create_roles = options.can_create_roles.unwrap_or(role.can_create_roles);
     role.can_create_databases = options.can_create_databases.unwrap_or(role.can_create_databases);
     role.can_log_in = options.can_log_in.unwrap_or(role.can_log_in);
+    if let Some(bypasses) = options.bypasses_row_security.filter(|it| *it != role.bypasses_row_security) {
+        if !edit.catalog.roles().is_superuser(edit.scope.actor.role) {
+            return Err(denied("must be superuser to change bypassrls attribute"));
+        }
+        // It bypasses as a superuser, and dumps of other servers set the attribute.
+        role.bypasses_row_security = bypasses && role.id != RoleId::ADMINISTRATOR;
+    }
     match options.connection_limit {
         Some(limit @ ..-1) => {
             let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}"));

@@ -1,7 +1,7 @@
 //! Values for columns: SET, and targets with subscripts or field names.
 
 use super::{
-    Binder,
+    Binder, column_needs,
     compare::unnested,
     relation::located,
     scope::{Clause, Namespace, Scope},
@@ -13,7 +13,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::Column,
+    catalog::{Column, Privileges},
     error::{Error, Result},
     sql::{
         expr::{Expr, function::type_name, registry},
@@ -317,6 +317,9 @@ impl Binder<'_> {
             for (name, value) in names.iter().zip(values) {
                 self.assign_column((target, offset), name, value, scope, &mut assigned)?;
             }
+        }
+        for (position, _) in &assigned.values {
+            column_needs::need_on_position(self, target, *position, Privileges::UPDATE);
         }
         Ok(assigned.values)
     }

@@ -1,7 +1,7 @@
 //! Rows and arrays: their constructors, whole-row references, field selection and subscripts.
 
 use super::{
-    Binder,
+    Binder, column_needs,
     compare::unnested,
     position::Start,
     rows::{internal_call, typed_row},
@@ -139,6 +139,9 @@ impl Binder<'_> {
         let followed = self.followed_row(table);
         if followed.is_none() {
             self.uses_all_columns(table);
+        } else {
+            let unnamed = table.hidden.iter().filter(|column| column.name.is_empty());
+            table.columns.iter().chain(unnamed).for_each(|column| column_needs::need_to_read(self, column));
         }
         let row = followed.or_else(|| self.named_row(table)).unwrap_or_else(|| {
             let field = |column: &ScopeColumn| RowField {

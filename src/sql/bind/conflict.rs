@@ -1,7 +1,7 @@
 //! ON CONFLICT: which unique indexes decide, and what is done to the existing row.
 
 use super::{
-    Binder,
+    Binder, column_needs,
     refusal::{no_such_clause, plain_name},
     relation::located,
     scope::{Clause, Namespace, Scope},
@@ -73,6 +73,11 @@ impl Binder<'_> {
         if has_exclusion && matches!(action, OnConflictAction::DoUpdate(_)) {
             let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Use a unique index."));
+        }
+        if let Some(ConflictTarget::OnConstraint(_)) = conflict_target {
+            for position in arbiters.iter().flat_map(|id| key_positions(table, *id)) {
+                column_needs::need_on_position(self, target, position, Privileges::SELECT);
+            }
         }
         let update = match action {
             OnConflictAction::DoNothing => None,
@@ -180,6 +185,14 @@ impl Binder<'_> {
         super::multi::check_key_stays(&target.table, &mut assignments, Some(width))?;
         let condition = selection.as_ref().map(|tree| self.row_condition(tree, "WHERE", &namespace)).transpose()?;
         Ok(ConflictUpdate { assignments, condition })
+    }
+}
+
+/// The stored positions of the columns of a constraint's index.
+fn key_positions(table: &Table, id: IndexId) -> Vec<usize> {
+    match table.index(id) {
+        Some(index) => index.columns.iter().map(|part| usize::from(part.column.0)).collect(),
+        None => table.key_positions().collect(),
     }
 }
 

@@ -1,7 +1,9 @@
 //! COPY: its table or query, and its options with their defaults.
 
 use super::{
-    Binder, Bound,
+    Binder, Bound, Query, column_needs,
+    from::scan,
+    policies::{secured, visible_rows},
     scope::{Clause, Namespace, Scope, plain},
     write_rules::program,
 };
@@ -12,7 +14,7 @@ use crate::{
     sql::{
         copy::Encoding,
         names,
-        plan::write::RowProgram,
+        plan::{Field, expressions::column, logical::Logical, write::RowProgram},
         syntax::copy::{CopyOptionValue, CopyTree},
         utility::{Copy, CopyFormat, CopyOptions, CopySkips, CopySource, Utility},
     },
@@ -28,14 +30,29 @@ pub(super) fn bind_copy(binder: &mut Binder<'_>, copy: &CopyTree) -> Result<Boun
     match &copy.source {
         ast::CopySource::Table { table_name, columns } => {
             let name = binder.name(table_name)?;
-            let table = binder.table(&name, if copy.from { Privileges::INSERT } else { Privileges::SELECT })?;
+            let privilege = if copy.from { Privileges::INSERT } else { Privileges::SELECT };
+            let table = binder.table(&name, privilege | Privileges::BY_COLUMNS)?;
             if copy.from {
                 binder.check_changeable(&table)?;
             }
             let columns = copy_columns(binder, &table, columns)?;
+            columns.iter().for_each(|&position| {
+                column_needs::need_on_column(binder, table.id.0, table.columns[position].id, privilege)
+            });
             let filter = copy.filter.as_ref().map(|tree| copy_filter(binder, &table, tree)).transpose()?;
             let names: Vec<String> = columns.iter().map(|&position| table.columns[position].name.clone()).collect();
             let options = copy_options(copy, &names, Some(&table))?;
+            if secured(binder, &table)?.is_some() {
+                if copy.from {
+                    return Err(Error::new(
+                        SqlState::FEATURE_NOT_SUPPORTED,
+                        "COPY FROM not supported with row-level security",
+                    )
+                    .with_hint("Use INSERT."));
+                }
+                let rows = visible_rows(binder, &table, scan(&table, false).0)?;
+                return Ok(Bound::CopyQuery(copied_columns(rows, &table, &columns), options));
+            }
             let source = CopySource::Table { table, columns };
             Ok(Bound::Utility(Utility::Copy(Copy { source, from: copy.from, options, filter })))
         }
@@ -49,6 +66,16 @@ pub(super) fn bind_copy(binder: &mut Binder<'_>, copy: &CopyTree) -> Result<Boun
             Err(binder.error(SqlState::SYNTAX_ERROR, "COPY FROM takes a table, not a query", query.span()))
         }
     }
+}
+
+/// The query for COPY TO of some stored positions. `rows` has the columns of the table's [`scan`].
+pub(in crate::sql) fn copied_columns(rows: Logical, table: &Table, positions: &[usize]) -> Query {
+    let scanned = Vec::from_iter(table.readable_columns().map(|(position, _)| position));
+    let output =
+        |position: &usize| column(scanned.partition_point(|it| it < position), table.columns[*position].data_type);
+    let listed = positions.iter().map(|position| &table.columns[*position]);
+    let fields = listed.map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None }).collect();
+    Query { plan: rows.projected(positions.iter().map(output).collect()), fields }
 }
 
 /// The WHERE of COPY FROM, over stored positions.

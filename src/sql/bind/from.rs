@@ -3,6 +3,7 @@
 use super::{
     Binder, Query,
     clauses::{Alias, Factor, alias_clauses, factor_clauses},
+    column_needs,
     lateral::dependent,
     relation::Name,
     row_identity::with_row_identity,
@@ -148,7 +149,10 @@ impl Binder<'_> {
         let namespace = namespace.with_oid(oid);
         match table {
             Some(table) => {
-                with_row_identity(self, (plan, namespace.with_hidden(&table).with_unlisted(whole_row)), &table)
+                let rows = (plan, namespace.with_hidden(&table).with_unlisted(whole_row));
+                let (plan, mut namespace) = with_row_identity(self, rows, &table)?;
+                column_needs::follow_hidden(self, oid, &mut namespace);
+                Ok((plan, namespace))
             }
             None => Ok((plan, namespace.with_unlisted(whole_row))),
         }

@@ -3,6 +3,8 @@
 use super::{
     Binder, Bound, Returning,
     assignment::{ColumnTarget, generated_always, is_default},
+    column_needs,
+    policies::restrict_change,
     refusal::{no_such_clause, reject_clauses},
     relation::located,
     scope::{Clause, Namespace, Scope, plain},
@@ -107,6 +109,7 @@ impl Binder<'_> {
         let input = self.insert_source(&target, &targets, source.as_deref())?;
         // Without these clauses nothing can name a column of the table.
         let mut namespace = if on.is_some() || returning.is_some() { target.namespace() } else { Namespace::default() };
+        column_needs::follow_hidden(self, target.table.id.0, &mut namespace);
         let on_conflict = self.on_conflict(on.as_ref(), &target, &namespace, span)?;
         add_xmax(&mut namespace, &target, on_conflict.is_some());
         let returning = self.returning(returning.as_deref(), &namespace)?;
@@ -126,8 +129,10 @@ impl Binder<'_> {
         {
             return self.pipelined(target, parts);
         }
-        let ChangeParts { source: _, input, on_conflict, returning } = parts;
-        Ok(Bound::Insert { table: target.table.clone(), input, on_conflict, returning })
+        let ChangeParts { source, mut input, on_conflict, returning } = parts;
+        let upserts = on_conflict.as_ref().is_some_and(|clause| clause.update.is_some());
+        let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
+        Ok(Bound::Insert { table: target.table.clone(), input, on_conflict, returning, policies })
     }
 
     /// The columns that the values go to, in their order.
@@ -153,6 +158,7 @@ impl Binder<'_> {
                 let message = format!("column \"{}\" specified more than once", target.table.columns[at.position].name);
                 return Err(self.error(SqlState::DUPLICATE_COLUMN, message, at.span));
             }
+            column_needs::need_on_position(self, target, at.position, Privileges::INSERT);
             columns.push(Ok(at));
         }
         Ok(InsertTargets { named, columns, overriding })
@@ -289,6 +295,9 @@ impl Binder<'_> {
     ) -> Result<()> {
         let at = targets.columns[place].clone()?;
         let stored = &target.table.columns[at.position];
+        if targets.named.is_empty() {
+            column_needs::need_on_position(self, target, at.position, Privileges::INSERT);
+        }
         let earlier = cells.values[at.position].take();
         // Two columns of a view may be the same column of its table.
         if earlier.is_some() && !at.is_part {

@@ -69,11 +69,11 @@ impl LockedItems {
         let catalog = binder.context.catalog;
         match binder.relation(&name) {
             Some(Relation::Table(id)) => {
-                binder.need_on(Object::Table(id), Privileges::UPDATE);
+                binder.need_on(Object::Table(id), Privileges::UPDATE | Privileges::BY_COLUMNS);
                 self.tables.push(id);
             }
             Some(Relation::View(oid)) if let Some(view) = catalog.view(oid) => {
-                binder.need_on(Object::View(oid), Privileges::UPDATE);
+                binder.need_on(Object::View(oid), Privileges::UPDATE | Privileges::BY_COLUMNS);
                 let mut behind = LockedItems::default();
                 binder.within_view(view, |binder, query| behind.query(binder, query))?;
                 self.tables.extend(behind.tables);

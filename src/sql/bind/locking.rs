@@ -7,6 +7,7 @@ use super::{
     Binder, Query,
     clauses::{Factor, factor_clauses},
     lock_privileges::need_to_lock,
+    policies::restrict_locks,
     scope::Namespace,
 };
 use crate::{
@@ -86,7 +87,12 @@ impl Binder<'_> {
             _ => Wanted::Above(&items),
         };
         let Query { plan, fields } = self.settle_query(query)?;
-        let (plan, keys) = with_keys(plan, wanted)?;
+        let (mut plan, keys) = with_keys(plan, wanted)?;
+        let secured = keys.iter().filter(|(table, _)| table.row_security.is_enabled);
+        let secured = Vec::from_iter(secured.map(|(table, _)| table.id));
+        if !secured.is_empty() {
+            restrict_locks(self, &mut plan, &secured)?;
+        }
         let is_locked =
             |name: &str| namespace.tables.iter().zip(&strengths).any(|(it, lock)| it.name == name && lock.is_some());
         let named = need_to_lock(self, from, &is_locked)?;
@@ -94,7 +100,7 @@ impl Binder<'_> {
         for (position, (table, (mode, wait))) in (fields.len()..).zip(&keys) {
             self.check_lockable(table)?;
             if !named.contains(&table.id) {
-                self.need(table, Privileges::UPDATE);
+                self.need(table, Privileges::UPDATE | Privileges::BY_COLUMNS);
             }
             conditions.push(row_lock(table.id, key_column(position), *mode, *wait)?);
             self.volatile_calls += 1;
@@ -229,7 +235,7 @@ pub(super) fn is_one_row(mut plan: &Logical) -> bool {
         plan = input;
     }
     let Logical::Filter { input, predicate } = plan else { return false };
-    let Logical::Scan { table, columns: scanned, .. } = &**input else { return false };
+    let Logical::Scan { table, columns: scanned, .. } = input.below_policies() else { return false };
     let fixed_column = |part: &Expr| {
         let Expr::Compare { operator: Comparison::Equal, left, right } = part else { return None };
         let sides = [(&**left, &**right), (&**right, &**left)];
@@ -279,9 +285,8 @@ fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<
             }
             (keys, 0..0)
         }
-        (Logical::Filter { input, .. } | Logical::Sort { input, .. } | Logical::Limit { input, .. }, _) => {
-            (descend(input, wanted)?, 0..0)
-        }
+        (Logical::Filter { input, .. } | Logical::Barrier { input, .. }, _) => (descend(input, wanted)?, 0..0),
+        (Logical::Sort { input, .. } | Logical::Limit { input, .. }, _) => (descend(input, wanted)?, 0..0),
         (Logical::Project { input, expressions }, _) => {
             let (first, keys) = (input.width(), descend(input, wanted)?);
             expressions.extend((first..first + keys.len()).map(key_column));

@@ -4,7 +4,7 @@
 //! the stored text is bound again, only the record answers.
 
 use super::{
-    Binder,
+    Binder, column_needs,
     relation::Name,
     scope::{Namespace, ScopeColumn},
     trace::Trace,
@@ -14,7 +14,7 @@ use crate::{
         ids::{ColumnId, RoleId, SchemaId},
         types::{DataType, DeclaredType, RowField},
     },
-    catalog::{Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
+    catalog::{Address, Meanings, NamedObject, Object, Relation, Routine, StoredLiteral, StoredSql, temporary_alias},
     error::Result,
     sql::{expr::Expr, resolve::types, syntax::variables::Resolution},
 };
@@ -29,10 +29,14 @@ pub(super) struct Lookup {
     pub is_trusted: bool,
     /// Within a view, the role whose privileges count in place of the user's.
     pub owner: Option<RoleId>,
-    /// The views whose queries enclose the text, the outermost first.
+    /// The views, and the tables with policies, whose definitions enclose the text, the outermost first.
     pub views: Vec<u32>,
     /// The plan will not run, so it may read materialized views without data, and ON CONFLICT may lack its index.
     pub only_describes: bool,
+    /// The server has generated the text to check or remove all rows of a table.
+    pub needs_all_rows: bool,
+    /// The relations of the text that have grants on columns.
+    pub by_columns: RefCell<Vec<Object>>,
     /// What the deparser wants to know of the text.
     pub trace: Option<RefCell<Trace>>,
 }
@@ -53,6 +57,7 @@ impl Lookup {
             Resolution::Checked => Lookup::default(),
             Resolution::Defining => Lookup { only_describes: true, ..Lookup::default() },
             Resolution::Trusted => Lookup { is_trusted: true, ..Lookup::default() },
+            Resolution::Generated => Lookup { is_trusted: true, needs_all_rows: true, ..Lookup::default() },
             Resolution::Recorded(stored) => Lookup::replaying(stored),
         }
     }
@@ -149,7 +154,7 @@ impl Lookup {
         meanings
     }
 
-    fn record_name(
+    pub fn record_name(
         &self,
         list: fn(&mut Meanings) -> &mut Vec<NamedObject>,
         schema: Option<&str>,
@@ -242,6 +247,7 @@ impl<'a> Binder<'a> {
 
     /// Notes that a column is read. `span` is where it is named, or where the `*` stands. Without a `namespace` it is not named.
     pub(super) fn uses_column(&self, column: &ScopeColumn, namespace: Option<&Namespace>, span: Span) {
+        column_needs::need_to_read(self, column);
         if let Some((oid, number)) = column.origin {
             self.lookup.record(|meanings| {
                 if meanings.columns.iter().any(|(relation, _)| *relation == oid) {

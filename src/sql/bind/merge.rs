@@ -114,7 +114,7 @@ impl Binder<'_> {
         let mut expressions = bound.branches.iter().map(|(condition, _)| condition).chain(values);
         // DO NOTHING has no privilege of its own.
         if joins_by_target || expressions.any(reads_target) || bound.actions.len() < clauses.len() {
-            self.need(&target.table, Privileges::SELECT);
+            self.need_on_target(&target, Privileges::SELECT)?;
         }
         let returning = match returned {
             Some(items) => self.merge_returning(items, &joined)?,
@@ -189,7 +189,7 @@ impl Binder<'_> {
         Ok(Some(match action {
             ast::MergeAction::DoNothing { do_token: _, nothing_token: _ } => return Ok(None),
             ast::MergeAction::Delete { delete_token: _ } => {
-                self.need(&target.table, Privileges::DELETE);
+                self.need_on_target(target, Privileges::DELETE)?;
                 (MergeAction::Delete, Vec::new())
             }
             ast::MergeAction::Update(ast::MergeUpdateExpr {
@@ -198,7 +198,7 @@ impl Binder<'_> {
                 update_predicate: None,
                 delete_predicate: None,
             }) => {
-                self.need(&target.table, Privileges::UPDATE);
+                self.need_on_target(target, Privileges::UPDATE)?;
                 let values = self.assignments(set, target, namespace, joined.offset)?;
                 (MergeAction::Update(values.iter().map(|(position, _)| *position).collect()), values)
             }
@@ -209,7 +209,7 @@ impl Binder<'_> {
                 kind: ast::MergeInsertKind::Values(values),
                 insert_predicate: None,
             }) => {
-                self.need(&target.table, Privileges::INSERT);
+                self.need_on_target(target, Privileges::INSERT)?;
                 let targets = self.insert_targets(target, columns)?;
                 let mut rows = self.insert_rows(target, &targets, values, &joined.source)?;
                 let row = rows.pop().filter(|_| rows.is_empty());

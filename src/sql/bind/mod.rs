@@ -20,11 +20,12 @@ mod call;
 mod clauses;
 mod coerce;
 mod collation;
+mod column_needs;
 mod compare;
 mod composite;
 mod conflict;
 mod context;
-mod copy;
+pub(super) mod copy;
 pub(crate) mod ddl;
 mod dispatch;
 pub(crate) mod domain;
@@ -63,6 +64,8 @@ pub(crate) mod ordered_set;
 pub(super) mod output_name;
 pub(crate) mod overloads;
 pub(super) mod planning;
+mod policies;
+pub(crate) mod policy_sql;
 mod position;
 mod power;
 mod query;
@@ -107,6 +110,7 @@ use super::{
     plan::{
         ExplainShape, Field, OnConflict,
         logical::{BoundSubplan, Logical},
+        write::PolicyChecks,
     },
 };
 use crate::{
@@ -140,6 +144,7 @@ pub enum Bound {
         input: Logical,
         on_conflict: Option<OnConflict>,
         returning: Option<Returning>,
+        policies: Option<Arc<PolicyChecks>>,
     },
     Update {
         table: Arc<Table>,
@@ -158,6 +163,7 @@ pub enum Bound {
         input: Logical,
         updated: Option<Vec<usize>>,
         returning: Option<Returning>,
+        policies: Option<Arc<PolicyChecks>>,
     },
     Write(Box<write::BoundWrite>),
     Explain {

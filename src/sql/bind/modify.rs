@@ -1,11 +1,12 @@
 //! UPDATE and DELETE.
 
 use super::{
-    Binder, Bound, Returning,
+    Binder, Bound, Returning, column_needs,
     from::Source,
     key_shift::{KeyShift, key_shift},
     locking::{in_key_order, is_one_row},
     planning,
+    policies::restrict_change,
     refusal::{no_such_clause, reject_clauses},
     relation::located,
     row_identity::with_row_identity,
@@ -237,8 +238,9 @@ impl Binder<'_> {
 
     /// The target's rows with those of other tables beside them.
     fn beside(&mut self, target: &Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Source> {
-        let rows =
+        let mut rows =
             if target.is_view() { target.rows() } else { with_row_identity(self, target.rows(), &target.table)? };
+        column_needs::follow_hidden(self, target.table.id.0, &mut rows.1);
         if tables.is_empty() {
             return Ok(rows);
         }
@@ -266,8 +268,10 @@ impl Binder<'_> {
         let table = target.table.clone();
         if table.is_multi() {
             self.check_multi_leader(target)?;
-            let (input, updated, returning) = change.into_query(&table, RowOrder::Any);
-            return Ok(Bound::ChangeFound { table, input, updated, returning });
+            let (mut input, updated, returning) = change.into_query(&table, RowOrder::Any);
+            let source = if updated.is_some() { ChangeSource::Update(Vec::new()) } else { ChangeSource::Delete };
+            let policies = restrict_change(self, target, (&source, &mut input), (false, returning.is_some()))?;
+            return Ok(Bound::ChangeFound { table, input, updated, returning, policies });
         }
         if !self.fits_fragments(target, &change) {
             let order = self.row_order(target, &change);
@@ -343,6 +347,7 @@ impl Binder<'_> {
             if !table.key_positions().any(|key| key == position) {
                 continue;
             }
+            column_needs::need_on_position(self, target, position, Privileges::SELECT);
             let (data_type, number) = (stored.data_type, self.subplans.len());
             let value = CursorColumn { cursor: cursor.clone(), table: table.id, column: stored.id }.call(data_type)?;
             let (plan, kind) = (Logical::one_row().projected(vec![value]), SubplanKind::Scalar);

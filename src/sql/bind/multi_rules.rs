@@ -79,6 +79,11 @@ fn unsupported_feature(table: &Table) -> Option<&'static str> {
         table.indexes.iter().any(|it| !it.is_plain() || it.has_extended_entries() || it.needs_pipeline());
     let features = [
         (!table.triggers.is_empty(), "a trigger"),
+        // A policy would see only one of a row's siblings.
+        (
+            table.row_security.is_enabled && table.conflict() == Some(Conflict::Vector),
+            "row-level security with siblings",
+        ),
         (!table.foreign_keys.is_empty() || !table.referenced_by.is_empty(), "a foreign key"),
         (has_special_index, "this kind of index"),
         (has_column(|column| column.domain.is_some()), "a column of a domain"),

@@ -106,7 +106,7 @@ pub(super) fn with_row_identity(
             ScopeColumn { expression: call(TID_OF_INTEGER, column.expression, TID)?, ..column }
         }
         _ => {
-            let Logical::Scan { with_key, .. } = &mut plan else { return Ok((plan, namespace)) };
+            let Logical::Scan { with_key, .. } = plan.below_policies_mut() else { return Ok((plan, namespace)) };
             *with_key = true;
             let (name, data_type) =
                 if is_key { (ROW_IDENTITY, DataType::of(TypeKind::Text)) } else { (TID_OF_STORED_KEY, TID) };

@@ -176,7 +176,7 @@ pub fn completed_expression(
 }
 
 /// A text without names stays a plain string.
-fn complete(text: &str, meanings: Meanings, context: &BindContext<'_>) -> StoredSql {
+pub(super) fn complete(text: &str, meanings: Meanings, context: &BindContext<'_>) -> StoredSql {
     let is_complete = context.statistics.has_bound_definitions() && meanings != Meanings::default();
     StoredSql::new(text, Meanings { is_complete, ..meanings })
 }
@@ -356,7 +356,7 @@ impl Binder<'_> {
         self.refuse_parameters().map(|()| query.fields)
     }
 
-    fn refuse_parameters(&self) -> Result<()> {
+    pub(super) fn refuse_parameters(&self) -> Result<()> {
         match self.parameters.len() {
             0 => Ok(()),
             last => Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${last}"))),

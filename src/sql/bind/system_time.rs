@@ -1,6 +1,8 @@
 //! `table AS OF SYSTEM TIME 'timestamp'`: the name and the columns are those of that time, and the privileges those of now.
 
-use super::{Binder, from::scan, lookup::Mode, relation::Name, scope::ScopeColumn};
+use super::{
+    Binder, column_needs, from::scan, lookup::Mode, policies::visible_past_rows, relation::Name, scope::ScopeColumn,
+};
 use crate::{
     base::{sqlstate::SqlState, system_time, types::TypeCatalog},
     catalog::{
@@ -37,12 +39,18 @@ pub(super) fn past_rows(
     let past = past.map_err(|error| binder.at(error, time.span))?;
     let table = past_table(binder, name, &past).map_err(|error| binder.at(error, name.span))?;
     let (_, mut named) = scan(&table.table, false);
-    // Clients would look these up in the present catalog.
-    named.iter_mut().for_each(|column| column.origin = None);
+    // Clients would look these up in the present catalog, but grants on columns are checked by them.
+    if column_needs::followed_relation(binder, table.table.id.0).is_none() {
+        named.iter_mut().for_each(|column| column.origin = None);
+    }
+    let then = table.table.clone();
     let columns = table.table.readable_columns().map(|(position, _)| position).collect();
     let types = table.table.columns.iter().map(|column| column.data_type).collect();
     let plan = Logical::Virtual { relation: name.shown(), declared: &[], columns, types, past: Some(Arc::new(table)) };
-    Ok((plan, named))
+    match context.catalog.table(then.id).filter(|_| past.shares_ids_with(context.catalog)) {
+        Some(present) => Ok((visible_past_rows(binder, (&then, present), plan)?, named)),
+        None => Ok((plan, named)),
+    }
 }
 
 fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Result<PastTable> {
@@ -63,7 +71,7 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
     };
     let shares_ids = past.shares_ids_with(context.catalog);
     if shares_ids && context.catalog.table(table.id).is_some() {
-        binder.need(table, Privileges::SELECT);
+        binder.need(table, Privileges::SELECT | Privileges::BY_COLUMNS);
     } else if !context.catalog.roles().is_superuser(context.actor.role) {
         // Its grants of that time may have been revoked before it was dropped.
         return Err(Error::new(

@@ -38,7 +38,7 @@ impl Binder<'_> {
             let error = self.error(SqlState::UNDEFINED_OBJECT, "this tablesample method does not exist", span);
             return Err(error.with_hint("Write TABLESAMPLE BERNOULLI (percent) or TABLESAMPLE SYSTEM (percent)."));
         };
-        let Logical::Scan { table, columns, .. } = &plan else {
+        let Logical::Scan { table, columns, .. } = plan.below_policies() else {
             let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
             return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span));
         };

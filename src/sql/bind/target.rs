@@ -2,8 +2,10 @@
 
 use super::{
     Binder,
+    column_needs::{self, WrittenColumns},
     from::{Source, scan},
     lookup::Mode,
+    policies::{Secured, secured},
     refusal::reject_clauses,
     relation::Name,
     scope::{Namespace, ScopeColumn, nearest},
@@ -32,7 +34,7 @@ use sqlparser::{
     ast::{self, TableFactor},
     tokenizer::Span,
 };
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 /// What INSERT, UPDATE, DELETE or MERGE changes.
 pub(super) struct Target {
@@ -45,6 +47,11 @@ pub(super) struct Target {
     recorded: Option<Vec<ScopeColumn>>,
     /// See [`Lookup::whole_row_columns`](super::lookup::Lookup::whole_row_columns).
     whole_row: Vec<ScopeColumn>,
+    /// Present if the table's policies bind the statement.
+    pub secured: Option<Secured>,
+    /// The statement needs SELECT on it.
+    pub is_read: Cell<bool>,
+    pub by_columns: Vec<WrittenColumns>,
 }
 
 /// The view that the statement names. Its expressions are over the live columns of [`Target::table`].
@@ -162,26 +169,44 @@ fn table_for_triggers(view: &View) -> Table {
 impl Binder<'_> {
     /// The target of a name, on which the statement needs `privileges`.
     pub(super) fn named_target(&mut self, name: Name, alias: Option<String>, privileges: Privileges) -> Result<Target> {
-        let (table, view) = match self.view_target(&name, privileges)? {
-            None => (self.table(&name, privileges)?, None),
-            Some(ViewTarget::Table { table, columns, defaults, conditions }) => {
+        let (table, view, secured, by_columns) = match self.view_target(&name, privileges)? {
+            None => {
+                let table = self.table(&name, privileges | Privileges::BY_COLUMNS)?;
+                let (secured, written) =
+                    (secured(self, &table)?, column_needs::written_columns(self, table.id.0, || scan(&table, false).1));
+                (table, None, secured, Vec::from_iter(written))
+            }
+            Some(ViewTarget::Table { table, columns, defaults, conditions, secured, by_columns }) => {
                 let checked = conditions.iter().filter(|it| it.is_checked);
                 let checks = checked.map(|it| (it.view.clone(), it.expression.clone())).collect();
-                (table, Some(ThroughView { columns, defaults, conditions, checks, rows: None }))
+                (table, Some(ThroughView { columns, defaults, conditions, checks, rows: None }), secured, by_columns)
             }
             Some(ViewTarget::Triggers { view, plan, columns }) => {
                 let defaults = view.columns.iter().map(|column| column.default.clone()).collect();
                 let (conditions, checks) = (Vec::new(), Vec::new());
+                let by_columns = Vec::from_iter(column_needs::written_columns(self, view.oid, || &columns));
                 let through = ThroughView { columns, defaults, conditions, checks, rows: Some(plan) };
-                (Arc::new(table_for_triggers(&view)), Some(through))
+                (Arc::new(table_for_triggers(&view)), Some(through), None, by_columns)
             }
         };
+        // The policies are put on the scan that has this very descriptor.
+        let table = if secured.is_some() { Arc::new(Table::clone(&table)) } else { table };
         self.check_changeable(&table)?;
         let is_stored = view.is_none() && !matches!(self.lookup.mode, Mode::Searching);
         let present = is_stored.then(|| scan(&table, false).1);
         let whole_row = self.lookup.whole_row_columns(table.id.0, present.as_deref().unwrap_or_default());
         let recorded = present.map(|columns| self.recorded_columns(table.id.0, columns));
-        Ok(Target { table, name, alias, view: view.map(Box::new), recorded, whole_row })
+        Ok(Target {
+            table,
+            name,
+            alias,
+            view: view.map(Box::new),
+            recorded,
+            whole_row,
+            secured,
+            is_read: Cell::new(false),
+            by_columns,
+        })
     }
 
     /// Refuses a materialized view.
@@ -227,6 +252,8 @@ impl Binder<'_> {
 
     /// Notes that the statement needs more privileges on its target.
     pub(super) fn need_on_target(&mut self, target: &Target, privileges: Privileges) -> Result<()> {
+        target.is_read.update(|is_read| is_read || privileges.contains(Privileges::SELECT));
+        let privileges = privileges | Privileges::BY_COLUMNS;
         match target.is_view() {
             false => self.need(&target.table, privileges),
             true => self.need_on_view(&target.name, privileges, !target.has_instead_triggers())?,

@@ -1,8 +1,9 @@
 //! Reading what the catalog has under a name: a table, a sequence, or a view, whose query is bound in its place.
 
 use super::{
-    Binder, Query,
+    Binder, Query, column_needs,
     lookup::Lookup,
+    policies::visible_rows,
     relation::Name,
     scope::{ScopeColumn, plain},
     size::{count_implied, too_complex},
@@ -43,7 +44,7 @@ impl Binder<'_> {
             Some(Relation::View(oid)) => {
                 let view = catalog.view(oid).ok_or_else(|| self.no_table(name))?;
                 self.check_usable(oid)?;
-                self.need_on(Object::View(oid), Privileges::SELECT);
+                self.need_on(Object::View(oid), Privileges::SELECT | Privileges::BY_COLUMNS);
                 let (plan, columns) = self.view_rows(view)?;
                 (plan, columns, oid, None)
             }
@@ -53,10 +54,10 @@ impl Binder<'_> {
                 return Ok(Stored { plan, columns, whole_row: Vec::new(), oid, table: None });
             }
             _ => {
-                let table = self.table(name, Privileges::SELECT)?;
+                let table = self.table(name, Privileges::SELECT | Privileges::BY_COLUMNS)?;
                 self.require_populated(table.id)?;
                 let (plan, columns) = super::from::scan(&table, false);
-                (plan, columns, table.id.0, Some(table))
+                (visible_rows(self, &table, plan)?, columns, table.id.0, Some(table))
             }
         };
         let whole_row = self.lookup.whole_row_columns(oid, &columns);
@@ -104,19 +105,27 @@ impl Binder<'_> {
             only_describes: self.lookup.only_describes,
             ..Lookup::replaying(&view.query)
         };
+        parse::with_query(view.query.text(), |query, text| self.within_text(lookup, text, |inner| bind(inner, query)))
+            .map_err(Error::without_position)
+    }
+
+    /// Runs `bind` with a binder for a stored text, which adds to this statement but sees none of its names.
+    pub(super) fn within_text<T>(
+        &mut self,
+        lookup: Lookup,
+        text: &parse::SourceText,
+        bind: impl FnOnce(&mut Binder<'_>) -> T,
+    ) -> T {
         let outer =
             (std::mem::replace(&mut self.lookup, lookup), std::mem::take(&mut self.around), self.with.take_visible());
         let (context, source, style) = (self.context, self.source, self.style);
-        let bound = parse::with_query(view.query.text(), |query, text| {
-            let state = std::mem::replace(self, Binder::new(context, source));
-            let mut inner = Binder { context, source: text, style: None, ..state };
-            let bound = bind(&mut inner, query);
-            *self = Binder { context, source, style, ..inner };
-            bound
-        });
+        let state = std::mem::replace(self, Binder::new(context, source));
+        let mut inner = Binder { context, source: text, style: None, ..state };
+        let bound = bind(&mut inner);
+        *self = Binder { context, source, style, ..inner };
         (self.lookup, self.around) = (outer.0, outer.1);
         self.with.set_visible(outer.2);
-        bound.map_err(Error::without_position)
+        bound
     }
 
     /// The columns of a relation as the text that is being bound knows them. Those of a stored text are the ones that the
@@ -147,6 +156,7 @@ impl Binder<'_> {
 
     /// Records that the text that is being bound uses a relation.
     pub(super) fn need_on(&self, object: Object, privileges: Privileges) {
+        let privileges = column_needs::follow_columns(self, object, privileges);
         self.context.state.need(match object {
             _ if self.lookup.replayed().is_some() => Need::ThroughView(self.lookup.owner, object, privileges),
             Object::Table(table) => Need::Table(table, privileges),

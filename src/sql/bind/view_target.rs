@@ -2,7 +2,9 @@
 
 use super::{
     BindContext, Binder,
+    column_needs::{self, WrittenColumns},
     from::scan,
+    policies::{Secured, secured},
     relation::Name,
     scope::{Clause, Namespace, Scope, ScopeColumn},
 };
@@ -32,6 +34,8 @@ pub(super) enum ViewTarget {
         defaults: Vec<Option<StoredSql>>,
         /// What the rows of the view meet, the innermost first.
         conditions: Vec<ViewCondition>,
+        secured: Option<Secured>,
+        by_columns: Vec<WrittenColumns>,
     },
     /// By INSTEAD OF triggers.
     Triggers { view: Arc<View>, plan: Logical, columns: Vec<ScopeColumn> },
@@ -53,6 +57,8 @@ struct Level {
     columns: Vec<ScopeColumn>,
     defaults: Vec<Option<StoredSql>>,
     conditions: Vec<ViewCondition>,
+    secured: Option<Secured>,
+    by_columns: Vec<WrittenColumns>,
 }
 
 /// The parts of a query that can be updated.
@@ -68,7 +74,9 @@ const NOT_ONE_TABLE: &str = "Views that do not select from a single table or vie
 /// For each column of a view whether it can be written; 55000 with the reason as its detail if the view cannot.
 pub fn updatable_columns(view: &View, context: &BindContext<'_>) -> Result<Vec<bool>> {
     let source = SourceText::new("");
-    let level = context.state.unevaluated(|| Binder::new(context, &source).level(view, Privileges::UPDATE))?;
+    let mut binder = Binder::new(context, &source);
+    binder.lookup.only_describes = true;
+    let level = context.state.unevaluated(|| binder.level(view, Privileges::UPDATE))?;
     Ok(level.columns.iter().map(|column| matches!(column.expression, Expr::Column { .. })).collect())
 }
 
@@ -86,18 +94,20 @@ impl Binder<'_> {
             }
             _ => return Ok(None),
         };
-        self.need_on(Object::View(view.oid), privileges);
+        self.need_on(Object::View(view.oid), privileges | Privileges::BY_COLUMNS);
         if has_instead_trigger(&view, privileges) {
             let (plan, columns) = self.view_rows(&view)?;
             let columns = self.recorded_columns(view.oid, columns);
             return Ok(Some(ViewTarget::Triggers { view, plan, columns }));
         }
-        let Level { table, columns, defaults, conditions } = self.level(&view, privileges)?;
+        let Level { table, columns, defaults, conditions, secured, mut by_columns } = self.level(&view, privileges)?;
+        by_columns.extend(column_needs::written_columns(self, view.oid, || &columns));
         if privileges != Privileges::DELETE && !columns.iter().any(|it| matches!(it.expression, Expr::Column { .. })) {
             let reason = "Views that have no updatable columns are not automatically updatable.";
             return Err(not_updatable(&view, privileges, reason));
         }
-        Ok(Some(ViewTarget::Table { table, columns: self.recorded_columns(view.oid, columns), defaults, conditions }))
+        let columns = self.recorded_columns(view.oid, columns);
+        Ok(Some(ViewTarget::Table { table, columns, defaults, conditions, secured, by_columns }))
     }
 
     /// Notes further privileges that the statement needs on its target view. If it `writes_through` the view, each view's owner
@@ -190,13 +200,23 @@ impl Binder<'_> {
                     return Err(Error::unsupported("changing a view on a view with INSTEAD OF triggers")
                         .with_hint(format!("Change \"{}\" itself, or give the outer view a trigger too.", view.name)));
                 }
-                self.need_on(Object::View(oid), privileges);
-                Ok(Some((oid, self.level(view, privileges)?)))
+                self.need_on(Object::View(oid), privileges | Privileges::BY_COLUMNS);
+                let mut level = self.level(view, privileges)?;
+                level.by_columns.extend(column_needs::written_columns(self, oid, || &level.columns));
+                Ok(Some((oid, level)))
             }
             Some(Relation::Table(_)) => {
-                let table = self.table(name, privileges)?;
-                let columns = scan(&table, false).1;
-                let level = Level { defaults: vec![None; columns.len()], columns, table, conditions: Vec::new() };
+                let table = self.table(name, privileges | Privileges::BY_COLUMNS)?;
+                let (columns, secured) = (scan(&table, false).1, secured(self, &table)?);
+                let by_columns = Vec::from_iter(column_needs::written_columns(self, table.id.0, || &columns));
+                let level = Level {
+                    defaults: vec![None; columns.len()],
+                    columns,
+                    table,
+                    conditions: Vec::new(),
+                    secured,
+                    by_columns,
+                };
                 Ok((level.table.kind != TableKind::MaterializedView).then_some((level.table.id.0, level)))
             }
             _ => Ok(None),

@@ -7,6 +7,7 @@ use super::{
     Binder, Bound, Query, Returning,
     dispatch::bind_sql,
     planning::plan_query,
+    policies::restrict_change,
     target::Target,
     write_rules::{may_run_statements, program},
 };
@@ -206,6 +207,7 @@ impl Binder<'_> {
             || self.modifying_with.has_both_rows
             || target.has_instead_triggers()
             || !target.view_checks().is_empty()
+            || target.secured.is_some() && !target.table.is_multi()
     }
 
     /// Refuses what the writers of a multi-leader table cannot do.
@@ -220,10 +222,13 @@ impl Binder<'_> {
 
     /// A change through the pipeline.
     pub(super) fn pipelined(&mut self, target: &Target, parts: ChangeParts) -> Result<Bound> {
-        let ChangeParts { source, input, on_conflict, returning } = parts;
+        let ChangeParts { source, mut input, on_conflict, returning } = parts;
+        let upserts = on_conflict.as_ref().is_some_and(|clause| clause.update.is_some());
+        let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
         let rules = Arc::new(self.rules_of(&target.table, target.has_instead_triggers())?);
         let may_load = matches!(source, ChangeSource::Insert)
             && on_conflict.is_none()
+            && policies.is_none()
             && target.view_checks().is_empty()
             && !self.runs_statements(&input, returning.as_ref());
         let input_calls = self.calls_in_plan(&input);
@@ -231,6 +236,7 @@ impl Binder<'_> {
         let for_rows = update
             .flat_map(|update| update.assignments.iter().map(|(_, value)| value).chain(&update.condition))
             .chain(target.view_checks().iter().map(|(_, check)| check))
+            .chain(policies.iter().flat_map(|checks| checks.programs()).flat_map(|program| &program.expressions))
             .chain(returning.iter().flat_map(|returning| &returning.expressions));
         let row_calls = self.calls_in(for_rows);
         let conflict = on_conflict.map(|clause| Arc::new(self.conflict_programs(clause)));
@@ -240,7 +246,17 @@ impl Binder<'_> {
             Some(Returning { expressions, fields }) => (Some(self.row_program(expressions)), fields),
             None => (None, Vec::new()),
         };
-        let change = Some(Change { rules, source, conflict, view_checks, returning, may_load, input_calls, row_calls });
+        let change = Some(Change {
+            rules,
+            source,
+            conflict,
+            view_checks,
+            policies,
+            returning,
+            may_load,
+            input_calls,
+            row_calls,
+        });
         Ok(Bound::Write(Box::new(BoundWrite { input, change, fields, with: Vec::new() })))
     }
 

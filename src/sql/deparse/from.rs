@@ -51,6 +51,7 @@ impl Printer<'_> {
             (Some(Row::Value(_)), _) => return ("VALUE".to_owned(), name),
             (Some(Row::None | Row::Table(_)), _) | (_, None) => String::new(),
             (_, Some(table)) if table.starts_with(UNNAMED_SUBQUERY) => String::new(),
+            (None, _) if self.is_policy && !self.has_tables.get() => String::new(),
             (Some(Row::OldNew(_)), Some(table)) => format!("{table}."),
             (None, Some(table)) => format!("{}.", quote(self.exposed(table))),
         };

@@ -16,6 +16,7 @@ use super::{
     BindContext,
     actor::Actor,
     bind::{
+        policy_sql::trace_condition,
         stored::{Row, describe_query, trace_expression, trace_query},
         trace::Trace,
     },
@@ -25,7 +26,7 @@ use super::{
 use crate::{
     base::{ids::TableId, types::DataType},
     catalog::{Meanings, Routine, StoredSql, View},
-    error::Result,
+    error::{Error, Result},
 };
 pub use routine::body;
 use std::{
@@ -51,6 +52,8 @@ struct Printer<'a> {
     with_names: RefCell<Vec<String>>,
     /// `None` in a query.
     row: Option<Row<'a>>,
+    /// It is the condition of a policy, whose columns are qualified only in subqueries.
+    is_policy: bool,
     /// Leaves out the parentheses that PostgreSQL knows to be redundant.
     is_pretty: bool,
     /// The column at which the clauses of a nested query begin.
@@ -69,6 +72,18 @@ pub fn expression(
         parse::with_expression(stored.text(), |tree, source| {
             let (trace, bound) = trace_expression(stored, tree, source, (row, to), context)?;
             Ok(Printer::new(stored, (&trace, source), Some(row), names, pretty).assigned(tree, &bound))
+        })
+    })
+}
+
+/// USING or WITH CHECK of one of a table's policies, as `pg_get_expr` prints it.
+pub fn policy(stored: &StoredSql, table: TableId, names: Names<'_>, pretty: bool) -> Result<String> {
+    let table = names.catalog.table(table).ok_or_else(|| Error::internal("a policy has no table"))?;
+    with_context(names, |context| {
+        parse::with_expression(stored.text(), |tree, source| {
+            let (trace, bound) = trace_condition(stored, tree, source, table, context)?;
+            let printer = Printer { is_policy: true, ..Printer::new(stored, (&trace, source), None, names, pretty) };
+            Ok(printer.assigned(tree, &bound))
         })
     })
 }
@@ -131,6 +146,7 @@ impl<'a> Printer<'a> {
             words,
             with_names: RefCell::default(),
             row,
+            is_policy: false,
             is_pretty,
             indent: Cell::new(0),
         }

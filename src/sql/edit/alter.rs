@@ -173,12 +173,13 @@ fn require_free_index(edit: &Editor<'_>, schema: SchemaId, name: &str) -> Result
     edit.catalog.relation(schema, name).map_or(Ok(()), |_| edit.require_free_relation(schema, name))
 }
 
-/// Renames an index, with the constraint that it may stand for, or a trigger.
+/// Renames an index, with the constraint that it may stand for, a trigger or a policy.
 fn rename_part(edit: &mut Editor<'_>, holder: Object, oid: u32, name: &str) -> Result<()> {
     let (parts, (schema, relation)) = (edit.catalog.parts_of(holder.oid()), place_of(edit, holder.oid())?);
     let kind = parts.iter().find(|part| part.oid == oid).map(|part| part.kind);
     let (rival, what) = match kind {
         Some(PartKind::Trigger) => (kind, "trigger"),
+        Some(PartKind::Policy) => (kind, "policy"),
         _ => {
             require_create(&edit.catalog, edit.session.scope(), schema)?;
             require_free_index(edit, schema, name)?;
@@ -195,6 +196,9 @@ fn rename_part(edit: &mut Editor<'_>, holder: Object, oid: u32, name: &str) -> R
         table.primary_key.iter_mut().filter(|it| it.oid == oid).for_each(|it| it.name = name.into());
         table.indexes.iter_mut().filter(|it| it.oid == oid).for_each(|it| it.name = name.into());
         rename_trigger(&mut table.triggers);
+        let policies = &mut table.row_security.policies;
+        policies.iter_mut().filter(|it| it.oid == oid).for_each(|it| it.name = name.into());
+        policies.sort_by(|one, other| one.name.cmp(&other.name));
         edit.catalog.put_table(table);
     } else if let Some(mut view) = edit.catalog.view(holder.oid()).map(|view| (**view).clone()) {
         rename_trigger(&mut view.triggers);

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         types::TypeKind,
     },
-    catalog::{Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition},
+    catalog::{Acl, Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition},
     error::{Error, Result},
     sql::deparse::Names,
 };
@@ -176,6 +176,9 @@ fn listed(dependents: &[(Node, Node)], line: impl Fn((Node, Node)) -> String) ->
 fn remove(catalog: &mut Catalog, node: Node) {
     if let Node::Column(oid, column) = node {
         catalog.set_comment(Address::column(oid, column), None);
+        if let Some(object) = catalog.object(oid).filter(|object| catalog.column_acl(*object, column).is_some()) {
+            catalog.set_column_acls(object, [(column, Acl::default())]);
+        }
     }
     match (holder(catalog, node), node) {
         (Some(holder), _) if catalog.table(TableId(holder)).is_some() => {
@@ -222,6 +225,7 @@ fn remove_from_table(table: &mut Table, node: Node) {
             table.recorded.remove(oid);
             table.foreign_keys.retain(|it| it.oid != oid);
             table.triggers.retain(|it| it.oid != oid);
+            table.row_security.policies.retain(|it| it.oid != oid);
         }
         Node::Default(_, ColumnId(id)) => {
             table.columns.get_mut(usize::from(id)).into_iter().for_each(|it| it.default = None)

@@ -40,6 +40,7 @@ fn object(names: Names<'_>, oid: u32) -> String {
             PartKind::Statistics => format!("statistics object {}", part.name),
             PartKind::Constraint if catalog.user_type(holder).is_some() => format!("constraint {}", part.name),
             PartKind::Key | PartKind::Constraint => format!("constraint {} on {}", part.name, object(names, holder)),
+            PartKind::Policy => format!("policy {} on {}", part.name, object(names, holder)),
             PartKind::Trigger => format!("trigger {} on {}", part.name, object(names, holder)),
         };
     }

@@ -49,6 +49,7 @@ fn executable(statement: &EditStatement) -> &dyn CatalogEdit {
         Edit::CreateStatistics(node) => &**node,
         Edit::CreateTrigger(node) => &**node,
         Edit::CreateView(node) => &**node,
+        Edit::DefinePolicy(node) => &**node,
         Edit::DropAbsent(node) => &**node,
         Edit::DropDatabaseByForce(node) => &**node,
         Edit::DropObjects(node) => &**node,

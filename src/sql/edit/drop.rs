@@ -48,7 +48,9 @@ impl CatalogEdit for DropObjects {
 impl DropObjects {
     fn find(&self, edit: &Editor<'_>, target: &Target) -> Result<u32> {
         let oid = edit.finder().find(target).map_err(|error| match (error.state(), self.kind) {
-            (SqlState::UNDEFINED_TABLE, kind) if kind != Kind::Trigger => no_relation(kind, &target.name),
+            (SqlState::UNDEFINED_TABLE, kind) if !matches!(kind, Kind::Trigger | Kind::Policy) => {
+                no_relation(kind, &target.name)
+            }
             (SqlState::WRONG_OBJECT_TYPE, Kind::Type) => {
                 let message = format!("cannot drop type {0} because table {0} requires it", target.name);
                 Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
@@ -66,7 +68,8 @@ impl DropObjects {
         }
         let object = edit.finder().owning_object(oid)?;
         // The owner of a schema may drop whatever is in it.
-        let schema = catalog.parent_of(object).filter(|_| ![Kind::Schema, Kind::Trigger].contains(&self.kind));
+        let schema =
+            catalog.parent_of(object).filter(|_| ![Kind::Schema, Kind::Trigger, Kind::Policy].contains(&self.kind));
         if !schema.is_some_and(|schema| catalog.is_owned_by(schema, edit.role())) {
             edit.require_owner(object)?;
         }

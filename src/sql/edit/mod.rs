@@ -12,6 +12,7 @@ mod dispatch;
 pub mod drop;
 pub mod extension;
 pub mod from_query;
+mod policy;
 pub mod schema;
 pub mod settings;
 mod statistics;

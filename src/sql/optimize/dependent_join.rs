@@ -110,6 +110,7 @@ impl Unnesting<'_, '_> {
             | Operator::Compute(_)
             | Operator::Sort(_)
             | Operator::Sequential(_)
+            | Operator::Barrier(_)
             | Operator::Lateral(_) => self.passing(plan, first),
         })
     }
@@ -165,7 +166,7 @@ impl Unnesting<'_, '_> {
     /// An operator that passes the columns of its first input on.
     fn passing(&mut self, mut plan: Plan, first: Option<First>) -> Option<Numbered> {
         let first = match &plan.operator {
-            Operator::Compute(_) => first,
+            Operator::Compute(_) | Operator::Barrier(_) => first,
             Operator::Sort(keys) => first.and_then(|first| first.by(keys)),
             _ => None,
         };

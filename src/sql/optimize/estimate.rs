@@ -138,7 +138,7 @@ impl<'a> Estimator<'a> {
                 self.grouped(&plan.ids[..groups.len()], below)
             }
             Operator::Distinct => self.grouped(&plan.ids, below),
-            Operator::Sort(_) => below,
+            Operator::Sort(_) | Operator::Barrier(_) => below,
             Operator::Limit { limit, .. } => below.min(literal_count(limit.as_ref())),
             Operator::Join { kind, condition } => self.join(*kind, condition, below, &plan.inputs[1]),
             Operator::Append { .. } => plan.inputs.iter().map(|input| input.rows).sum(),

@@ -31,6 +31,7 @@ fn operator(plan: Logical, planner: &mut Planner<'_>) -> (Plan, Vec<Id>) {
             (Plan::new(scan, Vec::new(), ids.clone()), ids)
         }
         Logical::Filter { input, predicate } => passing(*input, Operator::Filter(predicate), planner),
+        Logical::Barrier { input, owner } => passing(*input, Operator::Barrier(owner), planner),
         Logical::Sort { input, keys } => passing(*input, Operator::Sort(keys), planner),
         Logical::Limit { input, limit, offset } => passing(*input, Operator::Limit { limit, offset }, planner),
         Logical::Sequential { input, operation } => {

@@ -169,6 +169,9 @@ impl Lowering<'_> {
                 below.under(rows, |input| Logical::Sort { input, keys })
             }
             Operator::Limit { limit, offset } => limited(self.plan(next(), wanted), limit, offset, rows),
+            Operator::Barrier(owner) => {
+                self.plan(next(), wanted).under(rows, |input| Logical::Barrier { input, owner })
+            }
             Operator::Distinct => self.exactly(next(), &ids).under(rows, |input| Logical::Distinct { input }),
             Operator::Join { kind, mut condition } => {
                 let (left, right) = self.sides(next(), next(), &ascending(with_read(wanted, &condition)));

@@ -9,6 +9,7 @@
 
 mod access;
 mod aggregate_subquery;
+mod barriers;
 mod batched;
 mod candidates;
 mod coordinator_calls;
@@ -182,6 +183,7 @@ impl<'a> Planner<'a> {
         never_true::rule(plan, self);
         push_down::rule(plan);
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Join { .. })) {
+            barriers::remove_unneeded(plan);
             unused_joins::rule(plan, output, self.known);
             or_restrictions::rule(plan);
             key_transfer::rule(plan, self);
@@ -197,6 +199,7 @@ impl<'a> Planner<'a> {
             limit_through_union::rule(plan);
         }
         coordinator_calls::rule(plan, self);
+        barriers::remove_all(plan);
         Estimator::new(self.known).annotate(plan);
         let (plan, expected) = lower::lower(whole, output, self);
         Optimized { plan, expected }

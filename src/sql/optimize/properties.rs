@@ -59,6 +59,7 @@ fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize, known:
         | Operator::Compute(_)
         | Operator::Sort(_)
         | Operator::Limit { .. }
+        | Operator::Barrier(_)
         | Operator::Join { kind: JoinKind::Semi | JoinKind::Anti, .. } => {
             is_unique_within(&plan.inputs[0], columns, depth, known)
         }
@@ -152,7 +153,8 @@ pub fn groups_cannot_fail(operator: &Operator) -> bool {
     operator.expressions().into_iter().all(cannot_fail)
 }
 
-fn is_widening(from: DataType, to: DataType) -> bool {
+/// Whether a cast gives every value in a larger type.
+pub fn is_widening(from: DataType, to: DataType) -> bool {
     use TypeKind::{Int2, Int4, Int8, Numeric, Text, Varchar};
     to == DataType::of(to.kind)
         && !from.array

@@ -1,7 +1,7 @@
 //! Predicates sink to where their rows come from; outer joins whose missing side a predicate refuses become inner.
 
 use super::{
-    descend,
+    barriers, descend,
     equality::with_constant,
     key_value::column_of,
     substitution::Definitions,
@@ -71,6 +71,11 @@ fn sink(plan: &mut Plan, mut predicates: Vec<Expr>, budget: &mut Budget) -> Vec<
             return above;
         }
         Operator::Sort(_) => (predicates, Vec::new()),
+        Operator::Barrier(_) => {
+            // The policies come first in the scan.
+            push(&mut plan.inputs[0], Vec::new(), budget);
+            barriers::split(predicates, &plan.inputs[0], |nodes| budget.take(nodes))
+        }
         Operator::Distinct => reading_only(predicates, |_| true),
         Operator::Compute(expressions) => substituted(predicates, Definitions { ids, expressions }, budget),
         Operator::Aggregate { groups, .. } if !groups.is_empty() => {

@@ -6,7 +6,7 @@
 
 use super::descend;
 use crate::{
-    base::fiber,
+    base::{fiber, ids::RoleId},
     catalog::Table,
     sql::{
         expr::{Aggregate, Expr},
@@ -54,6 +54,8 @@ pub enum Operator {
         limit: Option<Expr>,
         offset: Option<Expr>,
     },
+    /// As [`Logical::Barrier`].
+    Barrier(Option<RoleId>),
     /// Puts out only the columns that it compares, which keep their ids.
     Distinct,
     /// Never a right join. Semi and anti joins hide the columns of their right input.
@@ -98,7 +100,9 @@ impl Operator {
             Operator::Sort(keys) => keys.iter().map(|key| &key.expression).collect(),
             Operator::Limit { limit, offset } => limit.iter().chain(offset).collect(),
             Operator::Sequential(operation) => operation.expressions(),
-            Operator::Distinct | Operator::Append { .. } | Operator::Recursive { .. } => Vec::new(),
+            Operator::Barrier(_) | Operator::Distinct | Operator::Append { .. } | Operator::Recursive { .. } => {
+                Vec::new()
+            }
         }
     }
 
@@ -126,7 +130,9 @@ impl Operator {
             Operator::Sort(keys) => keys.iter_mut().map(|key| &mut key.expression).collect(),
             Operator::Limit { limit, offset } => limit.iter_mut().chain(offset).collect(),
             Operator::Sequential(operation) => operation.expressions_mut(),
-            Operator::Distinct | Operator::Append { .. } | Operator::Recursive { .. } => Vec::new(),
+            Operator::Barrier(_) | Operator::Distinct | Operator::Append { .. } | Operator::Recursive { .. } => {
+                Vec::new()
+            }
         }
     }
 }

@@ -32,7 +32,13 @@ pub(super) fn grant_or_revoke(reader: &mut Reader<'_, '_>, is_grant: bool) -> Re
     let has_option = options != MembershipOptions::default();
     let grant_option = !is_grant && !has_option && accept_option(reader, ["grant", "option", "for"])?;
     let words = privilege_words(reader)?;
-    if let Some(roles) = words.as_ref().filter(|_| !grant_option && (has_option || !reader.next_is("on"))) {
+    if let Some(roles) = words.whole.as_ref().filter(|_| !grant_option && (has_option || !reader.next_is("on"))) {
+        if !words.of_columns.is_empty() {
+            return Err(Error::new(
+                SqlState::INVALID_GRANT_OPERATION,
+                "column names cannot be included in GRANT/REVOKE ROLE",
+            ));
+        }
         let members = recipients(reader, is_grant)?;
         if is_grant && reader.accept("with") {
             reader.list(|reader| {
@@ -101,6 +107,9 @@ pub(super) fn default_privileges(reader: &mut Reader<'_, '_>) -> Result<AccessSt
     reader.expect_word("on")?;
     let kind = if reader.accept("schemas") { ObjectKind::Schema } else { plural_kind(reader)?.1 };
     let change = change(reader, (is_grant, grant_option), kind, words)?;
+    if !change.columns.is_empty() {
+        return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, "default privileges cannot be set for columns"));
+    }
     if change.granted_by.is_some() {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "ALTER DEFAULT PRIVILEGES does not take GRANTED BY"));
     }
@@ -115,19 +124,33 @@ fn accept_option(reader: &mut Reader<'_, '_>, words: [&str; 3]) -> Result<bool> 
     words.into_iter().try_for_each(|word| reader.expect_word(word)).map(|()| true)
 }
 
-/// The names of privileges or roles; `None` for ALL.
-fn privilege_words(reader: &mut Reader<'_, '_>) -> Result<Option<Vec<String>>> {
-    let words = match reader.accept("all") {
-        true => {
-            reader.accept("privileges");
-            None
-        }
-        false => Some(list(reader, |reader| reader.word().map(names::cut))?),
+/// The names of privileges or roles. `None` is ALL.
+struct Words {
+    whole: Option<Vec<String>>,
+    /// Those with a list of columns.
+    of_columns: Vec<(Option<String>, Vec<String>)>,
+}
+
+fn privilege_words(reader: &mut Reader<'_, '_>) -> Result<Words> {
+    let columns = |reader: &mut Reader<'_, '_>| {
+        let has_list = reader.parser.peek_token_ref().token == Token::LParen;
+        has_list.then(|| reader.parenthesized(|reader| reader.list(Reader::identifier))).transpose()
     };
-    if reader.parser.peek_token_ref().token == Token::LParen {
-        return Err(Error::unsupported("a privilege on columns").with_hint("Grant it on the whole table."));
+    if reader.accept("all") {
+        reader.accept("privileges");
+        return Ok(match columns(reader)? {
+            Some(columns) => Words { whole: Some(Vec::new()), of_columns: vec![(None, columns)] },
+            None => Words { whole: None, of_columns: Vec::new() },
+        });
     }
-    Ok(words)
+    let (mut whole, mut of_columns) = (Vec::new(), Vec::new());
+    for item in list(reader, |reader| Ok((names::cut(reader.word()?), columns(reader)?)))? {
+        match item {
+            (word, Some(columns)) => of_columns.push((Some(word), columns)),
+            (word, None) => whole.push(word),
+        }
+    }
+    Ok(Words { whole: Some(whole), of_columns })
 }
 
 fn targets(reader: &mut Reader<'_, '_>) -> Result<(ObjectKind, Targets)> {
@@ -184,16 +207,21 @@ fn change(
     reader: &mut Reader<'_, '_>,
     (is_grant, grant_option): (bool, bool),
     kind: ObjectKind,
-    words: Option<Vec<String>>,
+    words: Words,
 ) -> Result<PrivilegeChange> {
     let add = |sum: Privileges, word: &String| match Privileges::named(word) {
         Some(privilege) => Ok(sum | privilege),
         None => Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))),
     };
+    let of_columns = words
+        .of_columns
+        .into_iter()
+        .map(|(word, columns)| Ok((word.map(|word| add(Privileges::NONE, &word)).transpose()?, columns)));
     Ok(PrivilegeChange {
         is_grant,
         kind,
-        privileges: words.map(|words| words.iter().try_fold(Privileges::NONE, add)).transpose()?,
+        privileges: words.whole.map(|words| words.iter().try_fold(Privileges::NONE, add)).transpose()?,
+        columns: of_columns.collect::<Result<_>>()?,
         grantees: recipients(reader, is_grant)?,
         grant_option: grant_option || is_grant && accept_option(reader, ["with", "grant", "option"])?,
         granted_by: granted_by(reader)?,

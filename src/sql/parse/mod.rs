@@ -31,6 +31,7 @@ pub(crate) mod normalize;
 pub(crate) mod objects;
 mod operand;
 pub(crate) mod plpgsql;
+mod policy;
 mod query_syntax;
 pub(crate) mod reader;
 mod rewrite;

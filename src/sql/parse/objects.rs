@@ -27,7 +27,6 @@ const ABSENT: &[&str] = &[
     "DROP EVENT TRIGGER",
     "DROP FOREIGN DATA WRAPPER",
     "DROP FOREIGN TABLE",
-    "DROP POLICY",
     "DROP PUBLICATION",
     "DROP RULE",
     "DROP SERVER",
@@ -76,7 +75,7 @@ pub(super) fn target(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<Target> 
             let arguments = (reader.peek(0) == "(").then(|| reader.parenthesized(list)).transpose()?;
             Ok(Target { arguments, ..Target::named(kind, name) })
         }
-        Kind::Trigger | Kind::Constraint => {
+        Kind::Trigger | Kind::Policy | Kind::Constraint => {
             let member = reader.identifier()?;
             reader.expect_word("on")?;
             let is_of_domain =
@@ -129,7 +128,7 @@ fn drop(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     let concurrently = kind == Kind::Index && reader.accept("concurrently");
     let if_exists = reader.accept_all(&["if", "exists"]);
     let targets = match kind {
-        Kind::Trigger => vec![target(reader, kind)?],
+        Kind::Trigger | Kind::Policy => vec![target(reader, kind)?],
         _ => reader.list(|reader| target(reader, kind))?,
     };
     let on = (kind == Kind::Index && reader.accept("on")).then(|| reader.qualified_name()).transpose()?;
@@ -176,7 +175,7 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     }
     let target = target(reader, kind)?;
     let _ = kind == Kind::Table && reader.accept_token(&Token::Mul);
-    let is_in_schema = !matches!(kind, Kind::Schema | Kind::Database | Kind::Trigger);
+    let is_in_schema = !matches!(kind, Kind::Schema | Kind::Database | Kind::Trigger | Kind::Policy);
     let action = if kind != Kind::Extension && reader.accept_all(&["rename", "to"]) {
         Action::Rename(reader.identifier()?)
     } else if is_in_schema && reader.accept_all(&["set", "schema"]) {
@@ -231,8 +230,8 @@ fn comment(reader: &mut Reader<'_, '_>) -> Result<Tree> {
     let Some(kind) = kind(reader) else {
         return match reader.peek(0) {
             word @ ("access" | "aggregate" | "cast" | "collation" | "conversion" | "event" | "foreign" | "language"
-            | "large" | "operator" | "policy" | "procedural" | "publication" | "rule" | "server"
-            | "subscription" | "tablespace" | "text" | "transform") => {
+            | "large" | "operator" | "procedural" | "publication" | "rule" | "server" | "subscription"
+            | "tablespace" | "text" | "transform") => {
                 Err(Error::unsupported(format_args!("COMMENT ON {}", word.to_uppercase())).with_hint("Leave it out."))
             }
             _ => reader.here(),

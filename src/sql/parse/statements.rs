@@ -16,6 +16,7 @@ const GROUPS: &[Group] = &[
     super::sequence::statement,
     super::routine::statement,
     super::trigger::statement,
+    super::policy::statement,
     super::table::statement,
 ];
 

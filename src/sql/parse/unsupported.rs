@@ -13,7 +13,6 @@ const LEAVE_OUT: &str = "Leave it out.";
 /// What CREATE, ALTER and DROP work on, and what to do instead.
 const OBJECTS: &[(&str, &str)] = &[
     ("event trigger|rule", "Use a view, or a trigger on a table."),
-    ("policy", "Privileges are granted on whole tables."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
     ("extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),

@@ -1,6 +1,6 @@
 //! The plans of point reads, and of the changes that need no write pipeline.
 
-use super::{Gather, Node};
+use super::{Gather, Node, write::PolicyChecks};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -51,6 +51,8 @@ pub struct Insert {
     pub on_conflict: Option<OnConflict>,
     /// RETURNING, over the columns of `input`; of a row that was updated instead, over its new values.
     pub returning: Option<Vec<Expr>>,
+    /// Only for a multi-leader table.
+    pub policies: Option<Arc<PolicyChecks>>,
 }
 
 /// ON CONFLICT: what becomes of a row that has a unique key which is there already.
@@ -104,4 +106,5 @@ pub struct ChangeFound {
     pub updated: Option<Vec<usize>>,
     /// RETURNING, over what `input` puts out before the new values, which are in the table's columns by then.
     pub returning: Option<Vec<Expr>>,
+    pub policies: Option<Arc<PolicyChecks>>,
 }

@@ -8,7 +8,7 @@ use super::{
     coordinated::{Nesting, Operation},
 };
 use crate::{
-    base::{fiber, types::DataType},
+    base::{fiber, ids::RoleId, types::DataType},
     catalog::Table,
     sql::{
         expr::{Aggregate, Expr},
@@ -80,6 +80,12 @@ pub enum Logical {
     Distinct {
         input: Box<Logical>,
     },
+    /// The rows of a table that its policies admit. Nothing above it may learn of the others (`optimize/barriers.rs`).
+    Barrier {
+        input: Box<Logical>,
+        /// The owner of the view that reads the table, whose policies count in place of the user's.
+        owner: Option<RoleId>,
+    },
     /// Output: left columns, then right columns.
     Join {
         left: Box<Logical>,
@@ -130,6 +136,7 @@ impl Logical {
             | Logical::Sort { input, .. }
             | Logical::Limit { input, .. }
             | Logical::Sequential { input, .. }
+            | Logical::Barrier { input, .. }
             | Logical::Distinct { input } => vec![input],
             Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => vec![left, right],
             Logical::Append { inputs } => inputs.iter().collect(),
@@ -148,6 +155,7 @@ impl Logical {
             | Logical::Sort { input, .. }
             | Logical::Limit { input, .. }
             | Logical::Sequential { input, .. }
+            | Logical::Barrier { input, .. }
             | Logical::Distinct { input } => vec![input],
             Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => vec![left, right],
             Logical::Append { inputs } => inputs.iter_mut().collect(),
@@ -177,7 +185,9 @@ impl Logical {
                 Nesting::Lateral(lateral) => lateral.keys.iter().collect(),
                 _ => Vec::new(),
             },
-            Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => Vec::new(),
+            Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Barrier { .. } | Logical::Append { .. } => {
+                Vec::new()
+            }
         }
     }
 
@@ -204,7 +214,9 @@ impl Logical {
                 Nesting::Lateral(lateral) => lateral.keys.iter_mut().collect(),
                 _ => Vec::new(),
             },
-            Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => Vec::new(),
+            Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Barrier { .. } | Logical::Append { .. } => {
+                Vec::new()
+            }
         }
     }
 
@@ -274,6 +286,7 @@ impl Logical {
                 Logical::Filter { input, .. }
                 | Logical::Sort { input, .. }
                 | Logical::Limit { input, .. }
+                | Logical::Barrier { input, .. }
                 | Logical::Distinct { input }
                 | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => input,
                 Logical::Nested { outer, nesting, .. } if !nesting.has_right_columns() => outer,
@@ -339,6 +352,26 @@ impl Logical {
     /// The same rows behind an optimization fence: no condition moves into the plan, and no expression out of it.
     pub(crate) fn fenced(self) -> Logical {
         Logical::Limit { input: Box::new(self), limit: None, offset: None }
+    }
+
+    /// The scan whose rows a table's policies filter. Any other plan stands for itself.
+    pub(crate) fn below_policies(&self) -> &Logical {
+        let Logical::Barrier { input, .. } = self else { return self };
+        let mut plan = &**input;
+        while let Logical::Filter { input, .. } = plan {
+            plan = input;
+        }
+        plan
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn below_policies_mut(&mut self) -> &mut Logical {
+        let Logical::Barrier { input, .. } = self else { return self };
+        let mut plan = &mut **input;
+        while let Logical::Filter { input, .. } = plan {
+            plan = input;
+        }
+        plan
     }
 
     /// The same rows with a condition on them.

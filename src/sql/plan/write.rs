@@ -26,7 +26,7 @@ pub struct WritePlan {
 /// The steps of the prelude that one part of a statement reads, by their ascending places in it.
 #[derive(Clone, Debug, Default)]
 pub struct Needs {
-    /// The subqueries of its input.
+    /// The subqueries of its input and of its policies.
     pub input: Vec<usize>,
     /// The subqueries and WITH queries of DO UPDATE.
     pub conflict: Vec<usize>,
@@ -55,13 +55,15 @@ pub struct Change {
     pub conflict: Option<Arc<Conflict>>,
     /// The check options of the views that are written through, with their names. Over the live columns.
     pub view_checks: Option<(Vec<String>, RowProgram)>,
+    /// Present if row-level security binds the role.
+    pub policies: Option<Arc<PolicyChecks>>,
     /// Over the live columns, with their new values, and what follows them in the input, or with `conflict` `xmax`.
     pub returning: Option<RowProgram>,
     /// Nothing else writes while its rows are inserted, so they may go on as a bulk load.
     pub may_load: bool,
     /// The routines that compute its input.
     pub input_calls: RoutineCalls,
-    /// Those of `conflict`, `view_checks` and `returning`.
+    /// Those of `conflict`, `view_checks`, `policies` and `returning`.
     pub row_calls: RoutineCalls,
 }
 
@@ -71,6 +73,24 @@ pub const OLD_ROW: usize = 1 << 24;
 pub const NEW_ROW: usize = 2 * OLD_ROW;
 /// The position of `merge_action()`.
 pub const ACTION: usize = 3 * OLD_ROW;
+
+/// What a table's policies require of the rows of a change. Each program reads stored positions, and gives the message of a row's
+/// violation or NULL.
+#[derive(Debug, Default)]
+pub struct PolicyChecks {
+    pub inserted: Option<RowProgram>,
+    pub updated: Option<RowProgram>,
+    /// For the existing rows that MERGE and ON CONFLICT find. UPDATE and DELETE do not find those that would fail.
+    pub before_update: Option<RowProgram>,
+    pub before_delete: Option<RowProgram>,
+}
+
+impl PolicyChecks {
+    /// All of its programs.
+    pub fn programs(&self) -> impl Iterator<Item = &RowProgram> {
+        [&self.inserted, &self.updated, &self.before_update, &self.before_delete].into_iter().flatten()
+    }
+}
 
 /// The kind of a change, and the columns of its input. All begin with the table's live columns.
 #[derive(Clone, Debug)]

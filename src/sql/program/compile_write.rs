@@ -68,7 +68,12 @@ fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
     let change = plan.change.as_ref().filter(|change| plan.prelude.is_empty() && change.view_checks.is_none())?;
     let (rules, table) = (&*change.rules, &change.rules.table);
     let computes = rules.domains.is_some() || rules.generated.is_some();
-    if rules.is_view || computes || !rules.triggers.is_empty() || table.indexes.iter().any(Index::needs_pipeline) {
+    if change.policies.is_some()
+        || rules.is_view
+        || computes
+        || !rules.triggers.is_empty()
+        || table.indexes.iter().any(Index::needs_pipeline)
+    {
         return None;
     }
     let stored = Vec::from_iter(0..table.columns.len());

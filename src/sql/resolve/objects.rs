@@ -104,7 +104,7 @@ impl Finder<'_> {
             }
             Kind::Type | Kind::Domain => self.find_type(&target.name, target.kind)?,
             Kind::Function | Kind::Procedure | Kind::Routine => self.find_routine(target)?,
-            Kind::Trigger | Kind::Constraint => self.find_part(target)?,
+            Kind::Trigger | Kind::Policy | Kind::Constraint => self.find_part(target)?,
             Kind::Statistics => {
                 let mut named = self
                     .schemas_for(&target.name)?
@@ -237,7 +237,9 @@ impl Finder<'_> {
         };
         let mut named = self.catalog.parts_of(holder).into_iter().filter(|part| part.name == target.member);
         let found = named.find_map(|part| match (target.kind, part.kind) {
-            (Kind::Trigger, PartKind::Trigger) | (Kind::Constraint, PartKind::Constraint) => Some(part.oid),
+            (Kind::Trigger, PartKind::Trigger)
+            | (Kind::Policy, PartKind::Policy)
+            | (Kind::Constraint, PartKind::Constraint) => Some(part.oid),
             (Kind::Constraint, PartKind::Key) => Some(key_constraint_oid(part.oid)),
             _ => None,
         });

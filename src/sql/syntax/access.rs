@@ -117,6 +117,7 @@ pub struct RoleOptions {
     pub can_create_roles: Option<bool>,
     pub can_create_databases: Option<bool>,
     pub can_log_in: Option<bool>,
+    pub bypasses_row_security: Option<bool>,
     /// -1 is no limit.
     pub connection_limit: Option<i32>,
     pub valid_until: Option<String>,
@@ -153,6 +154,8 @@ pub struct PrivilegeChange {
     pub kind: ObjectKind,
     /// `None` is ALL.
     pub privileges: Option<Privileges>,
+    /// Those on columns, each with the names of its columns.
+    pub columns: Vec<(Option<Privileges>, Vec<String>)>,
     pub grantees: Vec<RoleName>,
     /// WITH GRANT OPTION, or GRANT OPTION FOR.
     pub grant_option: bool,

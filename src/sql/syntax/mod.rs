@@ -9,6 +9,7 @@ mod edit;
 pub mod locale;
 pub mod name;
 pub mod objects;
+pub mod policy;
 pub mod program;
 pub mod routine;
 pub mod sequence;

@@ -87,6 +87,10 @@ pub enum AlterTable {
         reset: Vec<String>,
     },
     SetUnlogged(bool),
+    /// ENABLE or DISABLE ROW LEVEL SECURITY.
+    EnableRowSecurity(bool),
+    /// FORCE or NO FORCE ROW LEVEL SECURITY.
+    ForceRowSecurity(bool),
     SetOwner(RoleId),
     /// CLUSTER ON and REPLICA IDENTITY USING INDEX, which change nothing once the index is found.
     RequireIndex {

@@ -17,6 +17,7 @@ pub enum Kind {
     Procedure,
     Routine,
     Trigger,
+    Policy,
     Schema,
     Database,
     Extension,
@@ -40,7 +41,7 @@ impl Kind {
 }
 
 /// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 18] = [
+pub const KINDS: [(Kind, &str, &str, &str); 19] = [
     (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
     (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
     (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
@@ -52,6 +53,7 @@ pub const KINDS: [(Kind, &str, &str, &str); 18] = [
     (Kind::Procedure, "procedure", "DROP PROCEDURE", "ALTER PROCEDURE"),
     (Kind::Routine, "routine", "DROP ROUTINE", "ALTER ROUTINE"),
     (Kind::Trigger, "trigger", "DROP TRIGGER", "ALTER TRIGGER"),
+    (Kind::Policy, "policy", "DROP POLICY", "ALTER POLICY"),
     (Kind::Schema, "schema", "DROP SCHEMA", "ALTER SCHEMA"),
     (Kind::Database, "database", "DROP DATABASE", "ALTER DATABASE"),
     (Kind::Extension, "extension", "DROP EXTENSION", "ALTER EXTENSION"),
@@ -65,9 +67,9 @@ pub const KINDS: [(Kind, &str, &str, &str); 18] = [
 #[derive(Clone, Debug)]
 pub struct Target {
     pub kind: Kind,
-    /// For a column, constraint or trigger, that of its table, view or domain.
+    /// For a column, constraint, trigger or policy, that of its table, view or domain.
     pub name: QualifiedName,
-    /// The name of a column, constraint or trigger.
+    /// The name of a column, constraint, trigger or policy.
     pub member: String,
     /// Of a routine, if they are given: each type, and whether it is that of an input.
     pub arguments: Option<Vec<(ast::DataType, bool)>>,

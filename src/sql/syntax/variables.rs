@@ -39,8 +39,10 @@ pub enum Resolution {
     Checked,
     /// The same for a body that is checked at its definition, and does not run.
     Defining,
-    /// The same without USAGE: the server has generated the text, or has checked it before storing it.
+    /// The same without USAGE: the server has checked the text before storing it.
     Trusted,
+    /// The same for a text that the server has generated, which means all rows of its tables.
+    Generated,
     /// As when the body was stored.
     Recorded(StoredSql),
 }
@@ -48,7 +50,7 @@ pub enum Resolution {
 impl Variables {
     /// For a statement that the server has generated.
     pub fn of_generated() -> Variables {
-        Variables { resolution: Resolution::Trusted, ..Variables::default() }
+        Variables { resolution: Resolution::Generated, ..Variables::default() }
     }
 
     /// The same with transition tables, whose parameters follow the first `count`.

@@ -1,12 +1,13 @@
 //! Columns and their defaults.
 
 use super::{
-    Provider, Viewer,
+    Provider, Viewer, acl,
     class::{self, Attribute, Class, Source},
     definitions::StoredAt,
     row::{Row, non_empty, row},
     types,
 };
+use crate::base::ids::ColumnId;
 
 /// Defaults are no objects of their own here. Their oids are computed, and lie in a range of this size from three times it.
 const DEFAULT_OIDS: u32 = 1 << 29;
@@ -19,35 +20,38 @@ pub(super) fn default_oid(relation: u32, number: usize) -> u32 {
 }
 
 fn attributes(viewer: &Viewer<'_>) -> Vec<Row> {
-    let of_class = |class: &Class<'_>| Vec::from_iter(class.attributes().iter().map(|it| attribute(class, it)));
+    let of_class = |class: &Class<'_>| Vec::from_iter(class.attributes().iter().map(|it| attribute(viewer, class, it)));
     class::all(viewer).iter().flat_map(of_class).collect()
 }
 
-fn attribute(class: &Class<'_>, attribute: &Attribute<'_>) -> Row {
+fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) -> Row {
     let (declared, column) = (attribute.declared, attribute.column);
     let data_type = declared.data_type;
     let identity = column.and_then(|column| column.identity).map_or("", |it| if it.always { "a" } else { "d" });
+    let relation = class.object().filter(|_| class.has_row_type());
+    let grants = relation.and_then(|it| viewer.catalog.column_acl(it, ColumnId(attribute.number as u16 - 1)));
     let row = row! {
-            attrelid: class.oid,
-            attname: &*attribute.name,
-            atttypid: declared.oid(),
-            attstattarget: column.and_then(|column| column.statistics).unwrap_or(-1),
-            attlen: data_type.length_bytes(),
-            attnum: attribute.number,
-            attndims: i32::from(data_type.array && !data_type.is_vector()),
-            attcacheoff: -1,
-            atttypmod: if declared.domain.is_some() { -1 } else { data_type.shown_modifier() },
-            attbyval: types::is_by_value(data_type),
-            attalign: types::alignment(data_type),
-            attstorage: column.and_then(|column| column.storage).unwrap_or(types::storage(data_type)),
-            attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
-            atthasdef: attribute.expression.is_some(),
-            attidentity: identity,
-            attgenerated: if !attribute.is_generated() { "" } else if attribute.storage_word() == "STORED" { "s" } else { "v" },
-            attislocal: true,
-            attcollation: data_type.collation_oid(),
-    attoptions: column.and_then(|column| non_empty(&column.options)),
-        };
+        attrelid: class.oid,
+        attname: &*attribute.name,
+        atttypid: declared.oid(),
+        attstattarget: column.and_then(|column| column.statistics).unwrap_or(-1),
+        attlen: data_type.length_bytes(),
+        attnum: attribute.number,
+        attndims: i32::from(data_type.array && !data_type.is_vector()),
+        attcacheoff: -1,
+        atttypmod: if declared.domain.is_some() { -1 } else { data_type.shown_modifier() },
+        attbyval: types::is_by_value(data_type),
+        attalign: types::alignment(data_type),
+        attstorage: column.and_then(|column| column.storage).unwrap_or(types::storage(data_type)),
+        attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
+        atthasdef: attribute.expression.is_some(),
+        attidentity: identity,
+        attgenerated: if !attribute.is_generated() { "" } else if attribute.storage_word() == "STORED" { "s" } else { "v" },
+        attislocal: true,
+        attcollation: data_type.collation_oid(),
+        attacl: grants.map(|list| acl::items(viewer.context, list)),
+        attoptions: column.and_then(|column| non_empty(&column.options)),
+    };
     if !attribute.is_dropped {
         return row;
     }

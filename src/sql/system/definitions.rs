@@ -4,7 +4,7 @@ use super::{
     Viewer,
     class::{self, Attribute, Class, Source},
     constraints::{self, Constraint, Kind},
-    describe, routines,
+    describe, policies, routines,
 };
 use crate::{
     base::{
@@ -46,6 +46,9 @@ pub enum StoredAt {
     Arguments(u32),
     /// The query of a view.
     Query(u32),
+    /// The conditions of a policy.
+    PolicyUsing(u32),
+    PolicyCheck(u32),
 }
 
 impl fmt::Display for StoredAt {
@@ -58,6 +61,8 @@ impl fmt::Display for StoredAt {
             StoredAt::Predicate(oid) => write!(f, "{{PREDICATE {oid}}}"),
             StoredAt::Condition(oid) => write!(f, "{{CONDITION {oid}}}"),
             StoredAt::Arguments(oid) => write!(f, "{{ARGUMENTS {oid}}}"),
+            StoredAt::PolicyUsing(oid) => write!(f, "{{POLICYUSING {oid}}}"),
+            StoredAt::PolicyCheck(oid) => write!(f, "{{POLICYCHECK {oid}}}"),
             StoredAt::Query(oid) => write!(f, "{{QUERY {oid}}}"),
         }
     }
@@ -76,6 +81,8 @@ impl StoredAt {
             "CONDITION" => StoredAt::Condition(oid),
             "ARGUMENTS" => StoredAt::Arguments(oid),
             "QUERY" => StoredAt::Query(oid),
+            "POLICYUSING" => StoredAt::PolicyUsing(oid),
+            "POLICYCHECK" => StoredAt::PolicyCheck(oid),
             _ => return None,
         })
     }
@@ -116,6 +123,11 @@ impl StoredAt {
                 Some(Ok(
                     Vec::from_iter(routine.parameters.iter().filter_map(|it| routines::default(viewer, it))).join(", ")
                 ))
+            }
+            StoredAt::PolicyUsing(oid) | StoredAt::PolicyCheck(oid) => {
+                let (table, policy) = policies::find(viewer, oid)?;
+                let stored = if matches!(self, StoredAt::PolicyUsing(_)) { &policy.using } else { &policy.check };
+                Some(policies::condition(viewer, table, stored.as_ref()?, pretty))
             }
             StoredAt::Query(oid) => Some(view(viewer, viewer.views().find(|view| view.oid == oid)?, pretty)),
         }

@@ -9,6 +9,7 @@ use super::{
     columns::default_oid,
     constraints::{self, Constraint, Kind, number},
     functions::{self, PLPGSQL_LANGUAGE_OID},
+    policies,
     relations::rule_oid,
     routines::language_oid,
     row::{Row, row},
@@ -39,6 +40,7 @@ const NAMESPACE: u32 = 2615;
 const REWRITE: u32 = 2618;
 const TRIGGER: u32 = 2620;
 const EXTENSION: u32 = 3079;
+const POLICY: u32 = 3256;
 const STATISTICS: u32 = 3381;
 const PLPGSQL_EXTENSION_OID: u32 = 13_560;
 /// The comment that pg_dump expects of a schema `public` that was never changed.
@@ -69,6 +71,7 @@ fn place(viewer: &Viewer<'_>, address: Address) -> Option<Place> {
         Some(Object::Extension(_)) => EXTENSION,
         Some(_) => CLASS,
         None if viewer.catalog.relation_by_oid(oid).is_some() => class::find(viewer, oid).map(|_| CLASS)?,
+        None if policies::find(viewer, oid).is_some() => POLICY,
         None if constraints::find_trigger(viewer, oid).is_some() => TRIGGER,
         None if super::statistics_objects::find(viewer, oid).is_some() => STATISTICS,
         None => constraints::find(viewer, oid).map(|_| CONSTRAINT)?,
@@ -198,6 +201,11 @@ impl Graph<'_, '_> {
             self.add(rule, (CLASS, view.oid, 0), 'i');
             self.add_all(rule, view.query.dependencies());
         }
+        for (table, policy) in policies::all(viewer) {
+            let (own, whole) = ((POLICY, policy.oid, 0), Address::of(table.id.0));
+            self.add(own, (CLASS, table.id.0, 0), 'a');
+            self.add_all(own, policy.conditions().flat_map(StoredSql::dependencies).filter(|it| it.on != whole));
+        }
         for found in viewer.user_types() {
             let own = (TYPE, found.oid, 0);
             self.add_schema(own, found.schema);
@@ -261,12 +269,18 @@ fn owners(viewer: &Viewer<'_>) -> Vec<Row> {
                 None => continue,
             },
         };
-        let grantees = security.acl.iter().flat_map(|acl| acl.grants()).map(|grant| grant.grantee);
+        let grantees = security.lists().flat_map(|acl| acl.grants()).map(|grant| grant.grantee);
         for role in BTreeSet::from_iter(grantees.chain([security.owner])) {
             if ![RoleId::PUBLIC, RoleId::ADMINISTRATOR].contains(&role) {
                 let kind = if role == security.owner { 'o' } else { 'a' };
                 rows.push(row! { dbid: database, classid: catalog, objid: oid, refclassid: AUTHID, refobjid: role, deptype: kind });
             }
+        }
+    }
+    for (_, policy) in policies::all(viewer) {
+        for role in policy.roles.iter().filter(|role| ![RoleId::PUBLIC, RoleId::ADMINISTRATOR].contains(role)) {
+            let own = row! { dbid: viewer.database.0, classid: POLICY, objid: policy.oid };
+            rows.push(own.and(row! { refclassid: AUTHID, refobjid: *role, deptype: 'r' }));
         }
     }
     rows

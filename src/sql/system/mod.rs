@@ -17,6 +17,7 @@ pub(crate) mod dump;
 mod entries;
 pub mod functions;
 pub(crate) mod information;
+mod policies;
 pub(crate) mod privileges;
 pub(crate) mod relations;
 mod roles;
@@ -69,6 +70,7 @@ const PROVIDERS: &[&[Provider]] = &[
     information::tables::ROWS,
     information::types::ROWS,
     information::usage::ROWS,
+    policies::ROWS,
     relations::ROWS,
     roles::ROWS,
     statistics::ROWS,

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, SchemaId},
+        ids::{ColumnId, DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
         types::TypeKind,
         value::Value,
@@ -64,7 +64,8 @@ pub(crate) fn has_privilege(context: &Context, kind: Securable, arguments: &[Val
         [role, ..] => role_id(context, role)?,
     };
     let found = match kind {
-        Securable::Table | Securable::AnyColumn | Securable::Column => relation(context, object, column.first())?,
+        Securable::Table | Securable::Column => relation(context, object, column.first())?,
+        Securable::AnyColumn => relation(context, object, None)?.map(|target| target.on_column(None)),
         Securable::Sequence => sequence(context, object)?,
         Securable::Function => function_or_type(context, object, TypeKind::Regprocedure, Privileges::EXECUTE)?,
         Securable::Type => function_or_type(context, object, TypeKind::Regtype, Privileges::USAGE)?,
@@ -94,12 +95,18 @@ pub(crate) fn has_privilege(context: &Context, kind: Securable, arguments: &[Val
 #[derive(Clone, Copy)]
 enum Target {
     Object(Object),
+    /// A column of a relation, or any of them.
+    Column(Object, Option<ColumnId>),
     /// A relation or schema of the system, on which everybody has these privileges.
     System(Privileges),
     Role(RoleId),
 }
 
 impl Target {
+    fn on_column(self, column: Option<ColumnId>) -> Target {
+        if let Target::Object(object) = self { Target::Column(object, column) } else { self }
+    }
+
     fn is_held(self, catalog: &Catalog, role: RoleId, privilege: &str, with_option: bool) -> bool {
         let held = match self {
             Target::Role(group) if with_option => return catalog.roles().is_admin_of(role, group),
@@ -111,6 +118,8 @@ impl Target {
             _ if catalog.roles().is_superuser(role) => return true,
             Target::System(privileges) => HeldPrivileges { privileges, grantable: Privileges::NONE },
             Target::Object(object) => catalog.held(role, object),
+            Target::Column(object, Some(column)) => catalog.held_on_column(role, object, column),
+            Target::Column(object, None) => catalog.held_on_any_column(role, object),
         };
         Privileges::named(privilege)
             .is_some_and(|it| if with_option { held.grantable } else { held.privileges }.contains(it))
@@ -182,14 +191,13 @@ fn relation(context: &Context, object: &Value, column: Option<&Value>) -> Result
     };
     let Some(column) = column else { return Ok(Some(target)) };
     let (relation, mut columns) = (class.name, class.live_attributes());
+    let on_column = |it: class::Attribute<'_>| target.on_column(Some(ColumnId(it.number as u16 - 1)));
     let Some(name) = column.as_text() else {
-        return Ok(columns.any(|it| column.as_integer() == Some(it.number as i64)).then_some(target));
+        return Ok(columns.find(|it| column.as_integer() == Some(it.number as i64)).map(on_column));
     };
-    if columns.all(|it| it.name != name) {
-        let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
-        return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
-    }
-    Ok(Some(target))
+    columns.find(|it| it.name == name).map(on_column).map(Some).ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{relation}\" does not exist"))
+    })
 }
 
 fn schema(context: &Context, object: &Value) -> Result<Option<Target>> {

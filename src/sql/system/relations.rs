@@ -83,6 +83,8 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
             relchecks: table.checks.len() + table.recorded.checks.iter().filter(|it| !it.is_not_null).count(),
             relhasrules: table.kind == TableKind::MaterializedView,
             relhastriggers: has_triggers(table),
+            relrowsecurity: table.row_security.is_enabled,
+            relforcerowsecurity: table.row_security.is_forced,
             relispopulated: catalog.materialized_view(table.id).is_none_or(|view| view.is_populated),
             reloptions: non_empty(&table.parameters),
         }),
@@ -176,7 +178,7 @@ fn tables(viewer: &Viewer<'_>) -> Vec<Row> {
             hasindexes: table.is_some_and(has_indexes),
             hasrules: false,
             hastriggers: table.is_some_and(has_triggers),
-            rowsecurity: false,
+            rowsecurity: table.is_some_and(|table| table.row_security.is_enabled),
         }
     };
     class::all(viewer).iter().filter(|class| class.kind() == 'r').map(row).collect()

@@ -47,7 +47,7 @@ fn settings(viewer: &Viewer<'_>, role: &Role) -> Option<Vec<String>> {
 }
 
 fn role(viewer: &Viewer<'_>, role: &Role) -> Row {
-    // PostgreSQL's first superuser has REPLICATION and BYPASSRLS; no other role can get them here.
+    // PostgreSQL's first superuser has REPLICATION and BYPASSRLS. No other role can get REPLICATION here.
     let is_administrator = role.id == RoleId::ADMINISTRATOR;
     row! {
         oid: role.id,
@@ -58,7 +58,7 @@ fn role(viewer: &Viewer<'_>, role: &Role) -> Row {
         rolcreatedb: role.can_create_databases,
         rolcanlogin: role.can_log_in,
         rolreplication: is_administrator,
-        rolbypassrls: is_administrator,
+        rolbypassrls: is_administrator || role.bypasses_row_security,
         rolconnlimit: role.connection_limit.map_or(-1, |limit| limit as i32),
         rolpassword: HIDDEN,
         rolvaliduntil: role.valid_until.map(Value::Timestamptz),
@@ -73,7 +73,7 @@ fn users(viewer: &Viewer<'_>, password: fn(&Role) -> Option<String>) -> Vec<Row>
             usecreatedb: role.can_create_databases,
             usesuper: role.is_superuser,
             userepl: role.id == RoleId::ADMINISTRATOR,
-            usebypassrls: role.id == RoleId::ADMINISTRATOR,
+            usebypassrls: role.id == RoleId::ADMINISTRATOR || role.bypasses_row_security,
             passwd: password(role),
             valuntil: role.valid_until.map(Value::Timestamptz),
             useconfig: settings(viewer, role),

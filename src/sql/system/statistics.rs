@@ -34,10 +34,11 @@ fn table_names(viewer: &Viewer<'_>) -> Vec<Row> {
 fn stats(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     // Common values and bounds are data of the table.
-    let is_readable = |id| viewer.catalog.allows(viewer.role(), Object::Table(id), Privileges::SELECT);
-    for table in viewer.tables().filter(|table| is_readable(table.id)) {
+    for table in viewer.tables().filter(|table| !viewer.catalog.restricts_rows(viewer.role(), table)) {
         let Some(found) = viewer.catalog.statistics(table) else { continue };
-        for ((_, column), known) in known_columns(found, table.live_columns()) {
+        let held = |column: &Column| viewer.catalog.held_on_column(viewer.role(), Object::Table(table.id), column.id);
+        let readable = table.live_columns().filter(|(_, column)| held(column).privileges.contains(Privileges::SELECT));
+        for ((_, column), known) in known_columns(found, readable) {
             let schema = viewer.schema_name(table.schema);
             let names = row! { schemaname: schema, tablename: &table.name, attname: &column.name, inherited: false };
             rows.push(names.and(Row::of([figures(known, found), lists(viewer, known)].concat())));

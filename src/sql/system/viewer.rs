@@ -3,7 +3,7 @@
 use super::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, acl, privileges};
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, SchemaId},
+        ids::{ColumnId, DatabaseId, RoleId, SchemaId},
         types::DeclaredType,
         value::Value,
     },
@@ -111,8 +111,17 @@ impl<'a> Viewer<'a> {
 
     /// Whether the session's role owns it or has some privilege on it, as `information_schema` requires.
     pub fn is_accessible(&self, object: Object) -> bool {
-        let held = self.catalog.held(self.role(), object);
+        let held = self.catalog.held_on_any_column(self.role(), object);
         held.privileges | held.grantable != Privileges::NONE
+    }
+
+    /// The same for a column of a relation that is accessible, by its number from 1.
+    pub fn is_column_accessible(&self, relation: Object, number: usize) -> bool {
+        if self.catalog.column_acls(relation).next().is_none() {
+            return true;
+        }
+        let held = self.catalog.held_on_column(self.role(), relation, ColumnId(number as u16 - 1));
+        !((held.privileges | held.grantable) & Privileges::OF_COLUMNS).is_empty()
     }
 
     pub fn owns(&self, object: Object) -> bool {

@@ -25,7 +25,9 @@ pub(super) fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
         RoleId::ADMINISTRATOR
     });
     import.target.set_owner(to, owner);
-    if let Some(saved) = backup.changed_acl(from) {
+    // The list of the object comes first, since its grant options count for those of the columns.
+    let of_columns = backup.column_acls(from).map(|(column, saved)| (Some(column), saved));
+    for (column, saved) in backup.changed_acl(from).map(|saved| (None, saved)).into_iter().chain(of_columns) {
         let mut acl = Acl::default();
         for grant in saved.grants() {
             match [grant.grantee, grant.grantor].map(|id| if id == old_owner { Some(owner) } else { role(import, id) })
@@ -38,10 +40,14 @@ pub(super) fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
                 }
             }
         }
-        if acl.remove_abandoned(owner) {
+        let whole = column.map(|_| import.target.acl(to).into_owned()).unwrap_or_default();
+        if acl.remove_abandoned_within(owner, &whole) {
             import.notes.push(format!("left out the grants on {object} that depended on those"));
         }
-        import.target.set_acl(to, acl);
+        match column {
+            Some(column) => import.target.set_column_acls(to, [(column, acl)]),
+            None => import.target.set_acl(to, acl),
+        }
     }
     let parts = backup.parts_of(old).into_iter().filter_map(|part| Some((part.oid, *import.oids.get(&part.oid)?)));
     let parts = parts.flat_map(|(old, new)| [(old, new), (key_constraint_oid(old), key_constraint_oid(new))]);

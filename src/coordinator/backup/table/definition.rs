@@ -48,6 +48,7 @@ pub(super) fn publish(
     translate_columns(import, &mut table)?;
     translate_indexes(import, &mut table)?;
     translate_checks_and_triggers(import, &mut table)?;
+    translate_policies(import, &mut table)?;
     (table.foreign_keys, table.referenced_by) = (Vec::new(), Vec::new());
     import.target.put_table(table);
     saved.foreign_keys.iter().for_each(|key| add_foreign_key(import, saved, id, key));
@@ -152,6 +153,24 @@ fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -
         (trigger.oid, trigger.function) = (import.allocate(trigger.oid), import.oid(trigger.function)?);
         trigger.condition.iter_mut().try_for_each(|sql| import.sql(sql))?;
     }
+    Ok(())
+}
+
+/// A role that the target lacks is left out of a policy, and so is a policy without any other.
+fn translate_policies(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+    for policy in &mut table.row_security.policies {
+        let present = Vec::from_iter(policy.roles.iter().filter_map(|role| access::role(import, *role)));
+        if present.len() < policy.roles.len() {
+            let what = if present.is_empty() { "policy" } else { "some roles of policy" };
+            import.notes.push(format!("left out {what} {}: the target lacks those roles", quote(&policy.name)));
+        }
+        policy.roles = present;
+        if !policy.roles.is_empty() {
+            policy.oid = import.allocate(policy.oid);
+            policy.using.iter_mut().chain(&mut policy.check).try_for_each(|sql| import.sql(sql))?;
+        }
+    }
+    table.row_security.policies.retain(|policy| !policy.roles.is_empty());
     Ok(())
 }
 

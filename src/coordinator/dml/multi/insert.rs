@@ -1,6 +1,6 @@
 //! Decides what becomes of the rows that INSERT and COPY propose, by reading their keys at R.
 
-use super::{mutator_of, positions_read, read_values, writer::Writer};
+use super::{check_row, mutator_of, positions_read, read_values, writer::Writer};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -22,7 +22,7 @@ use crate::{
     sql::{
         expr::{self, Context, Expr},
         mutation::Mutator,
-        plan::{ConflictUpdate, OnConflict},
+        plan::{ConflictUpdate, OnConflict, write::PolicyChecks},
     },
 };
 use std::{iter, sync::Arc};
@@ -37,16 +37,17 @@ pub struct Inserter {
     /// Values by stored position, and the line of COPY.
     proposed: Vec<(Vec<Value>, Option<u64>)>,
     bytes: usize,
+    policies: Option<Arc<PolicyChecks>>,
 }
 
 impl Inserter {
     /// For COPY.
     pub fn new(execution: &Execution<'_>, table: &Arc<Table>, context: &Arc<Context>) -> Inserter {
-        Inserter::with_writer(Writer::new(execution, table, None, context, true))
+        Inserter::with_writer(Writer::new(execution, table, None, context, true), None)
     }
 
-    pub(super) fn with_writer(writer: Writer) -> Inserter {
-        Inserter { writer, proposed: Vec::new(), bytes: 0 }
+    pub(super) fn with_writer(writer: Writer, policies: Option<Arc<PolicyChecks>>) -> Inserter {
+        Inserter { writer, proposed: Vec::new(), bytes: 0, policies }
     }
 
     pub(super) fn into_writer(self) -> Writer {
@@ -86,9 +87,15 @@ impl Inserter {
             |(values, line): &mut (Vec<Value>, _)| mutator.insert(values).map_err(|error| located(error, *line));
         let inserts: Vec<Mutation> =
             execution.connection.preemptible().run(|| proposed.iter_mut().map(insert).collect()).await?;
+        let (policies, context) = (self.policies.clone(), self.writer.context.clone());
+        if let Some(program) = policies.as_ref().and_then(|checks| checks.inserted.as_ref()) {
+            for (values, _) in &proposed {
+                Box::pin(check_row(execution, program, values, &context)).await?;
+            }
+        }
         inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
         let update = on_conflict.and_then(|on_conflict| on_conflict.update.as_ref());
-        self.writer.reads_by_key = !update.is_some_and(|update| overwrites(&table, update));
+        self.writer.reads_by_key = policies.is_some() || !update.is_some_and(|update| overwrites(&table, update));
         let records = if inserts.is_empty() || !self.writer.reads_by_key {
             vec![None; inserts.len()]
         } else {
@@ -110,8 +117,17 @@ impl Inserter {
                 (_, _, None) => None,
                 (true, _, Some(_)) => return Err(affected_twice()),
                 (false, Some(old), Some(update)) => {
-                    let updating = || updated(&mutator, (&table, update), old, &values, &self.writer.context);
-                    execution.evaluate(updating).await?
+                    if let Some(program) = policies.as_ref().and_then(|checks| checks.before_update.as_ref()) {
+                        Box::pin(check_row(execution, program, &read_values(&table, &old, 0), &context)).await?;
+                    }
+                    let updated =
+                        execution.evaluate(|| updated(&mutator, (&table, update), old, &values, &context)).await?;
+                    if let Some((program, (_, new))) =
+                        policies.as_ref().and_then(|checks| checks.updated.as_ref()).zip(updated.as_ref())
+                    {
+                        Box::pin(check_row(execution, program, new, &context)).await?;
+                    }
+                    updated
                 }
             };
             let Some((mutation, shown)) = decided else { continue };
@@ -140,7 +156,7 @@ impl Inserter {
         }
         let positions = Vec::from_iter(table.readable_columns().map(|(position, _)| position));
         let values = update.iter().flat_map(|it| it.assignments.iter().map(|(_, value)| value).chain(&it.condition));
-        let used = table.has_computed_columns().then(|| positions_read(table, values));
+        let used = (table.has_computed_columns() && self.policies.is_none()).then(|| positions_read(table, values));
         own_row(access, (table, key), &positions)
             .unwrap_or_else(|| row_of_record(shard, (table, key), (&positions, used), record))
     }

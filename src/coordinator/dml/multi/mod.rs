@@ -9,7 +9,10 @@ mod writer;
 pub use insert::Inserter;
 
 use self::writer::Writer;
-use super::insert::{insert_input, stored_values};
+use super::{
+    insert::{insert_input, stored_values},
+    pipeline::policies::check_row,
+};
 use crate::{
     base::{batch::Batch, value::Value},
     catalog::{Catalog, Table},
@@ -34,7 +37,7 @@ pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context:
     let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
     let may_stream = scans_of(&insert.table, &insert.input, context) == 0;
     let writer = Writer::new(execution, &insert.table, insert.returning.clone(), context, may_stream);
-    let mut inserter = Inserter::with_writer(writer);
+    let mut inserter = Inserter::with_writer(writer, insert.policies.clone());
     let inserting = async {
         while let Some(batch) = input.next(execution).await? {
             for row in 0..batch.rows {
@@ -105,6 +108,9 @@ async fn modify_rows(
                     }
                 }
             };
+            if let Some(program) = change.policies.as_ref().and_then(|checks| checks.updated.as_ref()) {
+                Box::pin(check_row(execution, program, &shown, context)).await?;
+            }
             writer.push(&mutator, mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
             writer.send_if_full(execution).await?;
         }

@@ -74,6 +74,11 @@ impl Upsert {
         Upsert { conflict: conflict.clone(), update, done: key_map(execution) }
     }
 
+    /// The stage of DO UPDATE.
+    pub fn update_stage(&mut self) -> Option<&mut Stage> {
+        self.update.as_mut().map(|(_, stage)| stage)
+    }
+
     /// Returns the rows that were inserted or updated. `origin` is that of the view at which the statement began.
     pub async fn apply(
         &mut self,
@@ -246,6 +251,10 @@ impl Upsert {
             Some(position) => row.old[*position].clone(),
             None => row.new[live[place - live.len()]].clone(),
         };
+        // Before the condition, which must not see a hidden row.
+        if let Some(policies) = &stage.policies {
+            Box::pin(policies.check_old(execution, stage.event, std::slice::from_ref(&row))).await?;
+        }
         if let Some(condition) = &programs.condition {
             let input = input_of(condition, std::slice::from_ref(&row), both);
             if !is_true(&evaluate_in(execution, condition, input, scope).await?, 0, 0) {

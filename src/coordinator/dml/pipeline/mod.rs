@@ -25,6 +25,7 @@ mod foreign_keys;
 mod lookup;
 mod output;
 mod part;
+pub(super) mod policies;
 pub mod program;
 mod repeats;
 mod row_locks;

@@ -6,6 +6,7 @@ use super::{
     changed::{key_map, load_keys},
     conflict::Upsert,
     lookup::row_key,
+    policies::Policies,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
     repeats::may_repeat_rows,
     row_locks::{lock_first_rows, old_keys},
@@ -69,7 +70,7 @@ impl Part {
     /// Fires the BEFORE STATEMENT triggers, and sets up the input.
     pub async fn begin(execution: &mut Execution<'_>, run: &Run, plan: PartPlan<'_>) -> Result<Part> {
         let change = plan.change;
-        let (stages, upsert) = {
+        let (mut stages, mut upsert) = {
             let pipeline = &mut *run.pipeline()?;
             if !change.rules.triggers.is_empty() {
                 for (event, assigned) in change.events() {
@@ -84,6 +85,11 @@ impl Part {
             (stages, upsert)
         };
         run.provide(execution, &plan.needs.input).await?;
+        if let Some(checks) = &change.policies {
+            for stage in stages.iter_mut().chain(upsert.iter_mut().filter_map(Upsert::update_stage)) {
+                stage.policies = Some(Policies { checks: checks.clone(), scope: run.scope() });
+            }
+        }
         let (mut query, mut ahead) = (None, VecDeque::new());
         if !matches!(plan.input, Node::Values { .. }) {
             let input = query.insert(run.open(execution, plan.input, plan.place.is_none()).await?);
@@ -125,6 +131,9 @@ impl Part {
                 None if stage.event == TriggerEvent::Insert => stage.apply(execution, pipeline, rows, None).await?,
                 None => {
                     let rows = still_unchanged(execution, pipeline, change, rows).await?;
+                    if let Some(policies) = &stage.policies {
+                        Box::pin(policies.check_old(execution, stage.event, &rows)).await?;
+                    }
                     stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
                 }
             };

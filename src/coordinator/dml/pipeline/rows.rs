@@ -4,6 +4,7 @@ use super::{
     Pipeline,
     foreign_keys::{self, Link},
     output::Origin,
+    policies::Policies,
     program::{evaluate, evaluate_unchecked, input_of},
     row_locks::may_come_from_old_values,
     triggers::{Backoff, Fired, RowTriggers},
@@ -81,6 +82,8 @@ pub struct Stage {
     pub rules: Arc<TableRules>,
     pub event: TriggerEvent,
     pub(super) triggers: RowTriggers,
+    /// Only the statement's own stages have them, and not those of a foreign key's action.
+    pub(super) policies: Option<Policies>,
     links: Vec<Link>,
     /// The stored positions that an UPDATE sets.
     assigned: Vec<usize>,
@@ -107,6 +110,7 @@ impl Stage {
             rules: rules.clone(),
             event,
             triggers,
+            policies: None,
             links: links.unwrap_or_default(),
             assigned: assigned.to_vec(),
             may_load: false,
@@ -200,7 +204,7 @@ impl Stage {
             rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         if has_new {
-            complete_new_rows(execution, pipeline, rules, &mut rows).await?;
+            complete_new_rows(execution, pipeline, self, &mut rows).await?;
         }
         if let Some(keys) = &rules.index_values {
             add_index_values(execution, pipeline, keys, self.event, &mut rows).await?;
@@ -302,18 +306,22 @@ async fn of_new_rows(
     Err(error)
 }
 
-/// Generated columns, NOT NULL and CHECK.
+/// Generated columns, policies, NOT NULL and CHECK.
 async fn complete_new_rows(
     execution: &mut Execution<'_>,
     pipeline: &Pipeline,
-    rules: &TableRules,
+    stage: &Stage,
     rows: &mut [Row],
 ) -> Result<()> {
+    let rules = &*stage.rules;
     if let Some((positions, program)) = &rules.generated {
         let values = of_new_rows(execution, pipeline, program, rows).await?;
         for (position, column) in positions.iter().zip(&values.columns) {
             rows.iter_mut().enumerate().for_each(|(number, row)| row.new[*position] = column.value(number));
         }
+    }
+    if let Some(policies) = &stage.policies {
+        Box::pin(policies.check_new(execution, stage.event, rows)).await?;
     }
     let table = &*rules.table;
     let null_column = |row: &Row| table.live_columns().find(|(at, column)| column.not_null && row.new[*at].is_null());

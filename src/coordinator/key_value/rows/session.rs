@@ -106,8 +106,13 @@ impl RowSession {
         };
         let connection = self.connection();
         let catalog = connection.catalog();
+        let role = connection.actor(&catalog).role;
+        // The lock is taken by the key alone, so it could hold a row that the policies hide.
+        let may_lock =
+            || if operation.lock() == KeyLock::None { Ok(()) } else { catalog.require_all_rows(role, &table.table) };
         catalog
-            .require_on_table(connection.actor(&catalog).role, table.table.id, Privileges::SELECT | needed)
+            .require_on_table(role, table.table.id, Privileges::SELECT | needed)
+            .and_then(|()| may_lock())
             .inspect_err(|error| connection.core.audit(&connection.event(AuditKind::Denied, error.message())))?;
         command.map_or(Ok(()), |command| connection.check_writable(command))
     }

@@ -4,8 +4,8 @@ use crate::{base::hash::FixedState, sql::plan::statistics::ExchangeMode};
 use std::hash::{BuildHasher, Hash, Hasher};
 
 /// A prepared statement is planned again when one of these changes.
-const PLAN_SETTINGS: [&str; 5] =
-    ["distdb.exchange", "distdb.row_programs", "search_path", "role", "session_authorization"];
+const PLAN_SETTINGS: [&str; 6] =
+    ["distdb.exchange", "distdb.row_programs", "search_path", "role", "row_security", "session_authorization"];
 /// These make up the style in which literals are read. A prepared statement keeps the style of its first plan.
 const STYLE_SETTINGS: [&str; 6] =
     ["bytea_output", "extra_float_digits", "DateStyle", "IntervalStyle", "array_nulls", "TimeZone"];

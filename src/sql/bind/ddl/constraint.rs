@@ -13,6 +13,7 @@ use crate::{
         bind::{
             BindContext, Binder,
             collation::column_type_with_collation,
+            column_needs::need_on_column,
             refusal::reject_feature,
             relation::{Name, located},
         },
@@ -118,7 +119,16 @@ pub(super) fn constraint_action(
             let name = binder.name(parent)?;
             let parent = match new.is_some_and(|new| names_new_table(binder.context, &name, new)) {
                 true => None,
-                false => Some(plain_table(binder, parent, Privileges::REFERENCES)?.id),
+                false => {
+                    let table = plain_table(binder, parent, Privileges::REFERENCES | Privileges::BY_COLUMNS)?;
+                    let named =
+                        key.parent_columns.iter().filter_map(|name| table.column_by_name(name)).map(|(_, it)| it.id);
+                    let primary = table.primary_key.iter().filter(|_| key.parent_columns.is_empty());
+                    for column in named.chain(primary.flat_map(|it| it.columns.iter().copied())) {
+                        need_on_column(binder, table.id.0, column, Privileges::REFERENCES);
+                    }
+                    Some(table.id)
+                }
             };
             AlterTable::AddForeignKey(ForeignKeyDefinition { parent, ..key.clone() })
         }

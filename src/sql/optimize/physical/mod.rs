@@ -168,6 +168,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         Logical::Aggregate { input, groups, aggregates } => {
             aggregate::placed(*input, next(), groups, aggregates, rows, known)
         }
+        Logical::Barrier { input, .. } => placed(*input, next(), known),
         Logical::Sort { input, keys } => sort::sorted(*input, next(), keys, known),
         Logical::Limit { input, limit, offset } => sort::limited(*input, next(), limit, offset, rows, known),
         Logical::Distinct { input } => aggregate::distinct(placed(*input, next(), known), rows, known),

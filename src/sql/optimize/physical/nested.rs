@@ -58,6 +58,9 @@ pub fn placed(
 /// A copy of the inner plan, if it may get a batched one for so many outer rows.
 fn for_batches(inner: &Logical, lateral: &Lateral, rows: f64) -> Option<(Logical, Use)> {
     let used = Use { slots: lateral.slots.clone(), types: lateral.keys.iter().map(Expr::data_type).collect(), rows };
-    let is_allowed = matches!(lateral.batching, Batching::Allowed);
+    // The plan has lost its barriers, so the rules must not see it again.
+    let is_secured =
+        |(it, _): (&Logical, usize)| matches!(it, Logical::Scan { table, .. } if table.row_security.is_enabled);
+    let is_allowed = matches!(lateral.batching, Batching::Allowed) && !inner.operators().any(is_secured);
     (is_allowed && batched::is_candidate(inner, None, &used)).then(|| (inner.copy(), used))
 }

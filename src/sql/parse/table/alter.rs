@@ -100,8 +100,6 @@ fn other_action(reader: &mut Reader<'_, '_>) -> Result<Action> {
     const WITHOUT_EFFECT: &[&[&str]] = &[
         &["set", "without", "cluster"],
         &["set", "without", "oids"],
-        &["disable", "row", "level", "security"],
-        &["no", "force", "row", "level", "security"],
         &["replica", "identity", "default"],
         &["replica", "identity", "full"],
         &["replica", "identity", "nothing"],
@@ -113,7 +111,7 @@ fn other_action(reader: &mut Reader<'_, '_>) -> Result<Action> {
         ("set", _, _) => return set(reader),
         ("owner", "to", _) => return owner(reader),
         ("attach" | "detach", "partition", _) => return Err(partitions_are_no_tables("ATTACH or DETACH PARTITION")),
-        ("enable" | "force", "row", _) => ("ROW LEVEL SECURITY", "Grant access to a view that filters the rows."),
+        ("enable" | "disable" | "force", "row", _) | ("no", "force", _) => return row_security(reader),
         ("enable" | "disable", "rule", _) | ("enable", _, "rule") => ("RULE", "Use a trigger."),
         ("enable" | "disable", _, _) => return triggers(reader),
         ("inherit", _, _) | ("no", "inherit", _) => ("INHERIT", "Tables do not inherit from each other."),
@@ -121,6 +119,15 @@ fn other_action(reader: &mut Reader<'_, '_>) -> Result<Action> {
         _ => return reader.here(),
     };
     Err(Error::unsupported(format_args!("ALTER TABLE … {feature}")).with_hint(hint))
+}
+
+fn row_security(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    let action = match reader.word()?.as_str() {
+        "no" => reader.expect_word("force").map(|()| AlterTable::ForceRowSecurity(false))?,
+        "force" => AlterTable::ForceRowSecurity(true),
+        word => AlterTable::EnableRowSecurity(word == "enable"),
+    };
+    reader.expect_all(&["row", "level", "security"]).map(|()| Action::Plain(action))
 }
 
 fn set(reader: &mut Reader<'_, '_>) -> Result<Action> {

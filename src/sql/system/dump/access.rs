@@ -2,13 +2,13 @@
 
 use super::{Dump, Step, block, order::Phase, setting_list};
 use crate::{
-    base::ids::RoleId,
-    catalog::{Acl, Address, DefaultPrivileges, Grant, Object, ObjectKind},
+    base::ids::{ColumnId, RoleId},
+    catalog::{Acl, Address, DefaultPrivileges, Grant, Object, ObjectKind, Privileges},
     sql::{
         builtin::functions::built_in,
         names::quote,
         settings,
-        system::{definitions::literal, functions},
+        system::{class, definitions::literal, functions},
     },
 };
 
@@ -16,7 +16,7 @@ use crate::{
 const DATABASE: char = '\0';
 
 /// The name of a role, which the restore then needs.
-fn role(dump: &mut Dump<'_>, id: RoleId) -> String {
+pub fn role(dump: &mut Dump<'_>, id: RoleId) -> String {
     if id == RoleId::PUBLIC {
         return "PUBLIC".into();
     }
@@ -39,23 +39,37 @@ pub fn owner(dump: &mut Dump<'_>, object: Object, target: &str) {
     }
 }
 
+/// The grants on an object and on its columns.
 pub fn privileges(dump: &mut Dump<'_>, object: Object, target: &str) {
-    let catalog = dump.viewer.catalog;
-    let Some(acl) = catalog.changed_acl(object).filter(|_| dump.contents.owners) else { return };
-    let owner = catalog.owner(object);
-    let mut statements = vec![format!("REVOKE ALL ON {target} FROM PUBLIC, {}", role(dump, owner))];
-    for grant in in_granting_order(acl, owner) {
+    if !dump.contents.owners {
+        return;
+    }
+    let (catalog, mut statements) = (dump.viewer.catalog, Vec::new());
+    let (owner, mut grants) = (catalog.owner(object), Vec::new());
+    if let Some(acl) = catalog.changed_acl(object) {
+        statements.push(format!("REVOKE ALL ON {target} FROM PUBLIC, {}", role(dump, owner)));
+        grants.extend(in_granting_order(acl, owner, Acl::default()).into_iter().map(|grant| (grant, String::new())));
+    }
+    let attributes = catalog.column_acls(object).next().and_then(|_| class::find(dump.viewer, object.oid()));
+    for attribute in attributes.iter().flat_map(|class| class.live_attributes()) {
+        let Some(acl) = catalog.column_acl(object, ColumnId(attribute.number as u16 - 1)) else { continue };
+        let ordered = in_granting_order(acl, owner, catalog.acl(object).into_owned());
+        grants.extend(ordered.into_iter().map(|grant| (grant, format!(" ({})", quote(&attribute.name)))));
+    }
+    for (grant, column) in grants {
         let is_passed_on = grant.grantor != owner;
         statements.extend(is_passed_on.then(|| format!("SET ROLE {}", role(dump, grant.grantor))));
-        statements.extend(grant_statements(dump, grant, target));
+        statements.extend(grant_statements(dump, grant, &column, target));
         statements.extend(is_passed_on.then(|| "RESET ROLE".to_owned()));
     }
-    dump.add_steps(Phase::Privileges, &[object.oid()], statements.into_iter().map(step).collect());
+    if !statements.is_empty() {
+        dump.add_steps(Phase::Privileges, &[object.oid()], statements.into_iter().map(step).collect());
+    }
 }
 
-/// The entries of a list, split and ordered so that each grantor has the grant option by its turn.
-fn in_granting_order(acl: &Acl, owner: RoleId) -> Vec<Grant> {
-    let (mut pending, mut granted, mut ordered) = (acl.grants().to_vec(), Acl::default(), Vec::new());
+/// The entries of a list, split and ordered so that each grantor has the grant option by its turn. `granted` comes before them.
+fn in_granting_order(acl: &Acl, owner: RoleId, mut granted: Acl) -> Vec<Grant> {
+    let (mut pending, mut ordered) = (acl.grants().to_vec(), Vec::new());
     loop {
         let before = ordered.len();
         for grant in &mut pending {
@@ -75,11 +89,15 @@ fn in_granting_order(acl: &Acl, owner: RoleId) -> Vec<Grant> {
     }
 }
 
-fn grant_statements(dump: &mut Dump<'_>, grant: Grant, target: &str) -> Vec<String> {
+/// `column` is empty, or follows each privilege.
+fn grant_statements(dump: &mut Dump<'_>, grant: Grant, column: &str, target: &str) -> Vec<String> {
     let grantee = role(dump, grant.grantee);
     let parts = [(grant.privileges - grant.grantable, ""), (grant.grantable, " WITH GRANT OPTION")];
     let parts = parts.into_iter().filter(|(privileges, _)| !privileges.is_empty());
-    parts.map(|(privileges, option)| format!("GRANT {} ON {target} TO {grantee}{option}", privileges.names())).collect()
+    let listed = |privileges: Privileges| {
+        Vec::from_iter(privileges.each().map(|(_, name, _)| format!("{name}{column}"))).join(", ")
+    };
+    parts.map(|(privileges, option)| format!("GRANT {} ON {target} TO {grantee}{option}", listed(privileges))).collect()
 }
 
 /// What belongs to no schema. This comes after all other items, since it creates the roles that they name.
@@ -104,7 +122,7 @@ pub fn database(dump: &mut Dump<'_>) {
     }
     dump.add_steps(Phase::Database, &[], statements.into_iter().map(step).collect());
     if !dump.contents.owners {
-        return;
+        return create_roles(dump);
     }
     for function in built_in() {
         let Some(object) = function.secured(viewer) else { continue };
@@ -133,7 +151,7 @@ fn default_privileges(dump: &mut Dump<'_>, creator: RoleId, defaults: &DefaultPr
         Some(schema) => (format!(" IN SCHEMA {}", quote(dump.viewer.schema_name(schema))), Vec::new()),
         None => (String::new(), vec![format!("REVOKE ALL ON {target} FROM PUBLIC, {creator}")]),
     };
-    changes.extend(defaults.acl.grants().iter().flat_map(|grant| grant_statements(dump, *grant, target)));
+    changes.extend(defaults.acl.grants().iter().flat_map(|grant| grant_statements(dump, *grant, "", target)));
     for change in changes {
         dump.add(Phase::Database, &[], format!("ALTER DEFAULT PRIVILEGES FOR ROLE {creator}{scope} {change}"));
     }

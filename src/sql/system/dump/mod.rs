@@ -113,6 +113,8 @@ fn add_member(dump: &mut Dump<'_>, oid: u32) -> Result<()> {
         // Range bounds are values of the table, so even its definition needs this.
         let allowed = catalog.require_on_table(dump.session.current_role(), table.id, Privileges::SELECT);
         allowed.map_err(|error| error.with_hint("Dump as a superuser, or as a member of pg_read_all_data."))?;
+        let sees_all = catalog.require_all_rows(dump.session.current_role(), table);
+        sees_all.map_err(|error| error.with_hint("Dump as a superuser, or as a role with BYPASSRLS."))?;
         tables::table(dump, table)?;
     } else if let Some(view) = catalog.view(oid) {
         objects::view(dump, view)?;

@@ -20,7 +20,7 @@ use crate::{
             class::{self, Attribute, Class},
             constraints::{self, Constraint, Kind},
             definitions::{self, literal},
-            show, statistics_objects,
+            policies, show, statistics_objects,
         },
     },
 };
@@ -64,7 +64,30 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
     if table.foreign_keys_disabled {
         dump.add(Phase::Triggers, &[oid], format!("ALTER TABLE {name} DISABLE TRIGGER ALL"));
     }
-    triggers(dump, &class, &name)
+    triggers(dump, &class, &name)?;
+    row_security(dump, table, &name)
+}
+
+/// It follows the rows, which COPY could not load under it. Policies keep their roles also in a dump without owners.
+fn row_security(dump: &mut Dump<'_>, table: &Table, name: &str) -> Result<()> {
+    for policy in &table.row_security.policies {
+        let (own, kind) = (quote(&policy.name), if policy.is_permissive { "" } else { " AS RESTRICTIVE" });
+        let roles = Vec::from_iter(policy.roles.iter().map(|role| access::role(dump, *role))).join(", ");
+        let mut statement = format!("CREATE POLICY {own} ON {name}{kind} FOR {} TO {roles}", policy.command.name());
+        for (clause, stored) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
+            if let Some(stored) = stored {
+                statement += &format!(" {clause} ({})", policies::condition(dump.viewer, table, stored, false)?);
+            }
+        }
+        dump.create(Phase::Triggers, policy.oid, statement);
+        dump.comment(Address::of(policy.oid), &format!("POLICY {own} ON {name}"));
+    }
+    for (is_on, action) in [(table.row_security.is_enabled, "ENABLE"), (table.row_security.is_forced, "FORCE")] {
+        if is_on {
+            dump.add(Phase::Triggers, &[table.id.0], format!("ALTER TABLE {name} {action} ROW LEVEL SECURITY"));
+        }
+    }
+    Ok(())
 }
 
 /// Adds CREATE TABLE. The target may have the built-in `kv.records`, which is kept if the source has it too, and else replaced.

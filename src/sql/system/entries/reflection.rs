@@ -99,7 +99,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     reflect("pg_my_temp_schema", &[], OID, own_temporary_schema),
     reflect("pg_relation_is_updatable", &[REGCLASS, BOOL], INT4, updatable_events),
     reflect("pg_column_is_updatable", &[REGCLASS, of(TypeKind::Int2), BOOL], BOOL, is_column_updatable),
-    reflect("row_security_active", &[REGCLASS], BOOL, |_, _| Ok(Value::Bool(false))),
+    reflect("row_security_active", &[REGCLASS], BOOL, is_row_security_active),
     reflect("acldefault", &[CHAR, OID], ACL, default_acl),
     privilege("has_function_privilege", false, |call, values| has_privilege(call.context, Securable::Function, values)),
     privilege("has_function_privilege", true, |call, values| has_privilege(call.context, Securable::Function, values)),
@@ -339,6 +339,12 @@ fn updatable_events(call: &Call<'_>, values: &[Value]) -> Result<Value> {
     /// PostgreSQL's bits for UPDATE, INSERT and DELETE.
     const ALL_EVENTS: i32 = 4 | 8 | 16;
     Ok(Value::Int4(if updatable(call, values).contains(&true) { ALL_EVENTS } else { 0 }))
+}
+
+fn is_row_security_active(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let session = &call.context.session;
+    let table = session.catalog.table(crate::base::ids::TableId(oid(values)));
+    Ok(Value::Bool(table.is_some_and(|table| session.catalog.restricts_rows(session.current_role(), table))))
 }
 
 fn is_column_updatable(call: &Call<'_>, values: &[Value]) -> Result<Value> {

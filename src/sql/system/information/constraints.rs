@@ -25,7 +25,7 @@ pub(in crate::sql::system) const ROWS: &[Provider] = &[
 fn tables<'a>(viewer: &Viewer<'a>, ignored: Privileges) -> impl Iterator<Item = &'a Table> {
     let all = viewer.tables().filter(|it| it.kind != TableKind::MaterializedView);
     all.filter(move |table| {
-        let held = viewer.catalog.held(viewer.role(), Object::Table(table.id));
+        let held = viewer.catalog.held_on_any_column(viewer.role(), Object::Table(table.id));
         !((held.privileges | held.grantable) - ignored).is_empty()
     })
 }
@@ -106,7 +106,9 @@ fn key_column_usage(viewer: &Viewer<'_>) -> Vec<Row> {
             .iter()
             .filter(|it| it.is_standard() && matches!(it.kind, Kind::Key(..) | Kind::Foreign(..)))
         {
-            for (place, column) in constraint.columns().into_iter().enumerate() {
+            let is_accessible =
+                |id: &ColumnId| viewer.is_column_accessible(Object::Table(table.id), usize::from(id.0) + 1);
+            for (place, column) in constraint.columns().into_iter().enumerate().filter(|(_, id)| is_accessible(id)) {
                 let in_parent = || {
                     let Kind::Foreign(_, key) = constraint.kind else { return None };
                     let (_, _, index) = constraints::referenced(viewer, key)?;

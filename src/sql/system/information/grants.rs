@@ -2,8 +2,8 @@
 
 use super::routines::specific;
 use crate::{
-    base::ids::RoleId,
-    catalog::{Object, Privileges, TypeDefinition},
+    base::ids::{ColumnId, RoleId},
+    catalog::{Acl, Object, Privileges, TypeDefinition},
     sql::system::{
         Provider, Viewer, class, roles,
         row::{Row, row},
@@ -62,8 +62,12 @@ impl<'v, 'a> Grants<'v, 'a> {
 
     /// One row for each privilege on an object.
     fn on(&self, object: Object) -> Vec<(Privileges, Row)> {
+        self.in_list(object, &self.viewer.catalog.acl(object))
+    }
+
+    fn in_list(&self, object: Object, acl: &Acl) -> Vec<(Privileges, Row)> {
         let (viewer, mut rows) = (self.viewer, Vec::new());
-        for grant in viewer.catalog.acl(object).grants() {
+        for grant in acl.grants() {
             let is_public = grant.grantee == RoleId::PUBLIC;
             let is_own = self.enabled.contains(&grant.grantor) || self.enabled.contains(&grant.grantee);
             if !(is_own || self.with_public && is_public) {
@@ -99,13 +103,19 @@ impl<'v, 'a> Grants<'v, 'a> {
     }
 
     fn on_columns(&self) -> Vec<Row> {
-        let of_columns = Privileges::SELECT | Privileges::INSERT | Privileges::UPDATE | Privileges::REFERENCES;
-        let mut rows = Vec::new();
-        self.each_of_relations(|class, privilege, row| {
-            if of_columns.contains(privilege) {
-                rows.extend(class.live_attributes().map(|it| row.clone().and(row! { column_name: &*it.name })));
+        let (catalog, mut rows) = (self.viewer.catalog, Vec::new());
+        for class in class::of_users(self.viewer).iter().filter(|class| matches!(class.kind(), 'r' | 'v')) {
+            let Some(object) = class.object() else { continue };
+            let (whole, table) = (catalog.acl(object), place!("table", self.viewer, class.schema, class.name));
+            for attribute in class.live_attributes() {
+                let (mut acl, own) =
+                    (Acl::clone(&whole), catalog.column_acl(object, ColumnId(attribute.number as u16 - 1)));
+                own.into_iter().flat_map(Acl::grants).for_each(|grant| acl.grant(*grant));
+                let granted =
+                    self.in_list(object, &acl).into_iter().filter(|(it, _)| Privileges::OF_COLUMNS.contains(*it));
+                rows.extend(granted.map(|(_, row)| row.and(table.clone()).and(row! { column_name: &*attribute.name })));
             }
-        });
+        }
         rows
     }
 

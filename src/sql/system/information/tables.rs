@@ -63,7 +63,9 @@ fn columns(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for class in accessible(viewer) {
         let (table, updatable) = (place!("table", viewer, class.schema, class.name), updatable_columns(viewer, &class));
-        for attribute in class.live_attributes() {
+        let is_accessible =
+            |it: &Attribute<'_>| class.object().is_none_or(|of| viewer.is_column_accessible(of, it.number));
+        for attribute in class.live_attributes().filter(is_accessible) {
             let is_updatable = row! { is_updatable: updatable.get(attribute.number - 1) == Some(&true) };
             rows.push(table.clone().and(column(viewer, &class, &attribute)).and(is_updatable));
         }

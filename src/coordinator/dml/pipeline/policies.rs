@@ -1,0 +1,63 @@
+//! Checks the rows of a change against the policies of its table.
+
+use super::{
+    program::{StatementScope, evaluate, evaluate_in, input_of},
+    rows::Row,
+};
+use crate::{
+    base::{batch::Batch, sqlstate::SqlState, value::Value},
+    catalog::trigger::TriggerEvent,
+    coordinator::execution::Execution,
+    error::{Error, Result},
+    sql::{
+        expr::Context,
+        plan::write::{PolicyChecks, RowProgram},
+    },
+};
+use std::sync::Arc;
+
+/// The checks of one change, with the values of their subqueries.
+#[derive(Clone)]
+pub struct Policies {
+    pub checks: Arc<PolicyChecks>,
+    pub scope: StatementScope,
+}
+
+impl Policies {
+    /// Fails with 42501 unless the rows may be updated or deleted.
+    pub async fn check_old(&self, execution: &mut Execution<'_>, event: TriggerEvent, rows: &[Row]) -> Result<()> {
+        let program =
+            if event == TriggerEvent::Delete { &self.checks.before_delete } else { &self.checks.before_update };
+        let Some(program) = program else { return Ok(()) };
+        let input = input_of(program, rows, |row, position| row.old[position].clone());
+        first_violation(&evaluate_in(execution, program, input, &self.scope).await?)
+    }
+
+    /// Fails with 42501 unless the rows may get their new values.
+    pub async fn check_new(&self, execution: &mut Execution<'_>, event: TriggerEvent, rows: &[Row]) -> Result<()> {
+        let program = if event == TriggerEvent::Insert { &self.checks.inserted } else { &self.checks.updated };
+        let Some(program) = program else { return Ok(()) };
+        let input = input_of(program, rows, |row, position| row.new[position].clone());
+        first_violation(&evaluate_in(execution, program, input, &self.scope).await?)
+    }
+}
+
+/// Checks one row, by stored position, with a program that has no correlated subquery.
+pub async fn check_row(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    values: &[Value],
+    context: &Context,
+) -> Result<()> {
+    let input = input_of(program, &[values], |values, position| values[position].clone());
+    first_violation(&evaluate(execution, program, input, context).await?)
+}
+
+fn first_violation(messages: &Batch) -> Result<()> {
+    let mut all = messages.columns.iter().flat_map(|column| column.values());
+    match all.find_map(|message| message.as_text().map(str::to_owned)) {
+        Some(message) => Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+            .with_hint("pg_policies shows what the table's policies require.")),
+        None => Ok(()),
+    }
+}
