@@ -74,6 +74,8 @@ SELECT to_jsonb(p) - 'specific_name' FROM information_schema.parameters p WHERE 
 SELECT * FROM information_schema.table_privileges WHERE table_schema = 'shop' ORDER BY 5, 2, 6;
 SELECT * FROM information_schema.column_privileges WHERE table_name = 'active' ORDER BY 2, 6, 7;
 SELECT * FROM information_schema.usage_privileges WHERE object_name IN ('amount', 'tickets') ORDER BY 5, 2;
+SELECT * FROM information_schema.column_privileges WHERE table_name = 'orders' ORDER BY 2, 6, 7;
+SELECT * FROM pg_policies ORDER BY 3;
 SELECT * FROM pg_tables WHERE schemaname = 'shop' ORDER BY 2;
 SELECT * FROM pg_indexes WHERE schemaname = 'shop' ORDER BY 3;
 SELECT * FROM pg_matviews ORDER BY 2;

@@ -129,3 +129,11 @@ GRANT USAGE ON SEQUENCE shop.tickets TO dump_reader;
 REVOKE EXECUTE ON FUNCTION shop.split(integer) FROM PUBLIC;
 ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT SELECT ON TABLES TO dump_reader;
 ALTER TABLE shop.lines OWNER TO dump_reader;
+GRANT SELECT (id, net), UPDATE (state) ON shop.orders TO dump_reader;
+GRANT UPDATE (name) ON shop.customers TO dump_reader WITH GRANT OPTION;
+
+ALTER TABLE shop.customers ENABLE ROW LEVEL SECURITY;
+ALTER TABLE shop.lines ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON shop.customers TO dump_reader USING (name = CURRENT_USER) WITH CHECK (active);
+CREATE POLICY "Known orders" ON shop.lines AS RESTRICTIVE FOR SELECT USING (EXISTS (SELECT FROM shop.orders o WHERE o.id = order_id));
+COMMENT ON POLICY own ON shop.customers IS 'by name';

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [empty-gin] [gin] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [policies] [empty-gin] [gin] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -225,6 +225,21 @@ def fill_definitions(node: Node) -> list[str]:
             "SELECT id FROM visit WHERE at AT TIME ZONE 'Europe/Berlin' = '2020-01-15 13:00'"]
 
 
+def fill_policies(node: Node) -> list[str]:
+    """What the feature row_security stores."""
+    node.sql("""CREATE ROLE ann; CREATE ROLE auditor BYPASSRLS; CREATE TABLE notes (id int PRIMARY KEY, author text, body text);
+        INSERT INTO notes VALUES (1, 'ann', 'a'), (2, 'bob', 'b'), (3, 'ann', NULL);
+        GRANT SELECT (id), UPDATE (body) ON notes TO ann, auditor; ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+        CREATE POLICY own ON notes TO ann USING (author = current_user) WITH CHECK (body <> '');
+        CREATE POLICY written ON notes AS RESTRICTIVE FOR SELECT USING (body IS NOT NULL);
+        CREATE VIEW of_ann AS SELECT id FROM notes; ALTER VIEW of_ann OWNER TO ann;
+        CREATE VIEW of_auditor AS SELECT id FROM notes; ALTER VIEW of_auditor OWNER TO auditor;""")
+    return ["SELECT * FROM of_ann", "SELECT * FROM of_auditor ORDER BY id",
+            "SELECT policyname, permissive, roles::text, cmd, qual, with_check FROM pg_policies ORDER BY 1",
+            "SELECT relrowsecurity, relforcerowsecurity FROM pg_class WHERE relname = 'notes'",
+            "SELECT attname, attacl::text FROM pg_attribute WHERE attrelid = 'notes'::regclass AND attacl IS NOT NULL ORDER BY 1"]
+
+
 def fill_locks(node: Node) -> list[str]:
     """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
     node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
@@ -337,7 +352,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "empty-gin": fill_empty_gin,
-                       "conflicts": lambda _: fill_conflicts(nodes),
+                       "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
@@ -359,7 +374,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "locks", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "policies", "locks", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "empty-gin"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

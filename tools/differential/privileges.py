@@ -3,7 +3,7 @@
 The objects are in the schema `closed` and belong to the role `matrix_owner`. `matrix_user` gets the grants, and builds its routes
 in a schema of its own. Each case is rolled back. Both servers must allow or refuse the same cases.
 """
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import combinations
 
@@ -22,6 +22,10 @@ CREATE TABLE closed.parent (id int PRIMARY KEY); INSERT INTO closed.parent VALUE
 CREATE TABLE closed.child (id int REFERENCES closed.parent ON DELETE CASCADE ON UPDATE CASCADE); INSERT INTO closed.child VALUES (1);
 CREATE VIEW closed.v AS SELECT id, n FROM closed.t;
 CREATE VIEW offered.invoked WITH (security_invoker) AS SELECT id, n FROM closed.t; GRANT ALL ON offered.invoked TO PUBLIC;
+CREATE TABLE closed.secured (id int PRIMARY KEY, n int); INSERT INTO closed.secured VALUES (1, 1), (3, 3);
+ALTER TABLE closed.secured ENABLE ROW LEVEL SECURITY; GRANT ALL ON closed.secured TO PUBLIC;
+CREATE FUNCTION offered.watch(n int) RETURNS bool LANGUAGE plpgsql COST 0.001 AS
+    $$BEGIN IF n = 3 THEN RAISE insufficient_privilege; END IF; RETURN true; END$$;
 CREATE SEQUENCE closed.s; CREATE VIEW closed.last AS SELECT last_value FROM closed.s;
 CREATE FUNCTION closed.inlined(int) RETURNS int IMMUTABLE RETURN $1 + 1;
 CREATE FUNCTION closed.defined(int) RETURNS int IMMUTABLE SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN 2; END';
@@ -39,6 +43,10 @@ TABLE_USES = [
 ]
 MERGES = [f'MERGE INTO closed.t USING (SELECT 1 AS k) s ON {on} WHEN MATCHED THEN {action}'
           for on in ('true', 'id = k') for action in ('DELETE', 'UPDATE SET n = k', 'UPDATE SET n = id', 'DO NOTHING')]
+COLUMN_USES = ['SELECT count(*) FROM closed.t', 'SELECT t FROM closed.t', 'SELECT FROM closed.t a JOIN closed.t b USING (id)',
+               'SELECT (SELECT n) FROM closed.t ORDER BY id', 'INSERT INTO closed.t VALUES (2, 2, 2)', 'UPDATE closed.t SET id = 2']
+WATCHED_USES = ['SELECT n FROM closed.secured WHERE offered.watch(n)', 'UPDATE closed.secured SET n = 2 WHERE offered.watch(n)',
+                'DELETE FROM closed.secured WHERE offered.watch(n)', 'INSERT INTO closed.secured VALUES (2, 2) RETURNING n']
 # A definition with `@` in place of a statement, and what then runs it.
 STATEMENT_ROUTES = [
     ('', '@'),
@@ -72,6 +80,16 @@ FUNCTION_ROUTES = [
 ]
 
 
+def grant_privileges(name: str, privileges: tuple[str, ...]) -> str:
+    return f'GRANT {", ".join(privileges)} ON {name} TO matrix_user'
+
+
+def create_policies(name: str, commands: tuple[str, ...]) -> str:
+    """Each allows all rows but the one that offered.watch refuses to see."""
+    clauses = {'INSERT': 'WITH CHECK'}
+    return '; '.join(f'CREATE POLICY "{it}" ON {name} FOR {it} TO matrix_user {clauses.get(it, "USING")} (id <> 3)' for it in commands)
+
+
 @dataclass(frozen=True)
 class Case:
     definition: str
@@ -84,6 +102,8 @@ class Subject:
     name: str
     privileges: tuple[str, ...]
     cases: list[Case]
+    # The statement that gives the privileges.
+    grant: Callable[[str, tuple[str, ...]], str] = grant_privileges
 
 
 def routed(routes: list[tuple[str, str]], text: str) -> list[Case]:
@@ -111,6 +131,12 @@ def subjects() -> Iterator[Subject]:
     rows = ('SELECT', 'INSERT', 'UPDATE', 'DELETE')
     yield Subject('closed.t', rows, by_all_routes(*uses('closed.t')) + through_views('closed.t') + directly(*MERGES, *uses('offered.invoked')))
     yield Subject('closed.v', rows, directly(*uses('closed.v')) + through_views('closed.v'))
+    columns = ('SELECT (id)', 'SELECT (n)', 'INSERT (id, n)', 'UPDATE (n)')
+    yield Subject('closed.t', columns, directly(*uses('closed.t'), *MERGES, *uses('offered.invoked'), *COLUMN_USES) + through_views('closed.t'))
+    yield Subject('closed.v', columns, directly(*uses('closed.v')))
+    yield Subject('closed.parent', ('REFERENCES (id)',), directly('CREATE TABLE x (n int REFERENCES closed.parent)'))
+    yield Subject('closed.secured', rows, by_all_routes(*WATCHED_USES) + directly(*uses('closed.secured'))
+                  + through_views('closed.secured'), create_policies)
     yield Subject('closed.t', ('TRUNCATE',), directly('TRUNCATE closed.t', 'TRUNCATE closed.t RESTART IDENTITY'))
     yield Subject('closed.parent', ('UPDATE', 'DELETE'), directly('UPDATE closed.parent SET id = 2', 'DELETE FROM closed.parent'))
     yield Subject('closed.last, closed.logins', ('SELECT',), by_all_routes('SELECT * FROM closed.last', 'SELECT * FROM closed.logins'))
@@ -130,7 +156,7 @@ def situations(subject: Subject) -> Iterator[tuple[str, str, str]]:
     count = len(subject.privileges)
     # No privilege, each alone, all but each, and all.
     sizes = sorted({0, 1, count - 1, count} & set(range(count + 1)))
-    grants = [f'GRANT {", ".join(some)} ON {subject.name} TO matrix_user' if some else ''
+    grants = [subject.grant(subject.name, some) if some else ''
               for size in sizes for some in combinations(subject.privileges, size)]
     yield from ((usage + grant, 'matrix_user', 'matrix_user') for grant in grants)
     yield grants[-1], 'matrix_user', 'matrix_user'
