@@ -316,10 +316,11 @@ impl Catalog {
         changed.into_values().filter(|keyspace| base.keyspace(keyspace.id).is_none()).cloned().collect()
     }
 
-    /// Whether any position of a keyspace belongs to another tablet than in `base`.
-    pub fn has_moved_rows_since(&self, base: &Catalog) -> bool {
+    /// The keyspaces in which a position belongs to another tablet than in `base`, as `base` has them.
+    pub fn keyspaces_before_moves(&self, base: &Catalog) -> Vec<Arc<Keyspace>> {
         let [_, changed] = base.keyspaces.unshared(&self.keyspaces);
-        changed.into_values().any(|now| base.keyspace(now.id).is_some_and(|then| then.tablets().ne(now.tablets())))
+        let before = |now: &Keyspace| base.keyspace(now.id).filter(|then| then.tablets().ne(now.tablets())).cloned();
+        changed.into_values().filter_map(|now| before(now)).collect()
     }
 
     /// A table by id.

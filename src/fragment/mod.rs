@@ -15,6 +15,7 @@ pub(crate) mod late;
 pub(crate) mod limited;
 mod long_entries;
 mod modify;
+pub(crate) mod moves;
 mod output;
 mod owner;
 mod position;

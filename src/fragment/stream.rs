@@ -31,7 +31,9 @@ use crate::{
         self,
         execute::memory::{Budget, Held},
         plan::{Node, expressions::is_volatile},
+        routing::Target,
     },
+    txn::is_moved,
 };
 use std::{
     collections::VecDeque,
@@ -55,6 +57,8 @@ pub struct FragmentStream {
     summary: Summary,
     /// Present if the fragment only reads, and its leader can change.
     rerun: Option<Box<Rerun>>,
+    /// Until its first rows: where it was sent, if the reader could send it elsewhere. See [`FragmentStream::take_refused`].
+    target: Option<Box<Target>>,
 }
 
 /// How a fragment was started.
@@ -269,7 +273,17 @@ impl Drop for Unsent<'_> {
 
 impl FragmentStream {
     fn new(source: Source, context: Arc<sql::expr::Context>) -> FragmentStream {
-        FragmentStream { source, context, summary: Summary::default(), rerun: None }
+        FragmentStream { source, context, summary: Summary::default(), rerun: None, target: None }
+    }
+
+    /// The same for a reader that calls [`FragmentStream::take_refused`].
+    pub(crate) fn with_target(self, target: Option<Box<Target>>) -> FragmentStream {
+        FragmentStream { target, ..self }
+    }
+
+    /// Its target, if the tablet has refused it before any rows because it did not own them at the snapshot.
+    pub(crate) fn take_refused(&mut self) -> Option<Target> {
+        self.target.take_if(|_| matches!(self.source, Source::Ended)).map(|target| *target)
     }
 
     /// The rows of a short read, which count against `budget` until the end.
@@ -348,7 +362,8 @@ impl FragmentStream {
             }
             Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Ended => None,
         };
-        error.filter(|error| !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
+        let is_refusal = |error: &Error| self.target.is_some() && is_moved(error);
+        error.filter(|error| !is_refusal(error) && !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
     }
 
     /// The next of any stream from another core; `None` when one has ended or is lost.
@@ -367,6 +382,9 @@ impl FragmentStream {
     }
 
     fn take(&mut self, next: Next) -> Result<Option<Batch>> {
+        if matches!(next, Next::Batch(_)) {
+            self.target = None;
+        }
         match (next, &mut self.rerun) {
             (Next::Batch(batch), None) => Ok(Some(batch)),
             (Next::Batch(batch), Some(rerun)) => Ok(rerun.new_rows(batch)),
@@ -377,6 +395,7 @@ impl FragmentStream {
             }
             (Next::End(end), _) => {
                 self.source = Source::Ended;
+                self.target.take_if(|_| !end.as_ref().is_err_and(is_moved));
                 self.summary = *end?;
                 self.context.add_setting_changes(mem::take(&mut self.summary.setting_changes));
                 Ok(None)

@@ -30,7 +30,7 @@ const LISTED_PARTITIONS_MAX: usize = 32;
 const PRUNING_SLICES_MAX: usize = 4;
 
 /// Where one fragment runs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target {
     pub tablet: TabletId,
     /// The positions that it reads: all that the tablet owns, except in a primary-key scan of a range table.

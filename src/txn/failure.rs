@@ -131,7 +131,7 @@ pub(super) fn snapshot_too_old() -> Failure {
 /// The key belongs to another tablet now, or did at the snapshot (40001); a later snapshot, and a newer catalog, would do.
 pub(super) fn moved() -> Failure {
     Failure::Error(
-        Error::new(SqlState::SERIALIZATION_FAILURE, "rows have moved to another place in the cluster")
+        Error::new(SqlState::SERIALIZATION_FAILURE, MOVED)
             .with_detail("A partition was split or merged after the transaction began.")
             .with_hint("Run the transaction again.")
             .with_stale_snapshot()
@@ -164,6 +164,13 @@ pub fn interrupted(error: Error) -> Error {
         .with_stale_snapshot()
         .with_not_owner(NotOwner { leader: None, replicas: Vec::new() })
         .with_cause(error)
+}
+
+const MOVED: &str = "rows have moved to another place in the cluster";
+
+/// Whether a tablet has refused rows that it did not own at the snapshot.
+pub fn is_moved(error: &Error) -> bool {
+    error.is_stale_snapshot() && error.message() == MOVED
 }
 
 /// Whether an error comes from [`interrupted`].

@@ -322,7 +322,7 @@ impl Follower {
             sequencer: common.sequencer.clone(),
             snapshots: common.snapshots.clone(),
             catalog: common.catalog.clone(),
-            last_move: common.last_move.clone(),
+            moves: common.moves.clone(),
             state: RefCell::new(State::new(
                 journal.durable_end(),
                 common.sequencer.clone(),

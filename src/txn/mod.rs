@@ -71,6 +71,7 @@ mod offline;
 mod one_round;
 mod ownership;
 mod pages;
+mod partition_maps;
 mod peer_clocks;
 mod pending;
 #[cfg(test)]
@@ -107,7 +108,7 @@ pub use commit::Whole;
 #[doc(hidden)]
 pub use controls::Broken;
 pub use drain::Drain;
-pub use failure::{Failure, interrupted, is_interrupted, stale_snapshot};
+pub use failure::{Failure, interrupted, is_interrupted, is_moved, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
 pub use guard::Writers;
@@ -123,6 +124,7 @@ pub(crate) use offline::OfflineReplica;
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};
 pub use pages::{Page, Wanted};
+pub use partition_maps::PartitionMap;
 pub use peer_clocks::PeerClocks;
 pub use read::Look;
 #[cfg(test)]
@@ -143,7 +145,7 @@ pub use write::Writer;
 
 use crate::{
     base::{
-        ids::{NodeId, ShardId, StorageId, TableId, TransactionId},
+        ids::{KeyspaceId, NodeId, ShardId, StorageId, TableId, TransactionId},
         limits,
         sqlstate::SqlState,
         time::Timestamp,
@@ -260,8 +262,7 @@ pub struct Common {
     pub snapshots: Rc<Snapshots>,
     /// The newest catalog the core knows.
     pub catalog: Rc<RefCell<Arc<Catalog>>>,
-    /// See [`Transactions::last_move`].
-    last_move: Rc<Cell<u64>>,
+    moves: Rc<partition_maps::Moves>,
     /// Of all tablets together, so that the counts outlast a change of leaders.
     counters: Rc<state::Counters>,
 }
@@ -277,7 +278,7 @@ impl Common {
             sequencer,
             snapshots,
             catalog: Rc::new(RefCell::new(catalog)),
-            last_move: Rc::default(),
+            moves: Rc::default(),
             counters: Rc::default(),
         }
     }
@@ -303,7 +304,7 @@ struct Inner {
     snapshots: Rc<Snapshots>,
     retained: Rc<Retained>,
     catalog: Rc<RefCell<Arc<Catalog>>>,
-    last_move: Rc<Cell<u64>>,
+    moves: Rc<partition_maps::Moves>,
     state: RefCell<State>,
     /// Where log records are put together.
     record: RefCell<Vec<u8>>,
@@ -381,7 +382,12 @@ impl Transactions {
 
     /// The version of the newest catalog in which a partition may have changed its tablet.
     pub fn last_move(&self) -> u64 {
-        self.0.last_move.get()
+        self.0.moves.last()
+    }
+
+    /// The partition maps that a keyspace has had lately, newest first.
+    pub fn partition_maps(&self, keyspace: KeyspaceId) -> Vec<PartitionMap> {
+        self.0.moves.maps(&self.0.catalog.borrow(), keyspace)
     }
 
     /// Makes a catalog the current one, unless the current one is newer.
@@ -392,10 +398,7 @@ impl Transactions {
             // A copy of the core's own: every statement takes and gives back shares of it, and of one for all cores each would
             // count them in the same cache line.
             let before = std::mem::replace(&mut *current, Arc::new(Catalog::clone(&catalog)));
-            // A partition may have moved and come back in the versions that this core has missed.
-            if catalog.version() > before.version() + 1 || catalog.has_moved_rows_since(&before) {
-                self.0.last_move.set(catalog.version());
-            }
+            self.0.moves.note(&before, &catalog);
             // A storage keeps its engine, and its number is never used again: only the new ones need a look.
             let memory = self.0.lsm.memory();
             let new = catalog

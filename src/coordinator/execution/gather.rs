@@ -13,6 +13,7 @@ use super::{
     merging::Merging,
     multi::{RowFragment, ScannedReplicas, each_scan},
     past::PastFeed,
+    reroute::{MapSearches, reroute},
     rounds::Rounds,
     stages::StagedGather,
     starter::{FragmentStarter, is_multi},
@@ -45,7 +46,7 @@ use crate::{
         plan::{Gather, Node, Targets, exchange::has_exchange},
         routing::{self, OrderedTargets, Target},
     },
-    txn::{ReadView, Snapshot},
+    txn::{ReadView, Snapshot, is_moved},
 };
 use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
@@ -73,6 +74,9 @@ pub struct Query {
     pub(super) visibility: QueryVisibility,
     started: bool,
     pub in_background: bool,
+    /// No transaction will repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
+    pub follows_moves: bool,
+    searches: MapSearches,
     pub(super) followers: Option<Rc<Followers>>,
     /// For fragments that start from now on, on the core's clock; none if later statements may read on.
     pub deadline: Option<Duration>,
@@ -86,7 +90,7 @@ pub struct Query {
 }
 
 /// Where a source of the executor gets its batches.
-enum Feed {
+pub(super) enum Feed {
     /// Fragments that are not started yet.
     Waiting {
         plan: Arc<Node>,
@@ -121,9 +125,11 @@ enum Feed {
 }
 
 /// The fragments of a serial exchange that have not started.
-enum Later {
+pub(super) enum Later {
     Listed(std::vec::IntoIter<Target>),
     InOrder(OrderedTargets),
+    /// Those that replace a refused one, and then the others.
+    Rerouted(std::vec::IntoIter<Target>, Box<Later>),
 }
 
 /// Where a query runs.
@@ -194,6 +200,8 @@ impl Query {
             visibility: QueryVisibility::default(),
             started: false,
             in_background: false,
+            follows_moves: false,
+            searches: MapSearches::new(),
             followers: None,
             deadline: None,
             fragments,
@@ -299,10 +307,7 @@ impl Query {
                             self.ask(source, core).await?
                         }
                         Feed::View(scan) => Box::pin(scan.next(core)).await?,
-                        _ => {
-                            let (starter, feeds, fragments) = self.exchanges(core);
-                            feeds[source].next(&starter, fragments.get_mut(source)).await?
-                        }
+                        _ => self.next_of_exchange(source, core).await?,
                     };
                     if let Some(began) = began {
                         self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
@@ -325,6 +330,22 @@ impl Query {
         }
     }
 
+    async fn next_of_exchange(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
+        loop {
+            let (starter, feeds, fragments) = self.exchanges(core);
+            let error = match feeds[source].next(&starter, fragments.get_mut(source)).await {
+                Err(error) if is_moved(&error) => error,
+                batch => return batch,
+            };
+            let Source::Gather(gather) = &self.executor.sources()[source] else { return Err(error) };
+            let (gather, mut searches) = (Gather::clone(gather), std::mem::take(&mut self.searches));
+            let (starter, feeds, _) = self.exchanges(core);
+            Box::pin(reroute(&starter, (&gather, &mut feeds[source]), &mut searches, error)).await?;
+            self.searches = searches;
+            self.start(source..source + 1, core).await?;
+        }
+    }
+
     /// The next batch of a source that runs other queries.
     async fn ask(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
         let mut parent = Box::new(Parent {
@@ -334,6 +355,7 @@ impl Query {
             access: self.access.clone(),
             followers: self.followers.clone(),
             in_background: self.in_background,
+            follows_moves: self.follows_moves,
             deadline: self.deadline,
             clock: self.clock.clone(),
             recorder: self.recorder.clone(),
@@ -434,6 +456,7 @@ impl Query {
             watched: !self.fragments.is_empty(),
             followers: self.followers.as_deref(),
             in_background: self.in_background,
+            follows_moves: self.follows_moves,
             deadline: self.deadline,
             access: &self.access,
             scanned: &self.scanned,
@@ -535,11 +558,7 @@ impl Feed {
                     note(running, measured.as_deref_mut());
                     *stream = None;
                 }
-                let target = match later {
-                    Later::Listed(targets) => targets.next(),
-                    Later::InOrder(targets) => targets.next(),
-                };
-                let Some(target) = target else { return Ok(None) };
+                let Some(target) = later.next() else { return Ok(None) };
                 *stream = Box::pin(starter.start_all(plan, vec![target])).await?.pop();
             },
             Feed::Streams(streams) => {

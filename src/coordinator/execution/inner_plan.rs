@@ -30,6 +30,7 @@ pub struct Parent {
     pub access: ReplicaAccess,
     pub followers: Option<Rc<Followers>>,
     pub in_background: bool,
+    pub follows_moves: bool,
     pub deadline: Option<Duration>,
     /// Set under EXPLAIN ANALYZE.
     pub clock: Option<Clock>,
@@ -50,6 +51,7 @@ impl Parent {
         }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
         query.followers.clone_from(&self.followers);
+        query.follows_moves = self.follows_moves;
         if let Some(recorder) = self.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
             query.record(recorder);
         }

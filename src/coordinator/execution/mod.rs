@@ -34,6 +34,7 @@ pub(crate) mod plan_size;
 pub(crate) mod program;
 pub mod read;
 pub mod read_ahead;
+mod reroute;
 mod rounds;
 pub mod sample;
 pub(crate) mod sequence_changes;

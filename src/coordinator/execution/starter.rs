@@ -25,6 +25,8 @@ pub(super) struct FragmentStarter<'a> {
     pub watched: bool,
     pub followers: Option<&'a Followers>,
     pub in_background: bool,
+    /// See `reroute.rs`.
+    pub follows_moves: bool,
     pub deadline: Option<Duration>,
     pub access: &'a ReplicaAccess,
     pub scanned: &'a ScannedReplicas,
@@ -84,9 +86,10 @@ impl FragmentStarter<'_> {
             Some(followers) => Box::pin(followers.route(self.shard.kv(), target.tablet, self.view)).await?,
             None => (target.tablet, self.view),
         };
+        let kept = (self.follows_moves && self.followers.is_none()).then(|| Box::new(target.clone()));
         let request = self.request(plan, view, target.positions);
         if !is_multi(plan) {
-            return self.shard.fragments().start(tablet, request).await;
+            return Ok(self.shard.fragments().start(tablet, request).await?.with_target(kept));
         }
         // Boxed: every fragment would have to have room for it.
         Box::pin(async {

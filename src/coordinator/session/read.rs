@@ -86,7 +86,8 @@ fn few_rows(session: &Session, row: Option<Batch>) -> Result<Run> {
     Ok(Run::Rows { batches, tag })
 }
 
-/// SELECT. With `reads_ahead` it waits for the first rows, so that an error up to there can still be retried.
+/// SELECT. With `reads_ahead` it is a transaction of its own, and waits for the first rows, so that an error up to there can still be
+/// retried.
 pub(super) async fn attempt_read(
     session: &mut Session,
     prepared: &Prepared,
@@ -98,7 +99,10 @@ pub(super) async fn attempt_read(
     let rows = start_read(&mut session.execution(), statement, context).await?;
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
-        ReadRows::Streamed(query) => Run::Query(query),
+        ReadRows::Streamed(mut query) => {
+            query.follows_moves = reads_ahead;
+            Run::Query(query)
+        }
     };
     if reads_ahead {
         fetch_ahead(session).await?;

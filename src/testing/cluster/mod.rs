@@ -66,6 +66,8 @@ mod membership_tests;
 #[cfg(test)]
 mod mixed_tests;
 #[cfg(test)]
+mod moved_scan_tests;
+#[cfg(test)]
 mod multi_rule_tests;
 #[cfg(test)]
 mod multi_tests;
