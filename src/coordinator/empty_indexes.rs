@@ -41,9 +41,9 @@ pub(super) async fn run(core: Weak<Core>) {
 /// False if an index may have to be tried again.
 async fn fill_all(core: &Rc<Core>) -> bool {
     let (catalog, mut is_complete) = (core.shard.catalog(), true);
-    let indexes = catalog.tables_to_back_up().flat_map(|table| &table.indexes);
-    for index in Vec::from_iter(indexes.filter(|index| index.awaits_entries())) {
-        let Some([database, schema, name]) = name_path(&catalog, index.oid) else { continue };
+    let indexes = catalog.tables_to_back_up().flat_map(|table| table.indexes.iter().map(|index| (table.id, index)));
+    for (table, index) in Vec::from_iter(indexes.filter(|(_, index)| index.awaits_entries())) {
+        let (Some([database, schema, _]), name) = (name_path(&catalog, table.0), &index.name) else { continue };
         let statement = format!("REINDEX INDEX CONCURRENTLY {}.{}", quote(schema), quote(name));
         match Box::pin(execute(core, database.to_owned(), &statement, index)).await {
             Ok(()) => tracing::info!("GIN index \"{name}\" has got its entries"),

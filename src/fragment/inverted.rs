@@ -195,6 +195,7 @@ async fn read(
             break;
         }
         let Some((scan, _)) = position.current() else { break };
+        lane.part.tablet.fragments.router().traffic().scanned_rows.increment();
         if !take(scan.key())? {
             return Ok(false);
         }

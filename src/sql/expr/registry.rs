@@ -46,6 +46,7 @@ const MODULES: &[&[Entry]] = &[
     functions::datetime::ENTRIES,
     functions::degrees::ENTRIES,
     functions::digits::ENTRIES,
+    functions::index_hints::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
     functions::json::build::ENTRIES,

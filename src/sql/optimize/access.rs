@@ -6,6 +6,7 @@ use super::{
     cost, estimate,
     expression_index::{self, Predicate},
     field_index::field_candidates,
+    inverted,
     order::{KeyPart, Order, key_parts},
     row_bounds::row_limits,
     unions,
@@ -82,7 +83,7 @@ impl Way {
     /// With those conjuncts of its question that are left to check.
     pub fn filtered(self, filter: Vec<Expr>) -> Access {
         let left = filter.into_iter().enumerate().filter(|(conjunct, _)| !self.whole.contains(conjunct));
-        Access { filter: left.map(|(_, part)| part).collect(), ..self.access }
+        Access { filter: left.map(|(_, part)| part).filter(|part| !inverted::is_hint(part)).collect(), ..self.access }
     }
 }
 
@@ -185,14 +186,13 @@ impl<'a> Question<'a> {
         for index in self.table.indexes.iter().filter(|index| index.is_readable() && self.known.is_filled(index)) {
             self.way_through(index, candidates).into_iter().for_each(&mut consider);
         }
-        let is_searchable = |index: &&Index| index.is_inverted() && index.is_complete() && self.known.is_filled(index);
-        self.table.indexes.iter().filter(is_searchable).filter_map(|index| self.search(index)).for_each(consider);
+        inverted::searchable(self.table, self.known).filter_map(|index| self.search(index)).for_each(consider);
         best
     }
 
     /// The way through a GIN index, if it serves a condition.
     fn search(&self, index: &Index) -> Option<Way> {
-        let (bound, cost) = super::inverted::search(self.table, index, (self.filter, self.columns), self.known)?;
+        let (bound, cost) = inverted::search(self.table, index, (self.filter, self.columns), self.known)?;
         let Way { access, whole, seeks, found, .. } =
             self.way(IndexId::PRIMARY, &[], false, &[], &Predicate::default());
         let total = cost + self.wanted.order.map_or(0.0, |order| cost::sort(access.rows, order.limit));

@@ -1,20 +1,21 @@
 //! Conditions that call a function of the coordinator leave their scans, which run in fragments.
 //!
 //! If such a condition compares a column with one value for the whole scan, as in `tenant = current_tenant()`, the value is computed
-//! first and handed to the scan in a slot, so that an index can still serve the condition.
+//! first and handed to the scan in a slot, so that an index can still serve the condition. A GIN index learns of the
+//! other conditions by hints (`inverted.rs`).
 
 use super::{
-    Planner,
+    Planner, inverted,
     key_value::is_constant,
     tree::{Operator, Plan},
 };
+use crate::base::fiber;
 use crate::sql::{
     expr::Expr,
     plan::{
         coordinated::{Batching, Lateral},
-        expressions::{free_slot, needs_coordinator},
+        expressions::{free_slot, move_columns, needs_coordinator},
         logical::Logical,
-        search::is_search,
     },
 };
 
@@ -26,11 +27,20 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
             return;
         }
         let (first_slot, mut values) = (free_slot(&scan.filter), Vec::new());
-        for operand in scan.filter.iter_mut().flat_map(compared_values) {
+        let mut compute_first = |operand: &mut Expr| {
             let slot = Expr::Subplan { number: first_slot + values.len(), data_type: operand.data_type() };
             values.push(std::mem::replace(operand, slot));
-        }
+        };
+        scan.filter.iter_mut().flat_map(compared_values).for_each(&mut compute_first);
         let above: Vec<Expr> = scan.filter.extract_if(.., |part| needs_coordinator(part)).collect();
+        if inverted::searchable(&scan.table, planner.known).next().is_some() {
+            let mut all = [&scan.filter[..], &above[..]].concat();
+            all.iter_mut().for_each(|part| move_columns(part, &|id| plan.ids.binary_search(&id).unwrap_or(usize::MAX)));
+            for mut hint in inverted::hints(&scan.table, (&all, &scan.columns), scan.filter.len(), planner.known) {
+                each_call(&mut hint, &mut compute_first);
+                scan.filter.push(hint);
+            }
+        }
         if !values.is_empty() {
             let ids = planner.new_ids(values.iter().map(Expr::data_type));
             let keys = ids.iter().map(|&id| planner.column(id)).collect();
@@ -43,16 +53,18 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
     });
 }
 
-/// The constant operand of a comparison or search, if nothing else in it needs the coordinator.
+/// Visits the operands in a hint that call the coordinator. They have one value for the whole scan.
+fn each_call(expr: &mut Expr, visit: &mut dyn FnMut(&mut Expr)) {
+    match expr {
+        _ if !needs_coordinator(expr) => {}
+        _ if !inverted::has_keys(expr) => visit(expr),
+        _ => expr.children_mut().into_iter().for_each(|child| fiber::recurse(|| each_call(child, visit))),
+    }
+}
+
+/// The constant operand of a comparison, if nothing else in it needs the coordinator.
 fn compared_values(condition: &mut Expr) -> Option<&mut Expr> {
-    let (left, right) = match condition {
-        Expr::Compare { left, right, .. } => (&mut **left, &mut **right),
-        Expr::Call { function, arguments, .. } if is_search(*function) && !function.runs_on_coordinator() => {
-            let [left, right] = &mut arguments[..] else { return None };
-            (left, right)
-        }
-        _ => return None,
-    };
+    let Expr::Compare { left, right, .. } = condition else { return None };
     match (needs_coordinator(left), needs_coordinator(right)) {
         (true, false) if is_constant(left) => Some(left),
         (false, true) if is_constant(right) => Some(right),

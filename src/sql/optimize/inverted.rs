@@ -1,18 +1,27 @@
 //! The way to the rows through a GIN index.
 //!
 //! The conditions that the index serves become its only bound, over its key columns. They also stay in the filter, because the index
-//! finds more rows than meet them.
+//! finds more rows than meet them. A condition that calls a user's function is checked on the coordinator, and leaves a *hint* in
+//! the filter of its scan.
 
 use super::{cost, estimate, expression_index};
 use crate::{
-    base::fiber,
+    base::{
+        fiber,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::{Index, Table},
     sql::{
-        expr::Expr,
+        expr::{
+            Expr,
+            functions::index_hints::{HINT, KEY},
+            registry::find_internal,
+        },
         inverted::Key,
         plan::{
             Bound,
-            expressions::{conjunction, move_columns},
+            expressions::{BOOL, any, change, column, conjunction, move_columns},
             search::Condition,
             statistics::{self, Statistics},
         },
@@ -25,37 +34,105 @@ const FOUND_ROW: f64 = 2.0;
 /// Many alternatives add up to an estimate of most rows, though each is a guess.
 const ALTERNATIVES_SHARE_MAX: f64 = 0.4;
 
-/// The bound of a search for the rows for which `filter` (over `columns`) holds, and its cost. `None` if the index is of no use.
-pub fn search(
-    table: &Table,
-    index: &Index,
-    (filter, columns): (&[Expr], &[usize]),
-    known: &dyn Statistics,
-) -> Option<(Bound, f64)> {
-    let view = match index.stored_sql().next() {
-        Some(_) => Some(expression_index::view(table, index, filter, columns, known)?),
-        None => None,
+/// The conjuncts of a filter, and the columns that they are over.
+type Filter<'f> = (&'f [Expr], &'f [usize]);
+
+/// The GIN indexes that a statement may read.
+pub fn searchable<'t>(table: &'t Table, known: &'t dyn Statistics) -> impl Iterator<Item = &'t Index> {
+    table.indexes.iter().filter(|index| index.is_inverted() && index.is_complete() && known.is_filled(index))
+}
+
+/// The bound of a search for the rows for which a filter holds, and its cost. `None` if the index is of no use.
+pub fn search(table: &Table, index: &Index, filter: Filter<'_>, known: &dyn Statistics) -> Option<(Bound, f64)> {
+    let Served { conditions, implying } = Served::by(table, index, filter, known)?;
+    let share_of = |conjunct: usize| {
+        let part = &filter.0[conjunct];
+        let share = estimate::selectivity(std::slice::from_ref(part), table, filter.1, known);
+        if matches!(part, Expr::Or(_)) { share.min(ALTERNATIVES_SHARE_MAX) } else { share }
     };
-    let (seen, seen_columns) = view.as_ref().map_or((filter, columns), |view| (&view.filter[..], &view.columns[..]));
-    let position = |key: &Key| seen_columns.iter().position(|it| *it == usize::from(index.columns[key.place].column.0));
-    let keys = Vec::from_iter(Key::all(table, index).filter_map(|key| Some((key, position(&key)?))));
-    let share_of = |part: &Expr| estimate::selectivity(std::slice::from_ref(part), table, columns, known);
-    let (mut conditions, mut share) = (Vec::new(), 1.0);
-    for (part, original) in seen.iter().zip(filter) {
-        let Some(condition) = served(part, &keys) else { continue };
-        share *= share_of(original).min(if matches!(part, Expr::Or(_)) { ALTERNATIVES_SHARE_MAX } else { 1.0 });
-        conditions.push(condition);
+    let share: f64 = conditions.iter().map(|(conjunct, _)| *conjunct).chain(implying).map(share_of).product();
+    let rows = (statistics::rows(known, table) * share).max(1.0);
+    let cost = cost::SEEK * (1 + conditions.len()) as f64 + rows * FOUND_ROW;
+    Some((Bound::Search(conjunction(conditions.into_iter().map(|(_, condition)| condition).collect())?), cost))
+}
+
+/// The hints for the conjuncts from `first` on, which leave the scan. They have no columns.
+pub fn hints(table: &Table, filter: Filter<'_>, first: usize, known: &dyn Statistics) -> Vec<Expr> {
+    let (Ok(hint), Ok(key)) = (find_internal(HINT), find_internal(KEY)) else { return Vec::new() };
+    let number =
+        |number: usize| Expr::Literal { value: Value::Int8(number as i64), data_type: DataType::of(TypeKind::Int8) };
+    let mut hints = Vec::new();
+    for index in searchable(table, known) {
+        let conditions = Served::by(table, index, filter, known).into_iter().flat_map(|served| served.conditions);
+        for (_, mut condition) in conditions.filter(|(conjunct, _)| *conjunct >= first) {
+            change(&mut condition, &mut |part| {
+                if let Expr::Column { position, data_type } = *part {
+                    *part = Expr::Call { function: key, arguments: vec![number(position)], data_type };
+                }
+            });
+            let arguments = vec![number(index.id.0.into()), condition];
+            hints.push(Expr::Call { function: hint, arguments, data_type: BOOL });
+        }
     }
-    let implying = view.iter().flat_map(|view| &view.predicate.implying);
-    share *= implying.map(|conjunct| share_of(&filter[*conjunct])).product::<f64>();
-    let cost =
-        cost::SEEK * (1 + conditions.len()) as f64 + (statistics::rows(known, table) * share).max(1.0) * FOUND_ROW;
-    Some((Bound::Search(conjunction(conditions)?), cost))
+    hints
+}
+
+/// Whether a conjunct only serves the choice of an index.
+pub fn is_hint(part: &Expr) -> bool {
+    call_of(part, HINT).is_some()
+}
+
+/// Whether a part of a hint reads a key of the index.
+pub fn has_keys(part: &Expr) -> bool {
+    any(part, &|part| call_of(part, KEY).is_some())
+}
+
+/// The number that a call of [`HINT`] or [`KEY`] begins with, and its other arguments.
+fn call_of<'e>(part: &'e Expr, name: &str) -> Option<(usize, &'e [Expr])> {
+    let Expr::Call { function, arguments, .. } = part else { return None };
+    let [Expr::Literal { value: Value::Int8(number), .. }, rest @ ..] = &arguments[..] else { return None };
+    (function.implementation().signature.name == name).then_some((*number as usize, rest))
+}
+
+/// The condition of a hint for this index, over its key columns.
+fn hinted(part: &Expr, index: &Index) -> Option<Expr> {
+    let (_, arguments) = call_of(part, HINT).filter(|(number, _)| *number == usize::from(index.id.0))?;
+    let mut condition = arguments.first()?.clone();
+    change(&mut condition, &mut |part| {
+        if let Some((place, _)) = call_of(part, KEY) {
+            *part = column(place, part.data_type());
+        }
+    });
+    Some(condition)
+}
+
+/// What an index does for a filter.
+struct Served {
+    /// Conditions over its key columns, each with the number of the conjunct that implies it.
+    conditions: Vec<(usize, Expr)>,
+    /// The conjuncts that imply its predicate.
+    implying: Vec<usize>,
+}
+
+impl Served {
+    /// `None` for a partial index that may lack wanted rows.
+    fn by(table: &Table, index: &Index, (filter, columns): Filter<'_>, known: &dyn Statistics) -> Option<Served> {
+        let view = match index.stored_sql().next() {
+            Some(_) => Some(expression_index::view(table, index, filter, columns, known)?),
+            None => None,
+        };
+        let (filter, columns) = view.as_ref().map_or((filter, columns), |view| (&view.filter[..], &view.columns[..]));
+        let position = |key: &Key| columns.iter().position(|it| *it == usize::from(index.columns[key.place].column.0));
+        let keys = Vec::from_iter(Key::all(table, index).filter_map(|key| Some((key, position(&key)?))));
+        let of_conjunct = |(number, part)| Some((number, hinted(part, index).or_else(|| over_keys(part, &keys))?));
+        let conditions = filter.iter().enumerate().filter_map(of_conjunct).collect();
+        Some(Served { conditions, implying: view.map(|view| view.predicate.implying).unwrap_or_default() })
+    }
 }
 
 /// A condition over the key columns that `part` implies. Each key comes with its position in `part`.
-fn served(part: &Expr, keys: &[(Key, usize)]) -> Option<Expr> {
-    let inner = |part: &Expr| fiber::recurse(|| served(part, keys));
+fn over_keys(part: &Expr, keys: &[(Key, usize)]) -> Option<Expr> {
+    let inner = |part: &Expr| fiber::recurse(|| over_keys(part, keys));
     match part {
         Expr::And(parts) => conjunction(parts.iter().filter_map(inner).collect()),
         Expr::Or(parts) => parts.iter().map(inner).collect::<Option<_>>().map(Expr::Or),

@@ -21,6 +21,7 @@ pub(crate) mod degrees;
 pub(crate) mod digits;
 mod format;
 mod hash;
+pub(crate) mod index_hints;
 pub(crate) mod indirect;
 pub(crate) mod json;
 pub(crate) mod locks;
