@@ -23,6 +23,7 @@ mod errors;
 mod expression;
 mod grants;
 mod identifiers;
+mod json_table;
 mod lists;
 mod locking;
 pub(super) mod markers;
