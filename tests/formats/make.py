@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [conflicts] [definitions] [policies] [empty-gin] [gin] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [empty-gin] [gin] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -160,6 +160,26 @@ def fill_zones(node: Node) -> list[str]:
     return ["SELECT zone, nodes FROM system.zones ORDER BY 1",
             "SELECT table_name, leader_zone FROM system.tables WHERE leader_zone IS NOT NULL ORDER BY 1",
             *(f"SELECT count(*), sum(id) FROM {table}" for table in tables)]
+
+
+def fill_recent(node: Node) -> list[str]:
+    """What the feature recent_sql stores."""
+    node.sql("""
+        CREATE TABLE seats (id int PRIMARY KEY, name text CONSTRAINT named NOT NULL, hall int CHECK (hall > 0) NOT ENFORCED,
+            next int REFERENCES seats NOT ENFORCED, twice int GENERATED ALWAYS AS (id * 2) VIRTUAL,
+            EXCLUDE (lower(name) WITH =) WHERE (id > 0));
+        INSERT INTO seats VALUES (1, 'a', -1, 9), (2, 'b', NULL, 1);
+        ALTER TABLE seats ADD CONSTRAINT placed NOT NULL hall NOT VALID, ALTER hall SET (n_distinct = 3);
+        CREATE STATISTICS pair (ndistinct) ON hall, lower(name) FROM seats;
+        CREATE ROLE staff; CREATE ROLE clerk; GRANT MAINTAIN ON seats TO staff;
+        GRANT staff TO clerk WITH INHERIT FALSE, SET FALSE;""")
+    return ["SELECT * FROM seats ORDER BY id",
+            "INSERT INTO seats VALUES (3, 'A', 1) ON CONFLICT DO NOTHING RETURNING id",
+            "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'seats'::regclass ORDER BY 1",
+            "SELECT attgenerated, attoptions FROM pg_attribute WHERE attrelid = 'seats'::regclass AND attnum > 0 ORDER BY attnum",
+            "SELECT pg_get_statisticsobjdef(oid) FROM pg_statistic_ext",
+            "SELECT inherit_option, set_option FROM pg_auth_members WHERE member = 'clerk'::regrole",
+            "SELECT has_table_privilege('staff', 'seats', 'MAINTAIN')"]
 
 
 def fill_history(node: Node) -> list[str]:
@@ -353,6 +373,7 @@ def make(binary, kind):
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "empty-gin": fill_empty_gin,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
+                       "recent": fill_recent,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
@@ -374,7 +395,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "conflicts", "definitions", "policies", "locks", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "definitions", "policies", "locks", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "empty-gin"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

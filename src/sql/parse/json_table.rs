@@ -3,9 +3,12 @@
 //! The rows of a path are the elements of `JSON_QUERY(… WITH WRAPPER)`. A nested path is a left join to them, and each column is a
 //! `JSON_VALUE`, `JSON_QUERY` or `JSON_EXISTS` of the element.
 
-use crate::{base::{fiber, sqlstate::SqlState}, error::{Error, Result}};
-use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use super::{depth, errors, source::Source, tokens};
+use crate::{
+    base::{fiber, sqlstate::SqlState},
+    error::{Error, Result},
+};
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 type Tokens<'t> = &'t [TokenWithSpan];
 
@@ -75,8 +78,10 @@ pub(super) fn subquery(source: &Source, inside: Tokens<'_>, span: Span) -> Resul
         if !rest.is_empty() {
             return Err(writer.mistake(rest));
         }
-        if paths.len() == LEVELS_MAX { return Err(depth::too_deep()); }
-paths.push(&nested[1 + usize::from(word(nested, 1) == "path")..columns]);
+        if paths.len() == LEVELS_MAX {
+            return Err(depth::too_deep());
+        }
+        paths.push(&nested[1 + usize::from(word(nested, 1) == "path")..columns]);
         list = inner;
     }
     // The comma after the last column.
@@ -145,7 +150,9 @@ impl<'t> Writer<'t> {
             _ => path,
         });
         self.words(if self.fails { "with wrapper error on error" } else { "with wrapper" });
-        self.words(&format!(") ) with ordinality as json_table_{level} ( json_table_item_{level} , json_table_row_{level} )"));
+        self.words(&format!(
+            ") ) with ordinality as json_table_{level} ( json_table_item_{level} , json_table_row_{level} )"
+        ));
         if level > 1 {
             self.words("on true");
         }
@@ -179,11 +186,15 @@ impl<'t> Writer<'t> {
             let wrapper = Some(find(rest, &["with", "without"])).filter(|at| word(rest, at + 1) != "time");
             let end = find(rest, &AFTER_TYPE).min(wrapper.unwrap_or(usize::MAX));
             let (data_type, rest) = rest.split_at(end);
-            let (is_test, has_format) = (word(rest, 0) == "exists", word(rest, 0) == "format" && word(rest, 1) == "json");
+            let (is_test, has_format) =
+                (word(rest, 0) == "exists", word(rest, 0) == "format" && word(rest, 1) == "json");
             let rest = &rest[usize::from(is_test) + 2 * usize::from(has_format)..];
-            let default = [tokens::at(Token::SingleQuotedString(format!("$.{}", serde_json::json!(key.value))), name.span)];
+            let default =
+                [tokens::at(Token::SingleQuotedString(format!("$.{}", serde_json::json!(key.value))), name.span)];
             let (path, clauses) = match rest {
-                [keyword, path, clauses @ ..] if tokens::text(keyword) == "path" => (std::slice::from_ref(path), clauses),
+                [keyword, path, clauses @ ..] if tokens::text(keyword) == "path" => {
+                    (std::slice::from_ref(path), clauses)
+                }
                 _ => (&default[..], rest),
             };
             let is_json = has_format
@@ -194,14 +205,14 @@ impl<'t> Writer<'t> {
             self.words(&format!("( json_table_item_{level}"));
             self.path(path);
             if is_test {
-self.output.extend_from_slice(clauses);
-self.words(") as");
-self.output.extend_from_slice(data_type);
-} else {
-self.words("returning");
-self.output.extend(data_type.iter().chain(clauses).cloned());
-}
-self.words(") as");
+                self.output.extend_from_slice(clauses);
+                self.words(") as");
+                self.output.extend_from_slice(data_type);
+            } else {
+                self.words("returning");
+                self.output.extend(data_type.iter().chain(clauses).cloned());
+            }
+            self.words(") as");
         }
         self.output.push(name.clone());
         self.words(",");

@@ -3,10 +3,16 @@
 //! Spellings that it lacks become ones that it has, words that it would take for another database's clause become plain names, and
 //! mistakes that would leave no trace in the tree are refused.
 
-use crate::{base::{fiber, limits::STATEMENT_DEPTH_MAX}, error::{Error, Result}};
-use sqlparser::{keywords::Keyword, tokenizer::{Location, Span, Token, TokenWithSpan}};
-use std::collections::{BTreeSet, VecDeque};
 use super::{depth, errors, json_table, keywords, source::Source, tokens};
+use crate::{
+    base::{fiber, limits::STATEMENT_DEPTH_MAX},
+    error::{Error, Result},
+};
+use sqlparser::{
+    keywords::Keyword,
+    tokenizer::{Location, Span, Token, TokenWithSpan},
+};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The work of passing a token on, in the units of [`fiber::charge`].
 const TOKEN_UNITS: usize = 30;
@@ -169,8 +175,8 @@ impl Rewriter<'_> {
             (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
             ("from" | "join" | "lateral" | ",", "xmltable", "(") => return Err(Error::unsupported("XMLTABLE")),
-("from" | "join" | "lateral" | "using" | "," | "(", "json_table", "(") => return self.json_table(),
-(_, "join", _) => return self.join(),
+            ("from" | "join" | "lateral" | "using" | "," | "(", "json_table", "(") => return self.json_table(),
+            (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),
         }
@@ -223,23 +229,24 @@ impl Rewriter<'_> {
     }
 
     fn json_table(&mut self) -> Result<()> {
-let (close, span) = (self.closing(1), self.span(0));
-let has_alias = self.ahead(close + 1) == "as" || self.input.get(close + 1).is_some_and(tokens::is_name);
-let inside: Vec<TokenWithSpan> = self.input.range(2..close).cloned().collect();
-let Some(subquery) = json_table::subquery(self.source, &inside, span)?.filter(|_| close < self.input.len()) else {
-self.pass();
-return Ok(());
-};
-self.output.pop_if(|token| tokens::text(token) == "lateral");
-self.skip(close + 1);
-if !has_alias {
-self.input.push_front(tokens::at(tokens::unquoted("json_table".to_owned()), span));
-}
-subquery.into_iter().rev().for_each(|token| self.input.push_front(token));
-Ok(())
-}
+        let (close, span) = (self.closing(1), self.span(0));
+        let has_alias = self.ahead(close + 1) == "as" || self.input.get(close + 1).is_some_and(tokens::is_name);
+        let inside: Vec<TokenWithSpan> = self.input.range(2..close).cloned().collect();
+        let Some(subquery) = json_table::subquery(self.source, &inside, span)?.filter(|_| close < self.input.len())
+        else {
+            self.pass();
+            return Ok(());
+        };
+        self.output.pop_if(|token| tokens::text(token) == "lateral");
+        self.skip(close + 1);
+        if !has_alias {
+            self.input.push_front(tokens::at(tokens::unquoted("json_table".to_owned()), span));
+        }
+        subquery.into_iter().rev().for_each(|token| self.input.push_front(token));
+        Ok(())
+    }
 
-/// `ONLY (t)` is `t`.
+    /// `ONLY (t)` is `t`.
     fn only_in_parentheses(&mut self) {
         let close = if self.ahead(3) == "." { 5 } else { 3 };
         if self.ahead(close) == ")" {
