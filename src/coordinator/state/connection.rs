@@ -97,14 +97,26 @@ pub struct Connection {
     pub(super) statement_storages: BTreeSet<StorageId>,
 }
 
+impl Startup {
+/// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
+/// refuses changes, which would be meant for all new databases.
+fn replace_template(&mut self, catalog: &Catalog) {
+if self.database == "template1" && catalog.database("template1").is_none() {
+"postgres".clone_into(&mut self.database);
+self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+}
+}
+}
+
 impl Connection {
     /// Fails with 3D000 for an unknown database and with 22023 for a bad setting.
     pub fn open(core: Rc<Core>, principal: &Principal, mut startup: Startup) -> Result<Connection> {
         if let Some(user) = &principal.0 {
             (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
         }
-        let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let catalog = core.shard.catalog();
+startup.replace_template(&catalog);
+let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let Some(database) = catalog.database(name) else {
             let message = format!("database \"{name}\" does not exist");
             let hint = "Name a database when you connect. The default one is \"distdb\".";

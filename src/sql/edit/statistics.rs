@@ -1,24 +1,7 @@
 //! CREATE STATISTICS and ALTER STATISTICS. A statistics object is a part of its table, and has that table's owner.
 
+use crate::{base::{ids::{ColumnId, SchemaId}, sqlstate::SqlState}, catalog::{Object, StoredSql, Table, recorded::StatisticsObject}, error::{Error, Result}, sql::{bind::stored::{Purpose, Row, store_expression}, expr::Expr, syntax::{name::QualifiedName, objects::{Action, AlterStatistics, CreateStatistics}, target::{Kind, Target}}}};
 use super::{CatalogEdit, Editor};
-use crate::{
-    base::{
-        ids::{ColumnId, SchemaId},
-        sqlstate::SqlState,
-    },
-    catalog::{Object, StoredSql, Table, recorded::StatisticsObject},
-    error::{Error, Result},
-    sql::{
-        bind::stored::{Purpose, Row, store_expression},
-        expr::Expr,
-        names,
-        syntax::{
-            name::QualifiedName,
-            objects::{Action, AlterStatistics, CreateStatistics},
-            target::{Kind, Target},
-        },
-    },
-};
 
 /// The columns and expressions of one object, as in PostgreSQL.
 const ITEMS_MAX: usize = 8;
@@ -39,26 +22,18 @@ impl CatalogEdit for CreateStatistics {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Drop one first."));
         }
         let ((columns, expressions), kinds) = (self.items(edit, &table)?, self.kinds()?);
-        let (schema, name) = match &self.name {
-            // It goes when its table does.
-            Some(name) if edit.catalog.is_temporary(table.schema) => (table.schema, name.name.clone()),
-            Some(name) => (permanent_schema(edit, name)?, name.name.clone()),
-            None => (table.schema, free_name(edit, &table, &columns, !expressions.is_empty())),
-        };
-        if let Err(error) = require_free(edit, schema, &name) {
-            return edit.skip_if(self.if_not_exists, error);
-        }
-        let oid = edit.catalog.next_oid_in(table.schema);
-        table.recorded.statistics.push(StatisticsObject {
-            oid,
-            schema,
-            name,
-            kinds,
-            columns,
-            expressions,
-            target: None,
-        });
-        edit.catalog.put_table(table);
+        let mut object = StatisticsObject { oid: 0, schema: table.schema, name: String::new(), kinds, columns, expressions, target: None };
+// That of a temporary table goes when its table does.
+if let Some(name) = self.name.as_ref().filter(|_| !edit.catalog.is_temporary(table.schema)) {
+object.schema = permanent_schema(edit, name)?;
+}
+object.name = self.name.as_ref().map_or_else(|| object.free_name(&edit.catalog, &table), |name| name.name.clone());
+if let Err(error) = require_free(edit, object.schema, &object.name) {
+return edit.skip_if(self.if_not_exists, error);
+}
+object.oid = edit.catalog.next_oid_in(table.schema);
+table.recorded.statistics.push(object);
+edit.catalog.put_table(table);
         Ok(())
     }
 }
@@ -124,17 +99,6 @@ fn require_free(edit: &Editor<'_>, schema: SchemaId, name: &str) -> Result<()> {
         Some(_) => Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("statistics object \"{name}\" already exists"))),
         None => Ok(()),
     }
-}
-
-/// `table_column_column_stat`, with a number if that is taken.
-fn free_name(edit: &Editor<'_>, table: &Table, columns: &[ColumnId], has_expressions: bool) -> String {
-    let columns = columns.iter().map(|column| table.columns[usize::from(column.0)].name.as_str());
-    let parts = [table.name.as_str()].into_iter().chain(columns).chain(has_expressions.then_some("expr"));
-    let stem = Vec::from_iter(parts).join("_");
-    let stem = &stem[..stem.floor_char_boundary(50)];
-    let numbered =
-        (0_u32..).map(|number| if number == 0 { format!("{stem}_stat") } else { format!("{stem}_stat{number}") });
-    numbered.map(names::cut).find(|name| require_free(edit, table.schema, name).is_ok()).unwrap_or_default()
 }
 
 fn change(edit: &mut Editor<'_>, oid: u32, change: impl FnOnce(&mut StatisticsObject)) -> Result<()> {
