@@ -1,9 +1,9 @@
 //! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
 //! All need the feature `recent_sql`.
 
+use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
 use crate::base::ids::{ColumnId, SchemaId};
 use serde::{Deserialize, Serialize};
-use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
 
 /// Those of one table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,17 +36,22 @@ impl StatisticsObject {
     /// Each kind of statistics with its letter in `pg_statistic_ext`.
     pub const KINDS: [(&'static str, char); 3] = [("ndistinct", 'd'), ("dependencies", 'f'), ("mcv", 'm')];
 
-/// `table_column_column_stat`, with a number if that is taken.
-pub fn free_name(&self, catalog: &Catalog, table: &Table) -> String {
-let columns = self.columns.iter().map(|column| table.columns[usize::from(column.0)].name.as_str());
-let parts = [table.name.as_str()].into_iter().chain(columns).chain((!self.expressions.is_empty()).then_some("expr"));
-let stem = Vec::from_iter(parts).join("_");
-// Room is left for the ending.
-let stem = &stem[..stem.floor_char_boundary(48)];
-let mut names = (0_u32..).map(|number| if number == 0 { format!("{stem}_stat") } else { format!("{stem}_stat{number}") });
-let is_free = |name: &String| catalog.statistics_object(self.schema, name).is_none() && table.recorded.statistics.iter().all(|it| it.name != *name);
-names.find(is_free).unwrap_or_default()
-}
+    /// `table_column_column_stat`, with a number if that is taken.
+    pub fn free_name(&self, catalog: &Catalog, table: &Table) -> String {
+        let columns = self.columns.iter().map(|column| table.columns[usize::from(column.0)].name.as_str());
+        let parts =
+            [table.name.as_str()].into_iter().chain(columns).chain((!self.expressions.is_empty()).then_some("expr"));
+        let stem = Vec::from_iter(parts).join("_");
+        // Room is left for the ending.
+        let stem = &stem[..stem.floor_char_boundary(48)];
+        let mut names =
+            (0_u32..).map(|number| if number == 0 { format!("{stem}_stat") } else { format!("{stem}_stat{number}") });
+        let is_free = |name: &String| {
+            catalog.statistics_object(self.schema, name).is_none()
+                && table.recorded.statistics.iter().all(|it| it.name != *name)
+        };
+        names.find(is_free).unwrap_or_default()
+    }
 }
 
 impl Recorded {

@@ -31,6 +31,30 @@ fn wrong_encodings_and_data_behind_the_trailer_are_refused() {
 }
 
 #[test]
+fn rows_with_bad_values_are_skipped_up_to_the_limit() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int DEFAULT 7)").unwrap();
+    let data = b"1,?\nx,2\n3,99999999999\n4,\n";
+    for (options, data, state) in [
+        ("ON_ERROR stop", &data[..], "22P02"),
+        ("ON_ERROR ignore, REJECT_LIMIT 1", &data[..], "22P02"),
+        ("ON_ERROR ignore", &b"1,2,3\n"[..], "22P04"),
+        ("ON_ERROR ignore", &b"1,2\n1,3\n"[..], "23505"),
+    ] {
+        let error =
+            copy_error(&mut client, &format!("COPY t FROM STDIN (FORMAT csv, DEFAULT '?', {options})"), &[data]);
+        assert_eq!(error.code().code(), state, "{options}: {error}");
+    }
+    let mut writer =
+        client.copy_in("COPY t FROM STDIN (FORMAT csv, DEFAULT '?', ON_ERROR ignore, REJECT_LIMIT 2)").unwrap();
+    writer.write_all(data).unwrap();
+    assert_eq!(writer.finish().unwrap(), 2);
+    assert_eq!(rows(&mut client, "SELECT a, coalesce(b, 0) FROM t ORDER BY a"), ["1|7", "4|0"]);
+}
+
+#[test]
 fn latin1_and_win1252_are_converted_both_ways() {
     let folder = Folder::new();
     check_encodings(&mut folder.start().connect());

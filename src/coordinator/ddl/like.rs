@@ -1,8 +1,28 @@
 //! What the INCLUDING options of LIKE copy into a new table.
 
-use crate::{base::ids::{ColumnId, TableId}, catalog::{Address, CheckConstraint, Index, IndexColumn, IndexState, KeyExpression, Table, recorded::StatisticsObject}, coordinator::execution::Execution, error::Result, sql::{keys, syntax::{sequence::SequenceClauses, table_change::{Generation, LikeOptions}}}};
+use super::{
+    alter::Rows,
+    column::attach_generation,
+    constraint::push_check,
+    edit::{current_table, free_index_name, next_oid, replace_table, require_free_constraint},
+    index::add_index,
+};
+use crate::{
+    base::ids::{ColumnId, TableId},
+    catalog::{
+        Address, CheckConstraint, Index, IndexColumn, IndexState, KeyExpression, Table, recorded::StatisticsObject,
+    },
+    coordinator::execution::Execution,
+    error::Result,
+    sql::{
+        keys,
+        syntax::{
+            sequence::SequenceClauses,
+            table_change::{Generation, LikeOptions},
+        },
+    },
+};
 use std::collections::BTreeMap;
-use super::{alter::Rows, column::attach_generation, constraint::push_check, edit::{current_table, free_index_name, next_oid, replace_table, require_free_constraint}, index::add_index};
 
 /// The column of the new table for each live column of the source.
 struct Columns(BTreeMap<ColumnId, ColumnId>);
@@ -57,20 +77,24 @@ pub async fn copy(
         if is_enforced && !copy.is_not_null { push_check(&mut table, copy) } else { table.recorded.checks.push(copy) }
     }
     for object in source.recorded.statistics.iter().filter(|_| options.statistics) {
-let mut copy = StatisticsObject {
-oid: next_oid(execution, &table)?,
-schema: table.schema,
-name: String::new(),
-kinds: object.kinds.clone(),
-columns: object.columns.iter().map(|column| columns.moved(*column)).collect(),
-expressions: object.expressions.iter().map(|sql| sql.with_row_columns(|column| columns.moved(column))).collect(),
-target: None,
-};
-copy.name = copy.free_name(&execution.connection.catalog(), &table);
-comments.push((Address::of(object.oid), Address::of(copy.oid)));
-table.recorded.statistics.push(copy);
-}
-replace_table(execution, table)?;
+        let mut copy = StatisticsObject {
+            oid: next_oid(execution, &table)?,
+            schema: table.schema,
+            name: String::new(),
+            kinds: object.kinds.clone(),
+            columns: object.columns.iter().map(|column| columns.moved(*column)).collect(),
+            expressions: object
+                .expressions
+                .iter()
+                .map(|sql| sql.with_row_columns(|column| columns.moved(column)))
+                .collect(),
+            target: None,
+        };
+        copy.name = copy.free_name(&execution.connection.catalog(), &table);
+        comments.push((Address::of(object.oid), Address::of(copy.oid)));
+        table.recorded.statistics.push(copy);
+    }
+    replace_table(execution, table)?;
     if options.identity {
         copy_identities(execution, id, &source, first).await?;
     }

@@ -98,14 +98,14 @@ pub struct Connection {
 }
 
 impl Startup {
-/// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
-/// refuses changes, which would be meant for all new databases.
-fn replace_template(&mut self, catalog: &Catalog) {
-if self.database == "template1" && catalog.database("template1").is_none() {
-"postgres".clone_into(&mut self.database);
-self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
-}
-}
+    /// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
+    /// refuses changes, which would be meant for all new databases.
+    fn replace_template(&mut self, catalog: &Catalog) {
+        if self.database == "template1" && catalog.database("template1").is_none() {
+            "postgres".clone_into(&mut self.database);
+            self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+        }
+    }
 }
 
 impl Connection {
@@ -115,8 +115,8 @@ impl Connection {
             (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
         }
         let catalog = core.shard.catalog();
-startup.replace_template(&catalog);
-let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
+        startup.replace_template(&catalog);
+        let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let Some(database) = catalog.database(name) else {
             let message = format!("database \"{name}\" does not exist");
             let hint = "Name a database when you connect. The default one is \"distdb\".";

@@ -1,7 +1,23 @@
 //! CREATE STATISTICS and ALTER STATISTICS. A statistics object is a part of its table, and has that table's owner.
 
-use crate::{base::{ids::{ColumnId, SchemaId}, sqlstate::SqlState}, catalog::{Object, StoredSql, Table, recorded::StatisticsObject}, error::{Error, Result}, sql::{bind::stored::{Purpose, Row, store_expression}, expr::Expr, syntax::{name::QualifiedName, objects::{Action, AlterStatistics, CreateStatistics}, target::{Kind, Target}}}};
 use super::{CatalogEdit, Editor};
+use crate::{
+    base::{
+        ids::{ColumnId, SchemaId},
+        sqlstate::SqlState,
+    },
+    catalog::{Object, StoredSql, Table, recorded::StatisticsObject},
+    error::{Error, Result},
+    sql::{
+        bind::stored::{Purpose, Row, store_expression},
+        expr::Expr,
+        syntax::{
+            name::QualifiedName,
+            objects::{Action, AlterStatistics, CreateStatistics},
+            target::{Kind, Target},
+        },
+    },
+};
 
 /// The columns and expressions of one object, as in PostgreSQL.
 const ITEMS_MAX: usize = 8;
@@ -22,18 +38,27 @@ impl CatalogEdit for CreateStatistics {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Drop one first."));
         }
         let ((columns, expressions), kinds) = (self.items(edit, &table)?, self.kinds()?);
-        let mut object = StatisticsObject { oid: 0, schema: table.schema, name: String::new(), kinds, columns, expressions, target: None };
-// That of a temporary table goes when its table does.
-if let Some(name) = self.name.as_ref().filter(|_| !edit.catalog.is_temporary(table.schema)) {
-object.schema = permanent_schema(edit, name)?;
-}
-object.name = self.name.as_ref().map_or_else(|| object.free_name(&edit.catalog, &table), |name| name.name.clone());
-if let Err(error) = require_free(edit, object.schema, &object.name) {
-return edit.skip_if(self.if_not_exists, error);
-}
-object.oid = edit.catalog.next_oid_in(table.schema);
-table.recorded.statistics.push(object);
-edit.catalog.put_table(table);
+        let mut object = StatisticsObject {
+            oid: 0,
+            schema: table.schema,
+            name: String::new(),
+            kinds,
+            columns,
+            expressions,
+            target: None,
+        };
+        // That of a temporary table goes when its table does.
+        if let Some(name) = self.name.as_ref().filter(|_| !edit.catalog.is_temporary(table.schema)) {
+            object.schema = permanent_schema(edit, name)?;
+        }
+        object.name =
+            self.name.as_ref().map_or_else(|| object.free_name(&edit.catalog, &table), |name| name.name.clone());
+        if let Err(error) = require_free(edit, object.schema, &object.name) {
+            return edit.skip_if(self.if_not_exists, error);
+        }
+        object.oid = edit.catalog.next_oid_in(table.schema);
+        table.recorded.statistics.push(object);
+        edit.catalog.put_table(table);
         Ok(())
     }
 }

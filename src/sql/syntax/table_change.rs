@@ -254,8 +254,8 @@ pub struct LikeOptions {
     pub generated: bool,
     pub identity: bool,
     pub indexes: bool,
-pub statistics: bool,
-pub storage: bool,
+    pub statistics: bool,
+    pub storage: bool,
 }
 
 /// What the end of a transaction does to a temporary table.

@@ -30,6 +30,9 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
     let identity = column.and_then(|column| column.identity).map_or("", |it| if it.always { "a" } else { "d" });
     let relation = class.object().filter(|_| class.has_row_type());
     let grants = relation.and_then(|it| viewer.catalog.column_acl(it, ColumnId(attribute.number as u16 - 1)));
+    // pg_dump before version 18 would write the expression of a virtual column as a default, which no server restores.
+    let is_virtual = column.is_some_and(|column| column.is_virtual)
+        && viewer.context.setting("application_name").is_none_or(|name| name != "pg_dump");
     let row = row! {
         attrelid: class.oid,
         attname: &*attribute.name,
@@ -46,7 +49,7 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
         attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
         atthasdef: attribute.expression.is_some(),
         attidentity: identity,
-        attgenerated: if !attribute.is_generated() { "" } else if attribute.storage_word() == "STORED" { "s" } else { "v" },
+        attgenerated: if !attribute.is_generated() { "" } else if is_virtual { "v" } else { "s" },
         attislocal: true,
         attcollation: data_type.collation_oid(),
         attacl: grants.map(|list| acl::items(viewer.context, list)),

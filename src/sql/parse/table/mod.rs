@@ -89,7 +89,8 @@ fn like_options(reader: &mut Reader<'_, '_>) -> Result<LikeOptions> {
     let mut options = LikeOptions::default();
     while reader.next_is("including") || reader.next_is("excluding") {
         let is_included = reader.word()? == "including";
-        let LikeOptions { comments, constraints, defaults, generated, identity, indexes, statistics, storage } = &mut options;
+        let LikeOptions { comments, constraints, defaults, generated, identity, indexes, statistics, storage } =
+            &mut options;
         let chosen = match reader.peek(0) {
             "all" => vec![comments, constraints, defaults, generated, identity, indexes, statistics, storage],
             "comments" => vec![comments],
@@ -100,8 +101,8 @@ fn like_options(reader: &mut Reader<'_, '_>) -> Result<LikeOptions> {
             "indexes" => vec![indexes],
             "storage" => vec![storage],
             "statistics" => vec![statistics],
-// It has no effect here.
-"compression" => Vec::new(),
+            // It has no effect here.
+            "compression" => Vec::new(),
             _ => return reader.here(),
         };
         chosen.into_iter().for_each(|option| *option = is_included);
