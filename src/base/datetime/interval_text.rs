@@ -1,17 +1,23 @@
 //! Text to intervals: PostgreSQL's words, the SQL standard's `1-2 3 04:05:06`, and ISO 8601's `P1Y2M3DT4H5M6S`.
 
-use super::keywords::{IntervalWord, Unit, interval_word};
-use super::parse::Problem;
-use super::parts::{Decode, fraction};
-use super::range::round_micros;
-use super::token::{Shape, Token, split};
-use super::{IntervalStyle, MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND};
-use crate::base::types::DataType;
-use crate::base::types::interval::{
-    RANGE_DAY, RANGE_FULL, RANGE_HOUR, RANGE_MINUTE, RANGE_MONTH, RANGE_SECOND, RANGE_YEAR,
+use super::{
+    IntervalStyle, MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND,
+    keywords::{IntervalWord, Unit, interval_word},
+    parse::Problem,
+    parts::{Decode, fraction},
+    range::round_micros,
+    token::{Shape, Token, split},
 };
-use crate::base::value::Interval;
-use crate::error::Result;
+use crate::{
+    base::{
+        types::{
+            DataType,
+            interval::{RANGE_DAY, RANGE_FULL, RANGE_HOUR, RANGE_MINUTE, RANGE_MONTH, RANGE_SECOND, RANGE_YEAR},
+        },
+        value::Interval,
+    },
+    error::{Error, Result},
+};
 
 /// Reads an interval and applies the type's modifier (`interval day to second(3)`).
 pub(crate) fn parse(text: &str, data_type: DataType, style: IntervalStyle) -> Result<Interval> {
@@ -22,6 +28,9 @@ pub(crate) fn parse(text: &str, data_type: DataType, style: IntervalStyle) -> Re
         other => other,
     };
     let interval = found.map_err(|problem| {
+        if text.trim().trim_start_matches(['+', '-']).eq_ignore_ascii_case("infinity") {
+            return Error::unsupported("an infinite interval").with_hint("Use NULL, or a very long interval.");
+        }
         let problem = if problem == Problem::FieldOverflow { Problem::IntervalOverflow } else { problem };
         problem.error(text, "interval")
     })?;

@@ -57,11 +57,14 @@ const MISSING: &[(&str, &str)] = &[
     ("a range type", "int4range int8range numrange daterange tsrange tstzrange *multirange range_agg isempty"),
     ("a geometric type", "point box circle line lseg polygon"),
     ("XML", "xmlagg xmltext xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
-    ("a large object", "lo_* loread lowrite"),
+    ("a large object", "lo_* loread lowrite has_largeobject_privilege"),
     ("password hashing or encryption", "crypt gen_salt encrypt decrypt pgp_*"),
     ("a special function", "erf erfc gamma lgamma"),
     ("Unicode's tables", "unicode_version icu_unicode_version unicode_assigned"),
     ("removing statistics", "pg_clear_relation_stats pg_clear_attribute_stats"),
+    ("a trial conversion of JSON", "jsonb_populate_record_valid"),
+    ("the privileges of any object by its address", "pg_get_acl"),
+    ("TOAST", "pg_column_toast_chunk_id"),
     ("seeding random()", "setseed"),
     ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
     ("a file of the write-ahead log", "pg_walfile_* pg_switch_wal pg_ls_waldir"),
@@ -80,7 +83,8 @@ impl Binder<'_> {
         if let Some((feature, _)) =
             MISSING.iter().find(|(_, names)| names.split(' ').any(|pattern| fits(name, pattern)))
         {
-            return Err(self.unsupported(&format!("{feature}, as in the function {name},"), span));
+            let error = self.unsupported(&format!("{feature}, as in the function {name},"), span);
+            return Err(error.with_hint("In psql, \\dfS lists the functions that exist."));
         }
         if name == "casefold" && arguments.len() == 1 {
             self.context.statistics.require_recent_sql()?;

@@ -152,7 +152,10 @@ impl Printer<'_> {
             FunctionArguments::Subquery(query) => return format!("{name}{}", self.subquery(query)),
             FunctionArguments::List(list) => list,
         };
-        let arguments = self.argument_list(&list.args, routine, bound);
+        let arguments = match list.args.split_at_checked(1).filter(|_| name == "json_objectagg") {
+            Some((key, value)) => [key, value].map(|it| self.argument_list(it, None, None)).join(" : "),
+            None => self.argument_list(&list.args, routine, bound),
+        };
         if name == "VARIADIC" {
             return format!("VARIADIC {arguments}");
         }

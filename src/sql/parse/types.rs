@@ -173,6 +173,9 @@ fn alter_domain(reader: &mut Reader<'_, '_>, name: QualifiedName) -> Result<Tree
         () => {
             reader.expect_word("add")?;
             let name = constraint_name(reader)?;
+            if reader.next_are(&["not", "null"]) {
+                return Err(Error::unsupported("ALTER DOMAIN … ADD NOT NULL").with_hint("Use SET NOT NULL."));
+            }
             DomainChange::Add { check: check(reader, name)?, validate: !reader.accept_all(&["not", "valid"]) }
         }
     };

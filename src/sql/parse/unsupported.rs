@@ -33,6 +33,7 @@ const STATEMENTS: &[(&str, &str)] = &[
 /// Clauses, with the first word of the statements that have them (empty: any). They count only at the place of the error.
 const CLAUSES: &[(&str, &str, &str)] = &[
     ("", "returning with", "Name the rows old and new."),
+    ("alter", "on large objects", NO_OBJECTS),
     ("", "using index tablespace|no inherit", LEAVE_OUT),
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
     ("alter", "set tablespace|set access method|set without", LEAVE_OUT),

@@ -23,8 +23,15 @@ use sqlparser::{
 const EXPLAIN_OPTIONS: &[&str] =
     &["analyze", "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "format"];
 const ANALYZE_OPTIONS: &[&str] = &["verbose", "skip_locked"];
+/// The options of PostgreSQL 16 to 18 that are missing, each after its statement.
+const MISSING_OPTIONS: &[(&str, &str)] = &[
+    ("EXPLAIN", "generic_plan serialize memory"),
+    ("VACUUM", "buffer_usage_limit process_main only_database_stats"),
+    ("ANALYZE", "buffer_usage_limit"),
+];
 /// Most are about files and pages that are not there; they have no effect.
 const VACUUM_OPTIONS: &[&str] = &[
+    "skip_database_stats",
     "full",
     "freeze",
     "verbose",
@@ -241,6 +248,10 @@ impl Reader<'_, '_> {
         loop {
             let place = self.parser.peek_token_ref().span.start;
             let name = if self.accept("analyse") { "analyze".to_owned() } else { self.word()? };
+            if MISSING_OPTIONS.iter().any(|(of, names)| *of == statement && names.split(' ').any(|it| it == name)) {
+                let error = Error::unsupported(format_args!("the {statement} option {}", name.to_uppercase()));
+                return Err(error.with_hint("Leave it out."));
+            }
             if !known.contains(&name.as_str()) {
                 let message = format!("unrecognized {statement} option \"{name}\"");
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(self.source.position(place)));
@@ -289,6 +300,8 @@ impl Reader<'_, '_> {
             return Ok(tables);
         }
         loop {
+            // There is no inheritance.
+            self.accept("only");
             let (table, columns) = self.table_with_columns()?;
             tables.push(AnalyzeTree { table, columns });
             if !self.parser.consume_token(&Token::Comma) {

@@ -173,6 +173,12 @@ impl Parser<'_> {
 
     fn declared_type(&mut self, ends: &[&str]) -> Result<Declared> {
         let tokens = self.until(ends)?;
+        if tokens
+            .clone()
+            .any(|at| self.word_at(at) == "%" && at + 2 < tokens.end && matches!(self.word_at(at + 2), "[" | "array"))
+        {
+            return Err(Error::unsupported("an array of %TYPE or %ROWTYPE").with_hint("Name the type."));
+        }
         if tokens.len() < 3 || self.word_at(tokens.end - 2) != "%" {
             return Ok(Declared::Named(self.text_of(tokens).to_owned()));
         }

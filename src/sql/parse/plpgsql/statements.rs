@@ -196,6 +196,9 @@ impl Parser<'_> {
                 _ if is_stacked => STACKED.iter().find(|(item, ..)| *item == name).map(|(.., item)| *item),
                 "row_count" => Some(Diagnostic::RowCount),
                 "pg_context" => Some(Diagnostic::Context),
+                "pg_routine_oid" => {
+                    return Err(Error::unsupported("PG_ROUTINE_OID").with_hint("PG_CONTEXT names the routine."));
+                }
                 _ => None,
             };
             let area = if is_stacked { "STACKED" } else { "CURRENT" };

@@ -147,6 +147,11 @@ pub(super) fn reindex(reader: &mut Reader<'_, '_>) -> Result<TableStatement> {
     };
     reader.parser.advance_token();
     concurrently |= reader.accept("concurrently");
+    if matches!(target, ReindexTarget::Database | ReindexTarget::System)
+        && reader.parser.peek_token_ref().token == sqlparser::tokenizer::Token::EOF
+    {
+        return Err(Error::unsupported("REINDEX without a name").with_hint("Name the database."));
+    }
     Ok(TableStatement::Reindex { target, name: object_name(reader)?, concurrently })
 }
 

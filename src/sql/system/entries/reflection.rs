@@ -417,7 +417,11 @@ fn size_bytes(_: &Call<'_>, values: &[Value]) -> Result<Value> {
     let written = text(values, 0)?.trim();
     let (number, unit) = written.split_at(written.trim_end_matches(char::is_alphabetic).len());
     let units = SIZE_UNITS;
-    let power = if unit.is_empty() { Some(0) } else { units.iter().position(|known| known.eq_ignore_ascii_case(unit)) };
+    let power = if unit.is_empty() || unit.eq_ignore_ascii_case("b") {
+        Some(0)
+    } else {
+        units.iter().position(|known| known.eq_ignore_ascii_case(unit))
+    };
     let (Some(power), number) = (power, number.trim()) else { return Err(invalid_size(written)) };
     let bytes = match (number.parse::<i64>(), number.parse::<f64>()) {
         (Ok(whole), _) => i128::from(whole) << (10 * power),

@@ -36,6 +36,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("jsonb_insert", &[JSONB, TEXT_ARRAY, JSONB, BOOL], JSONB, insert).optional(1),
     scalar("json_strip_nulls", &[JSON], JSON, strip_nulls),
     scalar("jsonb_strip_nulls", &[JSONB], JSONB, strip_nulls),
+    scalar("json_strip_nulls", &[JSON, BOOL], JSON, strip_nulls).recent(),
+    scalar("jsonb_strip_nulls", &[JSONB, BOOL], JSONB, strip_nulls).recent(),
     scalar("jsonb_pretty", &[JSONB], TEXT, pretty),
     // The document, the new value, and then the subscripts, each an integer or a text.
     internal("jsonb_assign", assign).nullable(),
@@ -259,21 +261,21 @@ fn slot(container: &mut Json, level: usize, step: String) -> Result<(&mut Json, 
 
 fn strip_nulls(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut out = String::new();
-    write_stripped(Raw::new(text(arguments, 0)?), &mut out)?;
+    write_stripped(Raw::new(text(arguments, 0)?), matches!(arguments, [_, Value::Bool(true)]), &mut out)?;
     of_type(&out, call.result)
 }
 
-fn write_stripped(value: Raw<'_>, out: &mut String) -> Result<()> {
+fn write_stripped(value: Raw<'_>, in_arrays: bool, out: &mut String) -> Result<()> {
     let Some((open, close)) = brackets(value) else { return append(out, value.0) };
     append(out, open)?;
-    let kept = children(value).filter(|(name, child)| name.is_none() || child.shape() != Shape::Null);
+    let kept = children(value).filter(|(name, child)| name.is_none() && !in_arrays || child.shape() != Shape::Null);
     for (position, (name, child)) in kept.enumerate() {
         append(out, if position > 0 { "," } else { "" })?;
         if let Some(name) = name {
             append(out, name.0)?;
             append(out, ":")?;
         }
-        fiber::recurse(|| write_stripped(child, out))?;
+        fiber::recurse(|| write_stripped(child, in_arrays, out))?;
     }
     append(out, close)
 }

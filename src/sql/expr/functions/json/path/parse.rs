@@ -362,10 +362,10 @@ impl Parser<'_> {
             "floor" => Method::Floor,
             "ceiling" => Method::Ceiling,
             "keyvalue" => Method::KeyValue,
-            "datetime" => {
-                return Err(
-                    Error::unsupported("the jsonpath method datetime()").with_hint("Cast the text in SQL instead.")
-                );
+            "datetime" | "date" | "time" | "time_tz" | "timestamp" | "timestamp_tz" | "bigint" | "boolean"
+            | "decimal" | "integer" | "number" | "string" => {
+                let error = Error::unsupported(format_args!("the jsonpath method {name}()"));
+                return Err(error.with_hint("Cast the text in SQL instead."));
             }
             _ => return Err(self.error()),
         };
