@@ -77,20 +77,7 @@ pub async fn copy(
         if is_enforced && !copy.is_not_null { push_check(&mut table, copy) } else { table.recorded.checks.push(copy) }
     }
     for object in source.recorded.statistics.iter().filter(|_| options.statistics) {
-        let mut copy = StatisticsObject {
-            oid: next_oid(execution, &table)?,
-            schema: table.schema,
-            name: String::new(),
-            kinds: object.kinds.clone(),
-            columns: object.columns.iter().map(|column| columns.moved(*column)).collect(),
-            expressions: object
-                .expressions
-                .iter()
-                .map(|sql| sql.with_row_columns(|column| columns.moved(column)))
-                .collect(),
-            target: None,
-        };
-        copy.name = copy.free_name(&execution.connection.catalog(), &table);
+        let copy = copy_statistics(execution, &table, object, &columns)?;
         comments.push((Address::of(object.oid), Address::of(copy.oid)));
         table.recorded.statistics.push(copy);
     }
@@ -108,6 +95,25 @@ pub async fn copy(
         catalog.set_comment(to, comment);
     }
     Ok(())
+}
+
+fn copy_statistics(
+    execution: &mut Execution<'_>,
+    table: &Table,
+    object: &StatisticsObject,
+    columns: &Columns,
+) -> Result<StatisticsObject> {
+    let moved = |column| columns.moved(column);
+    let mut copy = StatisticsObject {
+        oid: next_oid(execution, table)?,
+        schema: table.schema,
+        columns: object.columns.iter().copied().map(moved).collect(),
+        expressions: object.expressions.iter().map(|sql| sql.with_row_columns(moved)).collect(),
+        target: None,
+        ..object.clone()
+    };
+    copy.name = copy.free_name(&execution.connection.catalog(), table);
+    Ok(copy)
 }
 
 /// Each copy gets a sequence of its own, with the same options.

@@ -298,7 +298,7 @@ impl Context {
     }
 
     /// The value of a setting, with what `set_config` has done to it in this statement.
-    pub(super) fn setting(&self, name: &str) -> Option<String> {
+    pub(in crate::sql) fn setting(&self, name: &str) -> Option<String> {
         let changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
         match changes.iter().rfind(|change| change.name.eq_ignore_ascii_case(name)) {
             Some(change) => Some(change.value.clone()),

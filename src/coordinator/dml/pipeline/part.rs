@@ -153,10 +153,7 @@ impl Part {
             let shown = |row: &Row, place: usize| match live.get(place) {
                 Some(position) => row.values()[*position].clone(),
                 None if place == ACTION => Value::text(stage.event.name()),
-                None if place >= OLD_ROW => {
-                    let values = if place >= NEW_ROW { &row.new } else { &row.old };
-                    values.get(live[place % OLD_ROW]).cloned().unwrap_or(Value::Null)
-                }
+                None if place >= OLD_ROW => named_row_value(row, live, place),
                 // `xmax`, which is 0 for an inserted row.
                 None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
                 None => batch.columns[place].value(row.place),
@@ -366,4 +363,10 @@ impl RowReader {
 fn merged_twice() -> Error {
     Error::new(SqlState::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
         .with_hint("Ensure that not more than one source row matches any one target row.")
+}
+
+/// A value of the row `old` or `new` of RETURNING. An insert has no old row, and a delete no new one.
+fn named_row_value(row: &Row, live: &[usize], place: usize) -> Value {
+    let values = if place >= NEW_ROW { &row.new } else { &row.old };
+    values.get(live[place % OLD_ROW]).cloned().unwrap_or(Value::Null)
 }
