@@ -25,6 +25,7 @@ mod encoded;
 mod explicit_locks;
 mod faults;
 mod fences;
+mod first_rows;
 mod formats;
 mod founding;
 mod full_disk;

@@ -50,7 +50,7 @@ def difference(distdb: Connection, postgres: Connection, query: Query) -> str:
 
 def load(connection: Connection, seed: int, is_distdb: bool) -> Generator:
     generator = Generator(seed)
-    connection.execute('DROP TABLE IF EXISTS t1, t2, t3, t4')
+    connection.execute('DROP TABLE IF EXISTS long, t1, t2, t3, t4')
     for statement in generator.setup(is_distdb):
         connection.execute(statement.encode())
     return generator

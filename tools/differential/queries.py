@@ -3,6 +3,8 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import first_rows
+
 # Column names by the kind of value they hold. Every table has all of them.
 COLUMNS = {'int': ['id', 'a', 'b'], 'text': ['c'], 'numeric': ['d'], 'bool': ['e'], 'date': ['f']}
 KINDS = ['int', 'int', 'int', 'text', 'numeric', 'date']
@@ -58,7 +60,8 @@ class Generator:
             indexes = ['(a)', '(b, a DESC)', '(c)', '(f, id)', '(a) WHERE e', '((a + b))', '(d) INCLUDE (c)']
             statements += [f'CREATE INDEX ON {table} {index}' for index in indexes if self.chance(0.35)]
             statements += [f'ANALYZE {table}'] if self.chance(0.6) else []
-        return statements
+        placement = self.pick('', " PARTITION BY RANGE (id) WITH (bounds = '{5,20,700}')")
+        return statements + first_rows.setup(self.random, placement if is_distdb else '')
 
     def column(self, kind: str, scope: Scope) -> str:
         return f'{self.random.choice(scope)}.{self.random.choice(COLUMNS[kind])}'
@@ -219,6 +222,8 @@ class Generator:
         kinds = [self.random.choice(KINDS) for _ in range(self.random.randint(1, 3))]
         order = ', '.join(f'{number + 1}{self.pick("", " DESC", " NULLS FIRST")}' for number in range(len(kinds)))
         operator = self.pick('UNION', 'INTERSECT', 'EXCEPT') + self.pick('', ' ALL')
+        if self.chance(0.15):
+            return Query(first_rows.query(self.random), is_ordered=True)
         makers: list[Callable[[], Query]] = [
             lambda: Query(self.select(kinds)),
             lambda: Query(f'{self.select(kinds)} ORDER BY {order} LIMIT 5 OFFSET {self.pick("0", "2")}', is_ordered=True),
