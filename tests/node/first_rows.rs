@@ -30,6 +30,10 @@ const QUERIES: &[(&str, &str)] = &[
         "1",
     ),
     ("EXECUTE take (1)", "1"),
+    (
+        "SELECT id FROM t WHERE NOT EXISTS (SELECT FROM t o WHERE o.owner = t.owner) ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
+        "1",
+    ),
     ("SELECT take_one()", "1"),
     ("SELECT id FROM t ORDER BY a, b DESC LIMIT 10", "2"),
     ("SELECT a, count(*) FROM t GROUP BY a ORDER BY a LIMIT 10", "0|2"),
@@ -39,6 +43,7 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT id, row_number() OVER (ORDER BY id) FROM t LIMIT 10", "1|1"),
     ("SELECT lead(id) OVER w, sum(id) OVER w FROM t WINDOW w AS (ORDER BY id) ORDER BY id LIMIT 10", "2|1"),
     ("SELECT id FROM (SELECT id, row_number() OVER (ORDER BY id) AS n FROM t) s WHERE n BETWEEN 5 AND 9", "5"),
+    ("SELECT a FROM t ORDER BY a FETCH FIRST 3 ROWS WITH TIES", "0"),
     ("SELECT a FROM all_rows() WHERE id = 5", "1"),
     (
         "WITH RECURSIVE c AS (SELECT 5950 AS id UNION ALL SELECT t.id FROM c JOIN t ON t.id = c.id + 1) SELECT count(*) FROM c",
@@ -56,7 +61,7 @@ const CONTROLS: &[(&str, &str)] = &[
 fn create(client: &mut Client, placement: &str) {
     let setup = format!(
         "DROP TABLE IF EXISTS t CASCADE;
-         CREATE TABLE t (id int PRIMARY KEY, state text, a int, b int, note int) {placement};
+         CREATE TABLE t (id int PRIMARY KEY, state text, a int, b int, note int, owner text) {placement};
          CREATE INDEX ON t (a);
          CREATE INDEX ON t (b, a DESC, id) WHERE state = 'new';
          INSERT INTO t SELECT g, CASE WHEN g % 10 > 0 THEN 'new' END, g / 3, g % 7 FROM generate_series(1, {ROWS}) g;
@@ -97,8 +102,17 @@ fn check_reads(nodes: &[Node]) {
             let read = scanned(nodes, &mut client, query);
             assert!(read >= ROWS, "{read} rows for {query:?} {placement}");
         }
+        check_explained(&mut client);
         check_many_locked(nodes);
     }
+}
+
+/// EXPLAIN ANALYZE counts the rows that the query reads, and not those that its scan could have gone on to.
+fn check_explained(client: &mut Client) {
+    let plan = rows(client, &format!("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) {}", QUERIES[0].0));
+    let scan = plan.iter().find(|line| line.contains("Index Scan using t_pkey")).unwrap_or_else(|| panic!("{plan:#?}"));
+    let count: Option<f64> = scan.split("rows=").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
+    assert!(count.is_some_and(|count| (1.0..20.0).contains(&count)), "{plan:#?}");
 }
 
 /// Far more rows are skipped than the plan expects, and many have equal sort keys. Each free row comes once.

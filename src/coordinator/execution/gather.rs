@@ -271,7 +271,8 @@ impl Query {
         self.held.change(0);
         self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) {
-            if core.shard.router().leaders_can_change() && !self.is_watched() && self.followers.is_none() {
+            // A stream tells what it did only at its end, so EXPLAIN ANALYZE would have to read on.
+            if (core.shard.router().leaders_can_change() || self.is_watched()) && self.followers.is_none() {
                 self.choose_rounds(core.shard.scratch().budget());
             }
             match self.is_watched() {
@@ -417,12 +418,11 @@ impl Query {
                     *measured = inner.measurements(subplans).await;
                     continue;
                 }
-                Feed::Waiting { .. }
-                | Feed::Row(_)
-                | Feed::Ready(_)
-                | Feed::Past(_)
-                | Feed::View(_)
-                | Feed::Rounds(_) => continue,
+                Feed::Rounds(rounds) => {
+                    *measured = rounds.measurements().await;
+                    continue;
+                }
+                Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::Past(_) | Feed::View(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.

@@ -17,7 +17,10 @@ use crate::{
     coordinator::state::shared::Core,
     error::Result,
     sql::{
-        execute::memory::{Budget, Held},
+        execute::{
+            Measurements, SubplanMeasurements,
+            memory::{Budget, Held},
+        },
         expr::Expr,
         plan::{Gather, Node, Scan, Targets, expressions::is_volatile},
     },
@@ -38,6 +41,8 @@ pub(super) struct Rounds {
     given: Given,
     /// The memory of `given`.
     held: Held,
+    /// What the fragments of earlier rounds did, if they are watched.
+    measured: Measurements,
 }
 
 /// The rows that have been put out.
@@ -60,6 +65,7 @@ impl Rounds {
             read: 0,
             given: Given::default(),
             held: budget.hold(0),
+            measured: Measurements::default(),
         })
     }
 
@@ -80,7 +86,7 @@ impl Rounds {
                     if is_last || self.read < self.limit {
                         return Ok(None);
                     }
-                    self.begin_round(self.limit * GROWTH);
+                    self.begin_round(self.limit * GROWTH).await;
                     continue;
                 };
                 self.read += batch.rows;
@@ -89,7 +95,7 @@ impl Rounds {
                     self.held.change(self.held.bytes() + 2 * batch.bytes());
                     self.given.batches.push(batch.clone());
                     if self.held.bytes() > BATCH_BYTES {
-                        self.begin_round(BATCH_ROWS);
+                        self.begin_round(BATCH_ROWS).await;
                     }
                 }
                 if batch.rows > 0 {
@@ -99,9 +105,32 @@ impl Rounds {
         })
     }
 
-    fn begin_round(&mut self, limit: usize) {
-        (self.limit, self.running, self.read) = (limit, None, 0);
+    /// What the fragments of all rounds did.
+    pub fn measurements(&mut self) -> Pin<Box<dyn Future<Output = Measurements> + '_>> {
+        Box::pin(async move {
+            self.end_round().await;
+            std::mem::take(&mut self.measured)
+        })
+    }
+
+    async fn begin_round(&mut self, limit: usize) {
+        self.end_round().await;
+        (self.limit, self.read) = (limit, 0);
         self.given.expect_all();
+    }
+
+    async fn end_round(&mut self) {
+        let Some(ended) = self.running.take().filter(Query::is_watched) else { return };
+        let mut measured =
+            Box::pin(ended.measurements(&mut SubplanMeasurements::new())).await.sources.pop().unwrap_or_default();
+        if self.limit < BATCH_ROWS {
+            // EXPLAIN shows the fragment without the limit at its top.
+            let of_tablets = measured.tablets.iter_mut().map(|tablet| &mut tablet.operators);
+            for operators in of_tablets.chain([&mut measured.operators]).filter(|it| !it.is_empty()) {
+                operators.remove(0);
+            }
+        }
+        self.measured.add(measured);
     }
 
     /// That of the current round.

@@ -55,6 +55,7 @@ choice!(Operation, "operation":
     1 Window(window),
     2 SetFunctions(functions),
     3 TableSample(sample),
+    4 RunCondition(condition),
 );
 
 impl Form for Arc<Node> {

@@ -1,7 +1,8 @@
-//! LIMIT and OFFSET.
+//! LIMIT and OFFSET, and the end of a window whose further rows a filter would drop.
 
 use super::{
     Step,
+    filter::keep,
     operator::{Environment, Operator},
 };
 use crate::{
@@ -42,6 +43,29 @@ impl Limit {
             _ if taken < batch.rows as u64 => batch.slice(skipped as usize, taken as usize),
             _ => batch,
         }))
+    }
+}
+
+/// See [`Operation::RunCondition`](crate::sql::plan::coordinated::Operation::RunCondition).
+pub(crate) struct Stop {
+    pub input: Box<Operator>,
+    pub condition: Expr,
+    pub has_failed: bool,
+}
+
+impl Stop {
+    pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
+        if self.has_failed {
+            return Ok(Step::Done);
+        }
+        let step = self.input.next(environment)?;
+        if let Step::Batch(batch) = &step
+            && let Some(last) = batch.rows.checked_sub(1)
+        {
+            // The filter above reports an error, unless another of its conditions guards against it.
+            self.has_failed = matches!(keep(&batch.slice(last, 1), &self.condition, &environment.context), Ok(Some(_)));
+        }
+        Ok(step)
     }
 }
 

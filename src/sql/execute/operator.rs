@@ -14,7 +14,7 @@ use super::{
     incremental::{Chunked, Chunks},
     inner::Inner,
     lateral::LateralJoin,
-    limit::Limit,
+    limit::{Limit, Stop},
     lookup_join::LookupJoin,
     loop_join::LoopJoin,
     measure::{Clock, Measured, Watched},
@@ -116,6 +116,7 @@ pub(crate) enum Operator {
     /// The input of the operators that `Incremental` runs.
     Chunk(Rc<RefCell<Chunks>>),
     Limit(Limit),
+    Stop(Box<Stop>),
     Distinct(Box<Distinct>),
     HashJoin(Box<HashJoin>),
     LoopJoin(Box<LoopJoin>),
@@ -171,6 +172,7 @@ impl Operator {
         let was_limited = sources.is_limited;
         sources.is_limited = match node {
             Node::Limit { limit: Some(_), .. } => true,
+            Node::Sequential { operation, .. } if matches!(**operation, Operation::RunCondition(_)) => true,
             Node::Filter { .. } | Node::Project { .. } | Node::Sequential { .. } | Node::Incremental { .. } => {
                 was_limited
             }
@@ -284,6 +286,9 @@ impl Operator {
                 Operator::Unfold(Box::new(Unfold::new(RowByRow::over(input), functions)))
             }
             Operation::SetFunctions(functions) => Operator::Unfold(Box::new(Unfold::new(input, functions))),
+            Operation::RunCondition(condition) => {
+                Operator::Stop(Box::new(Stop { input, condition, has_failed: false }))
+            }
             Operation::TableSample(sample) => Operator::Sampling(Box::new(Sampling::new(input, sample))),
         }
     }
@@ -366,6 +371,7 @@ impl Operator {
             Operator::Incremental(operator) => operator.next(environment),
             Operator::Chunk(chunks) => chunks.borrow_mut().next(environment),
             Operator::Limit(operator) => operator.next(environment),
+            Operator::Stop(operator) => operator.next(environment),
             Operator::Distinct(operator) => operator.next(environment),
             Operator::HashJoin(operator) => operator.next(environment),
             Operator::LoopJoin(operator) => operator.next(environment),

@@ -28,6 +28,9 @@ pub(super) fn operation(operation: &Operation, names: &mut Vec<String>) -> Descr
             let title = if functions.keeps_empty { "ProjectSet Left" } else { "ProjectSet" };
             (title, vec![("Functions", calls.clone())], calls)
         }
+        Operation::RunCondition(condition) => {
+            ("Stop", vec![("Run Condition", vec![expression(condition, names)])], Vec::new())
+        }
         Operation::TableSample(sample) => {
             let seed = sample.seed.iter().map(|seed| expression(seed, names)).collect();
             ("Table Sample", vec![("Percent", vec![expression(&sample.percent, names)]), ("Seed", seed)], Vec::new())

@@ -183,7 +183,7 @@ impl Unnesting<'_, '_> {
                     rows = rows.in_order();
                     window.partition.insert(0, rows.key());
                 }
-                Operation::Window(_) | Operation::TableSample(_) => return None,
+                Operation::Window(_) | Operation::TableSample(_) | Operation::RunCondition(_) => return None,
             },
             Operator::Lateral(lateral) => {
                 for (&number, &data_type) in self.slots.iter().zip(self.types) {

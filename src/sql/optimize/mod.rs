@@ -41,7 +41,6 @@ mod limits;
 mod lookup_keys;
 mod lower;
 mod never_true;
-mod numbering_limit;
 mod or_factors;
 mod or_restrictions;
 mod order;
@@ -192,7 +191,6 @@ impl<'a> Planner<'a> {
             push_down::rule(plan);
             eager_aggregation::rule(plan, self);
         }
-        numbering_limit::rule(plan);
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Limit { .. })) {
             limits::rule(plan);
             limit_through_join::rule(plan);

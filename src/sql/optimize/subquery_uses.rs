@@ -134,7 +134,7 @@ fn has_no_effects(plan: &Logical, facts: &[Facts]) -> bool {
         let Logical::Sequential { operation, .. } = operator else { return };
         is_free &= match &**operation {
             Operation::Window(_) => true,
-            Operation::TableSample(_) => false,
+            Operation::TableSample(_) | Operation::RunCondition(_) => false,
             Operation::SetFunctions(functions) => functions.calls.iter().all(|call| match call.function {
                 SetFunction::Single => true,
                 SetFunction::Registered(function) => is_pure(function),

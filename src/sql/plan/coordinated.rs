@@ -16,6 +16,8 @@ pub enum Operation {
     Window(Window),
     SetFunctions(SetFunctions),
     TableSample(TableSample),
+    /// Only in physical plans. Stops reading after a row for which this is not true; it would not be for any later row.
+    RunCondition(Expr),
 }
 
 /// Repeats each row for the results of set-returning functions. They advance together, and the shorter ones end in NULLs.
@@ -203,7 +205,7 @@ impl Operation {
         match self {
             Operation::Window(window) => window.calls.iter().map(|call| call.data_type).collect(),
             Operation::SetFunctions(functions) => functions.types(),
-            Operation::TableSample(_) => Vec::new(),
+            Operation::TableSample(_) | Operation::RunCondition(_) => Vec::new(),
         }
     }
 
@@ -212,6 +214,7 @@ impl Operation {
         match self {
             Operation::Window(window) => window.expressions(),
             Operation::SetFunctions(functions) => functions.calls.iter().flat_map(|call| &call.arguments).collect(),
+            Operation::RunCondition(condition) => vec![condition],
             Operation::TableSample(TableSample { percent, seed, identity }) => {
                 std::iter::once(percent).chain(seed).chain(identity).collect()
             }
@@ -225,6 +228,7 @@ impl Operation {
             Operation::SetFunctions(functions) => {
                 functions.calls.iter_mut().flat_map(|call| &mut call.arguments).collect()
             }
+            Operation::RunCondition(condition) => vec![condition],
             Operation::TableSample(TableSample { percent, seed, identity }) => {
                 std::iter::once(percent).chain(seed).chain(identity).collect()
             }

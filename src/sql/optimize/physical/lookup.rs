@@ -21,7 +21,7 @@ use crate::{
             estimate::Estimate,
             expressions::{column, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute},
             logical::{Logical, scan_types},
-            statistics::Statistics,
+            statistics::{self, Statistics},
         },
     },
 };
@@ -119,6 +119,11 @@ impl Join<'_> {
             let own = match way.cost_per_key {
                 Some(cost) => fragments + outer_rows * (cost + seeks_elsewhere),
                 None if saved > 0.0 && scan_cost <= REREAD_COST_MAX => fragments + batches * scan_cost,
+                // An anti join keeps the rows without a key, so its first batch is enough. If all lack one, nothing is read.
+                None if saved > 0.0 && kind == JoinKind::Anti => {
+                    let given = Some(non_null_part(self.sides[outer], &way.key, known)).filter(|part| *part < 0.5)?;
+                    fragments + batches * scan_cost * (given * outer_rows).min(1.0)
+                }
                 None => return None,
             };
             let has_whole_key =
@@ -146,6 +151,20 @@ impl Join<'_> {
         }
         condition
     }
+}
+
+/// The part of the rows of a scan for which a key is not NULL; 1 if that is not known.
+fn non_null_part(plan: &Logical, key: &Expr, known: &dyn Statistics) -> f64 {
+    let found = column_of(key).and_then(|position| match plan {
+        Logical::Project { input, expressions } => {
+            Some(descend(|| non_null_part(input, &expressions[position], known)))
+        }
+        Logical::Scan { table, columns, .. } => {
+            Some(1.0 - statistics::column(known, table, *columns.get(position)?)?.null_fraction)
+        }
+        _ => None,
+    });
+    found.unwrap_or(1.0)
 }
 
 /// Whether a plan reads one row by its primary key, and perhaps joins others to it.

@@ -18,6 +18,7 @@ mod partitioning;
 mod past;
 mod per_row;
 mod row_order;
+mod run_condition;
 mod runtime_filter;
 mod scan;
 mod search;
@@ -44,6 +45,7 @@ use crate::{
     },
 };
 use partitioning::Partitioning;
+use run_condition::RunCondition;
 use std::sync::Arc;
 
 /// A physical plan and where it runs.
@@ -148,7 +150,10 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
             if let Logical::Virtual { past: Some(table), columns, .. } = *input {
                 return past::placed(table, columns, predicate, known);
             }
-            let below = placed_in_order(*input, next(), known);
+            let below = match RunCondition::of(&input, &predicate) {
+                Some(condition) => condition.placed(*input, next(), known),
+                None => placed_in_order(*input, next(), known),
+            };
             let below = if predicate.iter().any(needs_coordinator) { gathered(below, None) } else { below };
             let checks = below.rows() * predicate.len() as f64 * cost::CHECK;
             match conjunction(predicate) {

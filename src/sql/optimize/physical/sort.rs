@@ -26,7 +26,7 @@ use crate::{
 use std::collections::BTreeSet;
 
 /// Rows of a LIMIT whose count is not known yet.
-const LIMIT_GUESS: f64 = 100.0;
+pub const LIMIT_GUESS: f64 = 100.0;
 
 /// All rows of a plan in order.
 pub fn sorted(input: Logical, expected: Rows, keys: Vec<SortKey>, known: &dyn Statistics) -> Placed {
@@ -51,7 +51,8 @@ pub fn limited(
     rows: f64,
     known: &dyn Statistics,
 ) -> Placed {
-    let Some(most) = sum_of_limits(limit.as_ref(), offset.as_ref()) else {
+    let is_all = matches!(limit, Some(Expr::Literal { value: Value::Null, .. }));
+    let Some(most) = sum_of_limits(limit.as_ref(), offset.as_ref()).filter(|_| !is_all) else {
         let below = gathered(super::placed(input, expected, known), None);
         return below.over(rows, 0.0, |input| Node::Limit { input, limit, offset });
     };

@@ -4,7 +4,7 @@
 //! to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
 //! limit of its own, because nobody knows how many rows it takes: it is only told how many are expected.
 
-use super::{Placed, lookup, project, sort, ties::tied_rows};
+use super::{Placed, lookup, project, run_condition::RunCondition, sort, ties::tied_rows};
 use crate::{
     base::types::{DataType, TypeKind},
     sql::{
@@ -121,7 +121,8 @@ impl<'a> Search<'a> {
                 let keys: Vec<SortKey> = keys.iter().map(|key| key_behind(key, expressions)).collect::<Option<_>>()?;
                 Some(project(self.streamed((input, below), &keys, wanted)?, expressions.clone()))
             }
-            Logical::Filter { input, predicate } => {
+            // The ordinary plan of a run condition stops early too, and also if the limit is never reached.
+            Logical::Filter { input, predicate } if RunCondition::of(input, predicate).is_none() => {
                 let skipped = if predicate.iter().any(skips_locked) { SKIPPED_GUESS } else { 0.0 };
                 let below = self.streamed((input, below), keys, needed + skipped)?;
                 let checks = below.rows() * predicate.len() as f64 * cost::CHECK;
