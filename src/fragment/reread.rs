@@ -2,7 +2,8 @@
 //!
 //! Both snapshots are read and compared, row by row and only in the columns that were read. That is dearer than a look at
 //! versions and right in more cases: a row that was changed in other columns, or changed and changed back, is the same.
-//! The transaction's own writes are left aside: they lie over both snapshots alike.
+//! The transaction's own writes are left aside: they lie over both snapshots alike. Of a scan under a limit, only the first rows
+//! may count (`sql/plan/first_rows.rs`).
 
 use super::{owner::TabletContext, source::Source};
 use crate::{
@@ -19,7 +20,8 @@ use crate::{
     rpc::Reread,
     sql::{
         execute::{self, Executor},
-        plan::Scan,
+        expr::{Context, select_at_once},
+        plan::{Scan, first_rows::rows_used},
     },
     txn::ReadView,
 };
@@ -60,7 +62,8 @@ impl TabletContext {
                             return Ok(false);
                         };
                         let open = |view| Source::new(self.clone(), scan.clone(), &positions, context, view);
-                        same = same && self.same_rows(open(before)?, open(after)?, &mut rows_left).await?;
+                        let used = (scan, &**context, rows_used(plan, context));
+                        same = same && self.same_rows([open(before)?, open(after)?], used, &mut rows_left).await?;
                     }
                     same
                 }
@@ -101,8 +104,14 @@ impl TabletContext {
         self.transactions.get(view, key).await.map_err(|failure| self.error(failure))
     }
 
-    async fn same_rows(&self, mut before: Source, mut after: Source, rows_left: &mut usize) -> Result<bool> {
-        loop {
+    /// Compares until `used` rows have passed the filter of the scan.
+    async fn same_rows(
+        &self,
+        [mut before, mut after]: [Source; 2],
+        (scan, context, mut used): (&Scan, &Context, usize),
+        rows_left: &mut usize,
+    ) -> Result<bool> {
+        while used > 0 {
             match (before.next().await?, after.next().await?) {
                 (None, None) => return Ok(true),
                 (Some(before), Some(after)) if before.rows == after.rows && before.rows < *rows_left => {
@@ -110,11 +119,21 @@ impl TabletContext {
                     if encoded(&before) != encoded(&after) {
                         return Ok(false);
                     }
+                    let passed = match scan.filter.as_ref().filter(|_| used < usize::MAX) {
+                        // The filter may fail on rows that the query has not come to.
+                        Some(filter) => {
+                            let passed = self.env().run_preemptible(|| select_at_once(filter, &before, context)).await;
+                            passed.map_or(0, |rows| rows.len())
+                        }
+                        None => before.rows,
+                    };
+                    used = if used < usize::MAX { used.saturating_sub(passed) } else { used };
                 }
                 _ => return Ok(false),
             }
             self.fragments.env().yield_if_needed().await;
         }
+        Ok(true)
     }
 }
 

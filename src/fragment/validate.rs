@@ -16,7 +16,7 @@ use crate::{
     sql::{
         execute::{self, Executor},
         expr::{Context, predicate},
-        plan::Scan,
+        plan::{Scan, first_rows::rows_used},
     },
     storage::lsm::Direction,
     txn::ReadView,
@@ -44,7 +44,7 @@ pub(super) async fn validate(tablet: TabletContext, call: ValidateCommit, stops_
                 // The coordinator has sent the scans of other sources to their own tablets.
                 for source in executor.sources() {
                     if let execute::Source::Scan(scan) = source
-                        && !is_same_scan(&tablet, scan, context, views, stops_early).await?
+                        && !is_same_scan(&tablet, scan, context, views, (rows_used(plan, context), stops_early)).await?
                     {
                         return Ok(false);
                     }
@@ -78,7 +78,7 @@ async fn is_same_scan(
     scan: &Scan,
     context: &Arc<Context>,
     views: Views,
-    stops_early: bool,
+    (used, stops_early): (usize, bool),
 ) -> Result<bool> {
     let catalog = tablet.fragments.catalog();
     if catalog.table_of_storage(scan.table.storage).is_none() {
@@ -87,7 +87,7 @@ async fn is_same_scan(
     let owned = tablet.owned_throughout(scan.table.keyspace, views).await?;
     let Some(positions) = owned else { return Ok(false) };
     let wanted =
-        if stops_early && scan.first_rows < BATCH_ROWS { scan.first_rows + ROWS_BEYOND_LIMIT } else { usize::MAX };
+        if stops_early && scan.first_rows < BATCH_ROWS { used.min(scan.first_rows + ROWS_BEYOND_LIMIT) } else { used };
     let mut digests = [0; 2];
     for (view, digest) in views.into_iter().zip(&mut digests) {
         // A digest, since the same rows may come in other batches.
@@ -99,10 +99,13 @@ async fn is_same_scan(
             let matching = || scan.filter.as_ref().map(|filter| predicate(filter, &batch, context)).transpose();
             // The condition may fail on rows that the query has not come to. All of these count as read.
             let mask = tablet.env().run_preemptible(matching).await.ok().flatten();
+            // They may not have passed it, so they do not bring the limit nearer.
+            let is_known = mask.is_some() || scan.filter.is_none();
+            let matching = (0..batch.rows).filter(|number| mask.as_ref().is_none_or(|mask| mask[*number]));
             bytes.clear();
-            for number in (0..batch.rows).filter(|number| mask.as_ref().is_none_or(|mask| mask[*number])).take(left) {
+            for number in matching.take(if is_known { left } else { batch.rows }) {
                 row::encode_batch_row(0, &batch.columns, number, &mut bytes);
-                left -= 1;
+                left -= usize::from(is_known);
             }
             hasher.update(&bytes);
             tablet.env().yield_if_needed().await;

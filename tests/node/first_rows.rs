@@ -5,6 +5,7 @@ use crate::{
     harness::{Folder, Node},
     plans::rows,
     repair::metric,
+    sql::state,
 };
 use postgres::Client;
 use std::thread;
@@ -103,6 +104,7 @@ fn check_reads(nodes: &[Node]) {
             assert!(read >= ROWS, "{read} rows for {query:?} {placement}");
         }
         check_explained(&mut client);
+        check_in_transactions(nodes, &mut client);
         check_many_locked(nodes);
     }
 }
@@ -113,6 +115,35 @@ fn check_explained(client: &mut Client) {
     let scan = plan.iter().find(|line| line.contains("Index Scan using t_pkey")).unwrap_or_else(|| panic!("{plan:#?}"));
     let count: Option<f64> = scan.split("rows=").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
     assert!(count.is_some_and(|count| (1.0..20.0).contains(&count)), "{plan:#?}");
+}
+
+/// The checks of a transaction's reads stop where its query has, unless its own writes may have hidden rows.
+fn check_in_transactions(nodes: &[Node], client: &mut Client) {
+    let mut other = nodes[nodes.len() - 1].connect();
+    let total = || nodes.iter().map(|node| metric(node, "scanned_rows_total")).sum::<u64>();
+    let first = "SELECT id, note FROM t ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED";
+    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+        let run = |_| {
+            rows(client, &format!("BEGIN ISOLATION LEVEL {level}; SELECT FROM t WHERE id = 1"));
+            rows(&mut other, "UPDATE t SET note = coalesce(note, 0) + 1 WHERE id = 5900");
+            let before = total();
+            rows(client, first);
+            rows(client, "UPDATE t SET note = 5 WHERE id = 1; COMMIT");
+            total() - before
+        };
+        let read = (0..2).map(run).min().unwrap();
+        assert!(read < 2 * FEW, "{read} rows under {level}");
+    }
+    // Row 500 is in the result of both queries, but only of the second is it among the first committed rows.
+    let page = "SELECT a, sum(note) FROM t WHERE id > 1 GROUP BY a ORDER BY a LIMIT 2";
+    let hidden = format!("DELETE FROM t WHERE id BETWEEN 2 AND 497; {page}");
+    for reading in [hidden.as_str(), "SELECT id, sum(note) OVER (ORDER BY id) FROM t WHERE id > 498 AND b < 9 LIMIT 3"]
+    {
+        rows(client, &format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {reading}"));
+        rows(&mut other, "UPDATE t SET note = coalesce(note, 0) + 1 WHERE id = 500");
+        assert_eq!(state(client, "UPDATE t SET note = 6 WHERE id = 1; COMMIT"), "40001", "{reading}");
+        rows(client, "ROLLBACK");
+    }
 }
 
 /// Far more rows are skipped than the plan expects, and many have equal sort keys. Each free row comes once.

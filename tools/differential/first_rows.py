@@ -56,7 +56,7 @@ def query(dice: random.Random) -> str:
         lambda: f'SELECT r.a, sum(o.b) FROM long r {dice.choice(["", "LEFT"])} JOIN long o ON o.id = r.id + r.b '
                 f'GROUP BY r.a ORDER BY r.a{direction()} {limit}',
         lambda: f'SELECT id FROM (SELECT id, row_number() OVER (ORDER BY {order}) AS n FROM {source}) s WHERE n <= 12 ORDER BY n',
-        lambda: f'WITH RECURSIVE walk AS (SELECT id, a FROM long WHERE id <= {dice.choice([1, 3, 50])} UNION '
-                f'SELECT r.id, r.a FROM walk, long r WHERE r.id = walk.a AND ({where})) SELECT id FROM walk ORDER BY id',
+        lambda: f'WITH RECURSIVE walk (node, next) AS (SELECT id, a FROM long WHERE id <= {dice.choice([1, 3, 50])} UNION '
+                f'SELECT r.id, r.a FROM walk, long r WHERE r.id = next AND ({where})) SELECT node FROM walk ORDER BY node',
     ]
     return dice.choice(makers)()

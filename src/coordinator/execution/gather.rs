@@ -4,7 +4,7 @@
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always. In a cluster, a
-//! short fragment runs once on each core instead (`starter.rs`), and so does the start of a scan that may end early (`rounds.rs`).
+//! short fragment runs once on each core instead (`starter.rs`).
 
 use super::followers::Followers;
 use super::inner_plan::{InnerPlan, Parent, without_with_rows};
@@ -43,7 +43,7 @@ use crate::{
             merge::Merge,
         },
         expr::Context,
-        plan::{Gather, Node, Targets, exchange::has_exchange},
+        plan::{Gather, Node, Targets, exchange::has_exchange, first_rows},
         routing::{self, OrderedTargets, Target},
     },
     txn::{ReadView, Snapshot, is_moved},
@@ -159,14 +159,18 @@ impl Query {
     ) -> Result<Query> {
         let Place { catalog, scratch, access } = place;
         let watched = clock.is_some();
-        let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock.clone())?;
-        let held = scratch.budget().hold_result(0);
+        let budget = scratch.budget();
+        let executor = Executor::within(node, context.clone(), budget.clone(), clock.clone())?;
+        let held = budget.hold_result(0);
         let scratch = scratch.file(context.temporary_bytes_max);
         let mut feeds = Vec::new();
         for source in executor.sources() {
             feeds.push(match source {
                 Source::Gather(gather) if has_exchange(&gather.input) => {
                     Feed::Staged(Box::new(StagedGather::new(gather.clone())))
+                }
+                Source::Gather(gather) if let Some(rounds) = Rounds::of(gather, budget) => {
+                    Feed::Rounds(Box::new(rounds))
                 }
                 Source::Gather(gather) => match RowFragment::new(gather, catalog, &context)? {
                     Some(row) if !watched => Feed::Row(row),
@@ -225,7 +229,11 @@ impl Query {
         if !self.list_reads(&mut |tablet, read| reads.add(tablet, read)) {
             reads.give_up();
         }
-        if self.feeds.iter().any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_))) {
+        if self
+            .feeds
+            .iter()
+            .any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_) | Feed::Rounds(_)))
+        {
             self.recorder = Some(reads.inner_reads());
         }
     }
@@ -248,10 +256,12 @@ impl Query {
                     each_scan(plan, &mut |scan| is_complete &= scan.table.is_multi())
                 }
                 Feed::Waiting { plan, targets, .. } => {
-                    targets.iter().for_each(|target| add(target.tablet, self.reread(plan)))
+                    let read = self.reread(plan);
+                    targets.iter().for_each(|target| add(target.tablet, read.clone()))
                 }
                 Feed::Serial { plan, later: Later::InOrder(targets), .. } => {
-                    targets.tablets().into_iter().for_each(|tablet| add(tablet, self.reread(plan)))
+                    let read = self.reread(plan);
+                    targets.tablets().into_iter().for_each(|tablet| add(tablet, read.clone()))
                 }
                 _ => {}
             }
@@ -260,7 +270,8 @@ impl Query {
     }
 
     fn reread(&self, plan: &Arc<Node>) -> Reread {
-        Reread::Scans { plan: plan.clone(), context: self.fragment_context.clone() }
+        let marked = if self.view.transaction.is_none() { first_rows::marked(plan) } else { None };
+        Reread::Scans { plan: marked.map_or_else(|| plan.clone(), Arc::new), context: self.fragment_context.clone() }
     }
 
     /// The next rows; `None` after the last.
@@ -271,10 +282,6 @@ impl Query {
         self.held.change(0);
         self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) {
-            // A stream tells what it did only at its end, so EXPLAIN ANALYZE would have to read on.
-            if (core.shard.router().leaders_can_change() || self.is_watched()) && self.followers.is_none() {
-                self.choose_rounds(core.shard.scratch().budget());
-            }
             match self.is_watched() {
                 true => Box::pin(self.start_timed(core)).await?,
                 false => self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?,
@@ -320,17 +327,6 @@ impl Query {
         }
     }
 
-    /// Has the scans that may end early read in rounds. The transaction has recorded them as they were planned.
-    fn choose_rounds(&mut self, budget: &Budget) {
-        for (feed, source) in self.feeds.iter_mut().zip(self.executor.sources()) {
-            if let (Feed::Waiting { .. } | Feed::Serial { .. }, Source::Gather(gather)) = (&*feed, source)
-                && let Some(rounds) = Rounds::of(gather, budget)
-            {
-                *feed = Feed::Rounds(Box::new(rounds));
-            }
-        }
-    }
-
     async fn next_of_exchange(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
         loop {
             let (starter, feeds, fragments) = self.exchanges(core);
@@ -363,10 +359,7 @@ impl Query {
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
             (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
-            (Feed::Rounds(rounds), _) => {
-                parent.recorder = None;
-                rounds.next(&parent, core).await
-            }
+            (Feed::Rounds(rounds), _) => rounds.next(&parent, core).await,
             (Feed::Past(past), _) => past.next(&parent, core).await,
             (Feed::Inner(inner), asked) => {
                 if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {

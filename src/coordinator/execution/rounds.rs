@@ -1,8 +1,8 @@
-//! Reads a scan in a cluster when few of its rows are expected to be needed, but no limit says how many: as under SKIP LOCKED.
+//! Reads a scan when few of its rows are expected to be needed, but no limit says how many: as under SKIP LOCKED.
 //!
-//! A stream from each tablet would cost more than the rest of such a query, and would run far ahead of its reader. So the scan runs
-//! with a limit, which takes one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit, and at
-//! last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
+//! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
+//! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
+//! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
 //! earlier round has given are recognized by their values, and not by their number.
 
 use super::{gather::Query, inner_plan::Parent};
@@ -22,7 +22,7 @@ use crate::{
             memory::{Budget, Held},
         },
         expr::Expr,
-        plan::{Gather, Node, Scan, Targets, expressions::is_volatile},
+        plan::{Gather, Node, Targets, first_rows::repeatable_scan},
     },
 };
 use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
@@ -56,9 +56,8 @@ struct Given {
 impl Rounds {
     /// `None` unless the fragment is a repeatable scan that is planned with a short first batch.
     pub fn of(gather: &Gather, budget: &Budget) -> Option<Rounds> {
-        let (scan, expressions) = scan_of(&gather.input).filter(|(scan, _)| scan.first_rows < BATCH_ROWS)?;
-        let is_repeatable = !scan.table.is_multi() && !scan.filter.iter().chain(expressions).any(is_volatile);
-        (is_repeatable && !matches!(gather.targets, Targets::PartitionOf(_))).then(|| Rounds {
+        let scan = repeatable_scan(&gather.input).filter(|scan| scan.first_rows < BATCH_ROWS)?;
+        (!matches!(gather.targets, Targets::PartitionOf(_))).then(|| Rounds {
             gather: gather.clone(),
             limit: scan.first_rows.max(1),
             running: None,
@@ -76,6 +75,10 @@ impl Rounds {
         core: &'a Rc<Core>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
         Box::pin(async move {
+            // A follower may have moved on between two rounds.
+            if parent.followers.is_some() {
+                self.limit = BATCH_ROWS;
+            }
             loop {
                 let running = match self.running.take() {
                     Some(running) => running,
@@ -147,15 +150,6 @@ impl Rounds {
         };
         limited(Node::Gather(Gather { input: Arc::new(limited(fragment)), ..self.gather.clone() }))
     }
-}
-
-/// The scan that a fragment is, and the expressions of its projection.
-fn scan_of(fragment: &Node) -> Option<(&Scan, &[Expr])> {
-    let (below, expressions) = match fragment {
-        Node::Project { input, expressions } => (&**input, &expressions[..]),
-        other => (other, &[][..]),
-    };
-    if let Node::Scan(scan) = below { Some((scan, expressions)) } else { None }
 }
 
 impl Given {

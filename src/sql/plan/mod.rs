@@ -6,6 +6,7 @@ mod dml;
 pub mod estimate;
 pub mod exchange;
 pub mod expressions;
+pub(crate) mod first_rows;
 pub mod logical;
 pub(crate) mod search;
 pub mod statistics;
