@@ -123,6 +123,13 @@ impl Generator {
             TypeKind::Bit | TypeKind::Varbit => {
                 Value::bytea(self.bytes(20).iter().map(|byte| b'0' + byte % 2).collect::<Vec<u8>>())
             }
+            TypeKind::Tsvector | TypeKind::Tsquery => {
+                let texts = match data_type.kind {
+                    TypeKind::Tsvector => ["", "a", "'it''s':1A,7 é:16383", "b:2 ab"],
+                    _ => ["", "a", "!'it''s':*AB & é", "(a | b) <2> c"],
+                };
+                super::text::parse(texts[self.below(texts.len())], data_type).unwrap()
+            }
             kind if kind.is_oid() => Value::Oid(self.next() as u32),
             _ => Value::text(self.text()),
         }

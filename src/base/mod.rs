@@ -32,6 +32,7 @@ pub mod random;
 pub mod row;
 pub mod row_scan;
 pub(crate) mod saslprep;
+pub(crate) mod search;
 pub mod session;
 pub mod sqlstate;
 pub(crate) mod steps;

@@ -37,6 +37,8 @@ impl SqlState {
     pub const STRING_DATA_RIGHT_TRUNCATION: SqlState = SqlState(*b"22001");
     /// `22003`
     pub const NUMERIC_VALUE_OUT_OF_RANGE: SqlState = SqlState(*b"22003");
+    /// `2200F`
+    pub const ZERO_LENGTH_CHARACTER_STRING: SqlState = SqlState(*b"2200F");
     /// `22004`
     pub const NULL_VALUE_NOT_ALLOWED: SqlState = SqlState(*b"22004");
     /// `22007`

@@ -126,6 +126,7 @@ pub enum ObjectKind {
     Function,
     Type,
     Extension,
+    TextSearch,
 }
 
 impl ObjectKind {
@@ -139,6 +140,7 @@ impl ObjectKind {
             ObjectKind::Function => "function",
             ObjectKind::Type => "type",
             ObjectKind::Extension => "extension",
+            ObjectKind::TextSearch => "text search object",
         }
     }
 
@@ -165,7 +167,7 @@ impl ObjectKind {
             ObjectKind::Sequence => Privileges::USAGE | Privileges::SELECT | Privileges::UPDATE,
             ObjectKind::Function => Privileges::EXECUTE,
             ObjectKind::Type => Privileges::USAGE,
-            ObjectKind::Extension => Privileges::NONE,
+            ObjectKind::Extension | ObjectKind::TextSearch => Privileges::NONE,
         }
     }
 }

@@ -140,6 +140,7 @@ impl Catalog {
             Some(Entry::Routine(it)) => edges.add(Node::Object(holder), it.dependencies()),
             Some(Entry::Type(it)) => edges.user_type(it),
             Some(Entry::View(it)) => edges.view(it),
+            Some(Entry::TextSearch(it)) => edges.add(Node::Object(holder), it.dependencies()),
             Some(Entry::Extension(_)) | None => {}
         }
         edges.0.sort_unstable();

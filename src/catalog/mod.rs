@@ -52,6 +52,7 @@ mod stored;
 mod stored_sql;
 mod temporary;
 pub(crate) mod temporary_rows;
+pub(crate) mod text_search;
 pub(crate) mod trigger;
 pub(crate) mod user_type;
 mod verifier;
@@ -118,7 +119,7 @@ pub const KEY_VALUE_STORAGE: StorageId = StorageId(2);
 /// Partitions per core that a SQL keyspace starts with.
 pub const SQL_PARTITIONS_PER_SHARD: u16 = 4;
 /// The first id that users' objects get, as in PostgreSQL.
-const FIRST_USER_OID: u32 = 16_384;
+pub(crate) const FIRST_USER_OID: u32 = 16_384;
 /// The first storage of users' tables; those below are the system's own.
 pub const FIRST_USER_STORAGE: StorageId = StorageId(100);
 

@@ -6,6 +6,7 @@ use super::{
     remove_name,
     routine::Routine,
     sequence::Sequence,
+    text_search::SearchObject,
     user_type::{TypeDefinition, UserType},
 };
 use crate::base::{
@@ -23,6 +24,7 @@ pub(super) enum Entry {
     Type(Arc<UserType>),
     View(Arc<View>),
     Extension(Arc<Extension>),
+    TextSearch(Arc<SearchObject>),
 }
 
 /// The row of the comments on an object and its columns, in the order of the columns.
@@ -83,6 +85,7 @@ impl Entry {
             Entry::Type(it) => (it.oid, it.schema, &it.name),
             Entry::View(it) => (it.oid, it.schema, &it.name),
             Entry::Extension(it) => (it.oid, it.schema, &it.name),
+            Entry::TextSearch(it) => (it.oid, it.schema, &it.name),
         }
     }
 
@@ -127,6 +130,12 @@ impl Catalog {
     accessors!(Type: UserType, user_types, put_type);
     accessors!(View: View, views, put_view, view);
     accessors!(Extension: Extension, extensions, put_extension, extension);
+    accessors!(TextSearch: SearchObject, search_objects, put_search_object, search_object);
+
+    /// The oids of the entries of any kind with a name.
+    pub(super) fn entries_named(&self, schema: SchemaId, name: &str) -> impl Iterator<Item = u32> + use<'_> {
+        self.objects.names.get(&(schema, name.to_owned()))
+    }
 
     /// A type by its OID or by that of its array type.
     pub fn user_type(&self, oid: u32) -> Option<&Arc<UserType>> {
@@ -197,6 +206,7 @@ impl Catalog {
             Some(Entry::Type(_)) => Object::Type(oid),
             Some(Entry::View(_)) => Object::View(oid),
             Some(Entry::Extension(_)) => Object::Extension(oid),
+            Some(Entry::TextSearch(_)) => Object::TextSearch(oid),
             None if self.schema(SchemaId(oid)).is_some() => Object::Schema(SchemaId(oid)),
             None => Object::Database(self.databases.get(&DatabaseId(oid))?.id),
         })
@@ -257,6 +267,9 @@ impl Catalog {
             Some(Entry::Type(it)) => self.put_type(UserType { schema, name, ..Arc::unwrap_or_clone(it) }),
             Some(Entry::View(it)) => self.put_view(View { schema, name, ..Arc::unwrap_or_clone(it) }),
             Some(Entry::Extension(it)) => self.put_extension(Extension { schema, name, ..Arc::unwrap_or_clone(it) }),
+            Some(Entry::TextSearch(it)) => {
+                self.put_search_object(SearchObject { schema, name, ..Arc::unwrap_or_clone(it) })
+            }
             None => {}
         }
     }

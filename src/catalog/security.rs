@@ -29,6 +29,8 @@ pub enum Object {
     Routine(u32),
     Type(u32),
     Extension(u32),
+    /// A text search configuration or dictionary.
+    TextSearch(u32),
 }
 
 impl Object {
@@ -42,6 +44,7 @@ impl Object {
             Object::Routine(_) => ObjectKind::Function,
             Object::Type(_) => ObjectKind::Type,
             Object::Extension(_) => ObjectKind::Extension,
+            Object::TextSearch(_) => ObjectKind::TextSearch,
         }
     }
 
@@ -53,6 +56,7 @@ impl Object {
             | Object::Sequence(oid)
             | Object::Routine(oid)
             | Object::Type(oid)
+            | Object::TextSearch(oid)
             | Object::Extension(oid) => oid,
         }
     }
@@ -131,6 +135,7 @@ impl Catalog {
     pub fn kind_name(&self, object: Object) -> &'static str {
         match object {
             Object::View(_) => "view",
+            Object::TextSearch(oid) if let Some(found) = self.search_object(oid) => found.kind_name(),
             Object::Table(id) if self.materialized_view(id).is_some() => "materialized view",
             _ => object.kind().name(),
         }

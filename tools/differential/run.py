@@ -3,10 +3,11 @@
 
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --queries 20000
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --writes 200
+    tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --text-search
 
 Some queries are also checked by ternary logic partitioning: the rows for which a predicate is true, false and NULL must together
 be all rows. A script of writes interleaves up to three connections; one that fails is shrunk, and printed as --replay reads it.
-Both servers get a database `differential`; PostgreSQL needs the C locale. It needs psycopg 3.
+Both servers get a database `differential`; PostgreSQL needs the C locale, or C.UTF-8 for --text-search. It needs psycopg 3.
 The last line is `N passed, M failed`.
 """
 import argparse
@@ -16,6 +17,7 @@ from pathlib import Path
 import psycopg
 from answers import QUERIES_PER_SEED, check_queries, connect
 from privileges import check_privileges
+from text_search import check_text_search
 from writes.generator import Generator
 from writes.report import check_writes
 from writes.script import parse
@@ -39,7 +41,10 @@ def main() -> int:
     mode.add_argument('--queries', type=int, default=1000, help='how many queries (default 1000)')
     mode.add_argument('--writes', type=int, metavar='SCRIPTS', help='run so many scripts of writes instead')
     mode.add_argument('--privileges', action='store_true', help='run the matrix of privileges instead')
+    mode.add_argument('--text-search', type=Path, nargs='*', metavar='FILE',
+                      help='compare full-text search on the paragraphs of these files instead (default docs/*.md)')
     mode.add_argument('--replay', type=Path, nargs='+', metavar='FILE', help='run the scripts of writes in these files instead')
+    parser.add_argument('--configuration', default='english', help='the configuration for --text-search (default english)')
     parser.add_argument('--seed', type=int, default=1,
                         help=f'the first seed (default 1); each gives {QUERIES_PER_SEED} queries or one script')
     parser.add_argument('--skip', metavar='REGEX', help='generate no writes or reads of a script that match, to look past a known fault')
@@ -56,6 +61,8 @@ def main() -> int:
         server.execute(f'ALTER DATABASE differential SET distdb.row_programs = {arguments.row_programs}'.encode())
     if arguments.privileges:
         passed, failed = check_privileges(distdb[0], postgres[0])
+    elif arguments.text_search is not None:
+        passed, failed = check_text_search(connect(distdb[0]), connect(postgres[0]), arguments.text_search, arguments.configuration, arguments.seed)
     elif arguments.writes is None and not files:
         passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries)
     else:

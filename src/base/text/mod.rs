@@ -16,6 +16,7 @@ pub(crate) mod network;
 mod number;
 mod plain;
 pub(crate) mod positions;
+pub(crate) mod search;
 mod style;
 pub(crate) mod user;
 

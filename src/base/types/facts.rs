@@ -145,4 +145,7 @@ facts! {
     AnyEnum 3500 0 4 b'P' 0 "anyenum" "anyenum" SCALAR;
     AnyCompatible 5077 0 4 b'P' 0 "anycompatible" "anycompatible" SCALAR;
     AnyCompatibleArray 5078 0 -1 b'P' 0 "anycompatiblearray" "anycompatiblearray" SCALAR;
+    Tsvector 3614 3643 -1 b'U' 0 "tsvector" "tsvector" SEARCH;
+    Tsquery 3615 3645 -1 b'U' 0 "tsquery" "tsquery" SEARCH;
+    Regdictionary 3769 3770 4 b'N' 0 "regdictionary" "regdictionary" SCALAR;
 }

@@ -5,7 +5,7 @@ use crate::{
     base::{
         binary,
         key::jsonb,
-        text::{self, Style, bits, network, positions, user},
+        text::{self, Style, bits, network, positions, search, user},
         value::{Value, trim_blanks},
     },
     error::Result,
@@ -54,6 +54,13 @@ pub(super) const BITS: Functions = Functions {
     output: bits::write,
     receive: bits::receive,
     send: bits::send,
+    order: Order::Natural,
+};
+pub(super) const SEARCH: Functions = Functions {
+    input: search::parse,
+    output: search::write,
+    receive: search::receive,
+    send: search::send,
     order: Order::Natural,
 };
 pub(super) const TID: Functions = Functions {

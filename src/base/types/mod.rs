@@ -107,6 +107,9 @@ pub enum TypeKind {
     Citext,
     /// `citext` in a database with Unicode case rules. It has the same oid and name, and is not among [`KINDS`].
     UnicodeCitext,
+    Tsvector,
+    Tsquery,
+    Regdictionary,
 }
 
 /// A type as a column or expression has it. Arrays of any depth are one type, as in PostgreSQL.
@@ -230,12 +233,18 @@ impl TypeKind {
     /// Types whose values are [`Value::Bytea`](super::value::Value::Bytea), with bytes that sort as the values do.
     pub fn is_bytes(self) -> bool {
         use TypeKind as K;
-        matches!(self, K::Bytea | K::Enum(_) | K::Tid | K::PgLsn) || (K::Inet..=K::Varbit).contains(&self)
+        matches!(self, K::Bytea | K::Enum(_) | K::Tid | K::PgLsn | K::Tsvector | K::Tsquery)
+            || (K::Inet..=K::Varbit).contains(&self)
     }
 
     /// The reg* types, whose text is the name of an object.
     pub fn is_object_name(self) -> bool {
-        (TypeKind::Regclass..=TypeKind::Regconfig).contains(&self)
+        (TypeKind::Regclass..=TypeKind::Regconfig).contains(&self) || self == TypeKind::Regdictionary
+    }
+
+    /// Types that only nodes with the feature `text_search` know.
+    pub(crate) fn is_text_search(self) -> bool {
+        (TypeKind::Tsvector..=TypeKind::Regdictionary).contains(&self)
     }
 
     /// Types that can have a collation.

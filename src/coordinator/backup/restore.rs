@@ -112,6 +112,9 @@ async fn check_empty(transaction: &mut Transaction) -> Result<()> {
 pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     // An older node would ignore the clock floor.
     kv.router().require_feature(Feature::ClusterBackup)?;
+    if crate::catalog::text_search::is_used(backup) {
+        kv.router().require_feature(Feature::TextSearch)?;
+    }
     if backup.has_application_sql() {
         kv.router().require_feature(Feature::ApplicationSql)?;
     }

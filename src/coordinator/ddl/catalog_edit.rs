@@ -14,6 +14,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         edit::{CatalogEdit, Editor, Effects},
+        expr::functions::full_text::DEFAULT_CONFIGURATION,
         settings::{FOR_TOOLS, needs_upgraded_nodes},
     },
 };
@@ -74,6 +75,9 @@ async fn edit_and_fill<T>(
         }
         if after.roles().settings().any(|setting| FOR_TOOLS.iter().any(|it| it.name == setting.name)) {
             execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
+        }
+        if after.roles().settings().any(|setting| setting.name == DEFAULT_CONFIGURATION) {
+            execution.connection.core.shard.router().require_feature(Feature::TextSearch)?;
         }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {

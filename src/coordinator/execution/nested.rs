@@ -24,7 +24,7 @@ use crate::{
         fiber,
         ids::SchemaId,
         sqlstate::SqlState,
-        types::DataType,
+        types::{DataType, TypeKind},
         value::Value,
     },
     catalog::{
@@ -36,6 +36,7 @@ use crate::{
     sql::{
         access::Need,
         execute::memory::Held,
+        expr::{self, functions::full_text},
         parse::{Parsed, Script, Tree},
         plan::{Body, Statement},
         syntax::variables::Variables,
@@ -113,7 +114,15 @@ impl<'a> TriggerCall<'a> {
 
 /// Runs the function of a trigger, and gives the row that it returns.
 pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
-    runtime(execution)?.trigger(execution, call).await
+    if full_text::trigger::sources(call.trigger).is_none() {
+        return runtime(execution)?.trigger(execution, call).await;
+    }
+    let (context, mut row) = (expr::Context::of(execution.connection.facts()), call.new.unwrap_or_default());
+    let fields =
+        context.session.style.types.fields(DataType::of(TypeKind::Composite(call.relation))).unwrap_or_default();
+    let fields: Vec<_> = fields.iter().filter(|field| !field.dropped).collect();
+    Box::pin(execution.evaluate(|| full_text::trigger::update(call.trigger, &fields, &mut row, &context))).await?;
+    Ok(Some(row))
 }
 
 /// The rows of a nested statement. Those of a query are read as they are asked for.

@@ -409,8 +409,8 @@ impl Statistics for Known<'_> {
         self.connection.core.shard.router().is_enabled(Feature::BoundDefinitions)
     }
 
-    fn require_recent_sql(&self) -> Result<()> {
-        self.connection.core.shard.router().require_feature(Feature::RecentSql)
+    fn require_feature(&self, feature: Feature) -> Result<()> {
+        self.connection.core.shard.router().require_feature(feature)
     }
 
     fn is_followed(&self, table: &Table) -> bool {

@@ -104,6 +104,9 @@ choice!(TypeKind, "type":
     61 Enum(oid),
     62 Composite(oid),
     63 Citext,
+    64 Tsvector,
+    65 Tsquery,
+    66 Regdictionary,
     90 UnicodeCitext,
 );
 

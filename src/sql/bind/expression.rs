@@ -347,6 +347,7 @@ impl Binder<'_> {
             UnaryOperator::PGSquareRoot => "|/",
             UnaryOperator::PGCubeRoot => "||/",
             UnaryOperator::PGAbs => "@",
+            UnaryOperator::PGPrefixFactorial => "!!",
             other => return Err(self.unsupported(&format!("the operator {other}"), tree.start())),
         };
         let bound = self.expression(operand, scope)?;

@@ -278,7 +278,7 @@ impl Binder<'_> {
                     && !arguments.iter().any(|it| needs_coordinator(it) || any(it, &is_slot)) =>
             {
                 match (function.entry().map(|entry| entry.signature.name), &arguments[..]) {
-                    (Some(UNNEST), [array]) => Some(Generator::Unnest(array.clone())),
+                    (Some(UNNEST), [array]) if array.data_type().array => Some(Generator::Unnest(array.clone())),
                     (Some(SERIES), [start, stop, step @ ..]) => {
                         let one =
                             || text::parse("1", *data_type).map(|value| Expr::Literal { value, data_type: *data_type });

@@ -53,7 +53,7 @@ const OPERATORS: &[(&str, &str)] = &[
 
 /// Missing features, with the names of their functions. A `*` stands for the rest of a name, or for its start.
 const MISSING: &[(&str, &str)] = &[
-    ("full-text search", "*to_tsvector *to_tsquery ts_rank ts_rank_cd ts_headline setweight get_current_ts_config"),
+    ("a query as an argument of text search", "ts_stat ts_rewrite"),
     ("a range type", "int4range int8range numrange daterange tsrange tstzrange *multirange range_agg isempty"),
     ("a geometric type", "point box circle line lseg polygon"),
     ("XML", "xmlagg xmltext xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),

@@ -4,6 +4,7 @@ use super::type_io::io_functions;
 use crate::{
     base::types::TypeKind,
     sql::expr::{
+        functions::full_text::trigger,
         registry::{self, Definition, Kind},
         resolve::Slot,
     },
@@ -56,7 +57,16 @@ pub struct Uncallable {
 
 pub static UNCALLABLE: LazyLock<Vec<Uncallable>> = LazyLock::new(|| {
     let (name, result) = ("plpgsql_call_handler".into(), TypeKind::Internal.oid());
-    io_functions().chain([Uncallable { oid: PLPGSQL_HANDLER_OID, name, arguments: Vec::new(), result }]).collect()
+    let triggers = trigger::FUNCTIONS.map(|(oid, name)| Uncallable {
+        oid,
+        name: name.into(),
+        arguments: Vec::new(),
+        result: TypeKind::Trigger.oid(),
+    });
+    io_functions()
+        .chain(triggers)
+        .chain([Uncallable { oid: PLPGSQL_HANDLER_OID, name, arguments: Vec::new(), result }])
+        .collect()
 });
 
 /// The name and argument types of a function or operator of the system.

@@ -20,7 +20,7 @@ pub fn plain_types() -> impl Iterator<Item = DataType> {
 fn io_stem(data_type: DataType) -> String {
     use TypeKind as K;
     let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
-    let is_joined = is_joined || matches!(data_type.kind, K::Tid | K::Xid | K::Cid);
+    let is_joined = is_joined || matches!(data_type.kind, K::Tid | K::Xid | K::Cid | K::Tsvector | K::Tsquery);
     let separator = if is_joined || data_type.is_vector() || data_type.kind == K::Bytea { "" } else { "_" };
     data_type.catalog_name() + separator
 }

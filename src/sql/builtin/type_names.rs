@@ -20,9 +20,9 @@ const FRACTION_DIGITS_MAX: u64 = 6;
 /// What a type modifier of a length or precision is more than the number.
 const MODIFIER_OFFSET: i32 = 4;
 /// Types that PostgreSQL has and distdb lacks.
-const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
+const MISSING_TYPES: &str = "money,xml,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
     tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange,\
-    anyrange,anymultirange,regdictionary,pg_snapshot,txid_snapshot";
+    anyrange,anymultirange,pg_snapshot,txid_snapshot";
 
 /// The built-in type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
@@ -55,6 +55,8 @@ pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
         T::JSON => TypeKind::Json,
         T::JSONB => TypeKind::Jsonb,
         T::Regclass => TypeKind::Regclass,
+        T::TsVector => TypeKind::Tsvector,
+        T::TsQuery => TypeKind::Tsquery,
         T::Trigger => TypeKind::Trigger,
         T::Bit(length) => return bits(TypeKind::Bit, Some(length.unwrap_or(1))),
         T::BitVarying(length) | T::VarBit(length) => return bits(TypeKind::Varbit, *length),

@@ -15,7 +15,7 @@ use crate::{
         bind::{assignment::row_fields, lookup::recorded},
         builtin::relations,
         expr::Expr,
-        resolve::types,
+        resolve::{text_search, types},
     },
 };
 use sqlparser::ast;
@@ -167,6 +167,9 @@ impl Printer<'_> {
                 self.names.catalog.type_of_oid(*oid).map(|it| self.names.declared_type(it))
             }
             (Value::Oid(oid), TypeKind::Regproc) => self.names.routine(*oid),
+            (Value::Oid(oid), kind @ (TypeKind::Regconfig | TypeKind::Regdictionary)) => {
+                text_search::name(self.names, kind, *oid)
+            }
             _ => None,
         };
         let text = name.unwrap_or_else(|| {

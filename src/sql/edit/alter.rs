@@ -117,6 +117,8 @@ fn move_object(edit: &mut Editor<'_>, oid: u32, schema: SchemaId, name: &str) ->
         edit.require_free_relation(schema, name)?;
     } else if catalog.user_type(oid).is_some() {
         edit.require_free_type(schema, name)?;
+    } else if let Some(found) = catalog.search_object(oid) {
+        super::text_search::require_free(edit, schema, name, found.is_configuration())?;
     }
     edit.catalog.rename_object(oid, schema, name);
     super::dependent_indexes::follow_name(edit, oid);

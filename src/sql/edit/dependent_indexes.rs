@@ -1,11 +1,12 @@
-//! Finds the indexes whose entries depend on a function that a statement changes.
+//! Finds the indexes whose entries depend on a function or a text search configuration that a statement changes.
 //!
 //! A write computes the old entries of a row to remove them. After the change it would compute others, and leave the real ones
 //! behind. So the coordinator rebuilds those indexes, or marks them as stale (`coordinator/ddl/index.rs`).
 
 use super::Editor;
 use crate::{
-    catalog::{Catalog, Index, Routine},
+    base::types::TypeKind,
+    catalog::{Catalog, Index, Meanings, Routine, StoredSql},
     sql::bind::index_routines::{Callees, named_callees, routines_of},
 };
 
@@ -19,9 +20,12 @@ pub fn follow_definition(edit: &mut Editor<'_>, oid: u32) {
     note_indexes(edit, |catalog, index, path| routines_of(catalog, index, path, &mut callees).contains(&oid));
 }
 
-/// After a function was renamed, moved or dropped, which only concerns the bodies that find it by name.
+/// After a function or configuration was renamed, moved or dropped, which only concerns the bodies that find it by name.
 pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
     let before = edit.session.catalog;
+    if edit.catalog.search_object(oid).is_some_and(|found| found.is_configuration()) {
+        return follow_configuration(edit, oid, false);
+    }
     if before.routine(oid).is_none() {
         return;
     }
@@ -32,6 +36,32 @@ pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
                 routines_of(catalog, index, path, callees).into_iter().filter_map(|it| catalog.routine(it));
             callers.any(|caller| named_callees(catalog, caller, path).contains(&oid))
         })
+    });
+}
+
+/// After a configuration got its name, or other mappings. A function or a column may name any configuration, so all that may use one count.
+pub(super) fn follow_configuration(edit: &mut Editor<'_>, oid: u32, has_other_mappings: bool) {
+    let parses_text = |text: &str| {
+        let text = text.to_ascii_lowercase();
+        ["to_tsvector", "to_tsquery", "ts_headline"].iter().any(|name| text.contains(name))
+    };
+    let database_of = |catalog: &Catalog, index: &Index| {
+        catalog.table_of_part(index.oid).and_then(|table| catalog.schema(table.schema)).map(|schema| schema.database)
+    };
+    let (database, mut callees) = (edit.session.database, Callees::new());
+    note_indexes(edit, |catalog, index, path| {
+        let may_use = |sql: &StoredSql| {
+            let Meanings { uses, literals, .. } = sql.meanings();
+            let is_fixed = literals.iter().any(|literal| literal.type_oid == TypeKind::Regconfig.oid());
+            let columns = catalog.table_of_part(index.oid).into_iter().flat_map(|table| &table.columns);
+            let mut read = columns.filter(|column| sql.row_columns().any(|id| id == column.id));
+            uses.iter().any(|on| on.oid == oid)
+                || parses_text(sql.text()) && (!is_fixed || read.any(|column| column.data_type.kind.is_oid()))
+        };
+        let mut routines =
+            routines_of(catalog, index, path, &mut callees).into_iter().filter_map(|it| catalog.routine(it));
+        database_of(catalog, index) == Some(database)
+            && (has_other_mappings && index.stored_sql().any(may_use) || routines.any(|it| parses_text(&it.body)))
     });
 }
 

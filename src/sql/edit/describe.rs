@@ -49,6 +49,9 @@ fn object(names: Names<'_>, oid: u32) -> String {
         Object::Table(_) | Object::View(_) | Object::Sequence(_) => names.relation(oid),
         Object::Routine(_) => names.routine_signature(oid),
         Object::Type(_) => names.user_type(oid),
+        Object::TextSearch(_) => {
+            catalog.schema_and_name(oid).map(|(schema, name)| names.qualified(schema, name, names.is_searched(schema)))
+        }
         Object::Database(_) | Object::Schema(_) | Object::Extension(_) => catalog.name_of(found).map(str::to_owned),
     };
     format!("{} {}", catalog.kind_name(found), name.unwrap_or_default())

@@ -16,6 +16,7 @@ mod policy;
 pub mod schema;
 pub mod settings;
 mod statistics;
+mod text_search;
 pub mod view;
 
 pub use super::resolve::{Finder, schemas::MISSING_TEMPORARY_SCHEMA};
@@ -220,7 +221,7 @@ impl<'a> Editor<'a> {
 
     /// The type of a name.
     pub fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        self.finder().declared_type(tree)
+        self.session.known_type(self.finder().declared_type(tree)?)
     }
 }
 

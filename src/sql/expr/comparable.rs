@@ -25,7 +25,7 @@ macro_rules! comparable {
 
 comparable! {
     Bool Int2 Int4 Int8 Float4 Float8 Numeric Text Bpchar Char Name Bytea Date Time Timetz Timestamp Timestamptz Interval Uuid Oid
-    Jsonb Inet Macaddr Macaddr8 Bit Varbit Tid PgLsn Xid Cid Aclitem Citext UnicodeCitext
+    Jsonb Inet Macaddr Macaddr8 Bit Varbit Tid PgLsn Xid Cid Aclitem Citext UnicodeCitext Tsvector Tsquery
 }
 
 /// Whether values of a type have no equality operator.

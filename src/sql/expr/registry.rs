@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -46,6 +47,8 @@ const MODULES: &[&[Entry]] = &[
     functions::datetime::ENTRIES,
     functions::degrees::ENTRIES,
     functions::digits::ENTRIES,
+    functions::full_text::documents::ENTRIES,
+    functions::full_text::values::ENTRIES,
     functions::index_hints::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
@@ -149,8 +152,8 @@ pub(crate) struct Entry {
     pub reads_sizes: bool,
     pub once_per_batch: bool,
     pub needs_array_type: bool,
-    /// Only nodes with the feature `recent_sql` know it.
-    pub is_recent: bool,
+    /// Only nodes with this feature know it.
+    pub feature: Option<Feature>,
     /// It must not run in a fragment.
     pub on_coordinator: bool,
     /// It returns records whose columns the query defines. The binder appends a name and a typed NULL for each.
@@ -173,7 +176,7 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         reads_sizes: false,
         once_per_batch: false,
         needs_array_type: matches!(arguments, [Slot::AnyArray, ..]),
-        is_recent: false,
+        feature: None,
         on_coordinator: false,
         needs_columns: false,
     }
@@ -328,7 +331,12 @@ impl Entry {
 
     /// It cannot be called before the feature `recent_sql` is enabled.
     pub const fn recent(self) -> Entry {
-        Entry { is_recent: true, ..self }
+        self.needs_feature(Feature::RecentSql)
+    }
+
+    /// It cannot be called before a feature is enabled.
+    pub const fn needs_feature(self, feature: Feature) -> Entry {
+        Entry { feature: Some(feature), ..self }
     }
 
     /// It belongs to an extension.

@@ -154,10 +154,11 @@ impl Postgres {
             "-" => UnaryOperator::Minus,
             "~" => UnaryOperator::BitwiseNot,
             "@" => UnaryOperator::PGAbs,
+            "!!" => UnaryOperator::PGPrefixFactorial,
             "|/" => UnaryOperator::PGSquareRoot,
             "||/" => UnaryOperator::PGCubeRoot,
             _ if parser.peek_token_ref().token == Token::EOF => return self.syntax_error(parser),
-            "!!" | "#" | "@-@" | "@@" | "?-" | "?|" => {
+            "#" | "@-@" | "@@" | "?-" | "?|" => {
                 parser.prev_token();
                 return self.refuse(parser, Error::unsupported(format_args!("the operator {symbol}")));
             }
@@ -165,7 +166,7 @@ impl Postgres {
                 // What follows may be a syntax error, which comes first.
                 self.tighter_than(parser, Precedence::Other, Operators::All)?;
                 let error = Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {symbol}"));
-                return self.refuse(parser, error.with_hint("The prefix operators are + - ~ @ |/ and ||/."));
+                return self.refuse(parser, error.with_hint("The prefix operators are + - ~ @ !! |/ and ||/."));
             }
         })
     }

@@ -51,6 +51,7 @@ mod statistics;
 mod strings;
 mod system_time;
 pub(crate) mod table;
+mod text_search;
 mod tokens;
 mod tree;
 pub(crate) mod trigger;

@@ -13,6 +13,7 @@ const GROUPS: &[Group] = &[
     super::statistics::statement,
     super::views::statement,
     super::types::statement,
+    super::text_search::statement,
     super::sequence::statement,
     super::routine::statement,
     super::trigger::statement,

@@ -16,7 +16,7 @@ const OBJECTS: &[(&str, &str)] = &[
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
     ("extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
-    ("text search|large object", NO_OBJECTS),
+    ("text search parser|text search template|large object", NO_OBJECTS),
 ];
 
 /// Words between CREATE and the kind of object.
@@ -26,6 +26,7 @@ const MODIFIERS: &str = "or|replace|global|local|temp|temporary|unlogged|recursi
 const STATEMENTS: &[(&str, &str)] = &[
     ("cluster|checkpoint|load", NOT_NEEDED),
     ("import foreign schema|security label|create default conversion", NO_OBJECTS),
+    ("alter text search dictionary", "Create another dictionary, and change the mappings to it."),
     ("alter database", "It takes RENAME TO, OWNER TO, SET and RESET."),
     ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),
 ];

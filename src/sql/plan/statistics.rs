@@ -1,6 +1,7 @@
 //! What the optimizer may know about the data.
 
 use crate::{
+    base::features::Feature,
     catalog::{ColumnStatistics, Index, Table, TableStatistics, past::PastCatalog},
     error::{Error, Result},
 };
@@ -30,6 +31,10 @@ pub trait Statistics {
     }
     /// Fails unless all nodes know the functions and definitions of the feature `recent_sql`.
     fn require_recent_sql(&self) -> Result<()> {
+        self.require_feature(Feature::RecentSql)
+    }
+    /// Fails unless the cluster has enabled a feature.
+    fn require_feature(&self, _: Feature) -> Result<()> {
         Ok(())
     }
     /// The catalog at a past time, in microseconds since the Unix epoch.

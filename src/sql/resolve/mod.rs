@@ -7,6 +7,7 @@ mod names;
 pub mod objects;
 pub mod reg;
 pub mod schemas;
+pub(crate) mod text_search;
 pub mod types;
 
 pub use names::Names;

@@ -1,11 +1,11 @@
 //! The objects that DROP, ALTER, COMMENT and GRANT name.
 
-use super::{Names, schemas::no_schema, types};
+use super::{Names, schemas::no_schema, text_search::find_changeable, types};
 use crate::{
     base::{
         ids::{ColumnId, SchemaId, TableId},
         sqlstate::SqlState,
-        types::DeclaredType,
+        types::{DeclaredType, TypeKind},
     },
     catalog::{
         Address, Catalog, Object, PartKind, Privileges, Relation, Role, TypeDefinition, key_constraint_oid,
@@ -105,6 +105,8 @@ impl Finder<'_> {
             Kind::Type | Kind::Domain => self.find_type(&target.name, target.kind)?,
             Kind::Function | Kind::Procedure | Kind::Routine => self.find_routine(target)?,
             Kind::Trigger | Kind::Policy | Kind::Constraint => self.find_part(target)?,
+            Kind::SearchConfiguration => find_changeable(*self, TypeKind::Regconfig, &target.name)?,
+            Kind::SearchDictionary => find_changeable(*self, TypeKind::Regdictionary, &target.name)?,
             Kind::Statistics => {
                 let mut named = self
                     .schemas_for(&target.name)?

@@ -1,6 +1,6 @@
 //! Reads the names that stand for objects in `regclass` and the other `reg*` types.
 
-use super::{Names, objects::find_role, types::parse_type};
+use super::{Names, objects::find_role, text_search, types::parse_type};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -147,7 +147,10 @@ pub fn reg_oid(scope: Names<'_>, login: &str, kind: TypeKind, written: &str) -> 
         TypeKind::Regcollation => {
             Collation::named(&qualified(scope, written)?.1).map(Collation::oid).ok_or_else(|| missing("collation"))
         }
-        TypeKind::Regconfig => Err(missing("text search configuration")),
+        TypeKind::Regconfig | TypeKind::Regdictionary => {
+            let (schema, name) = qualified(scope, written)?;
+            text_search::find(scope, kind, schema.as_deref(), &name)
+        }
         _ => {
             let oid = function(scope, kind, written)?;
             scope.catalog.require_schema_of(scope.role, oid).map(|()| oid)

@@ -228,6 +228,7 @@ fn declared_type(edit: &Editor<'_>, written: &WrittenType) -> Result<DeclaredTyp
             DeclaredType { data_type: column.data_type, domain: column.domain }
         }
     };
+    edit.session().known_type(declared)?;
     Ok(if declared.domain.is_some() { declared } else { declared.data_type.bare().into() })
 }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        features::Feature,
         ids::{ColumnId, KeyspaceId, StorageId, TableId},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
@@ -14,6 +15,7 @@ use crate::{
     sql::{
         bind::stored::{Purpose, Row, store_expression},
         edit::{CatalogEdit, Editor},
+        expr::functions::full_text,
         plan::expressions,
         syntax::routine::CreateTrigger,
     },
@@ -131,10 +133,16 @@ impl CreateTrigger {
 
     fn function(&self, edit: &Editor<'_>) -> Result<u32> {
         let name = &self.function;
+        if let Some((oid, _)) = full_text::trigger::FUNCTIONS.into_iter().find(|(_, known)| *known == name.name)
+            && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
+        {
+            edit.session().statistics.require_feature(Feature::TextSearch)?;
+            return full_text::trigger::check(&self.trigger).map(|()| oid);
+        }
         let mut named =
             edit.schemas_for(name)?.into_iter().flat_map(|schema| edit.catalog.routines_named(schema, &name.name));
         let Some(function) = named.find(|routine| routine.inputs().next().is_none()) else {
-            if name.name == "suppress_redundant_updates_trigger" || name.name.starts_with("tsvector_update_trigger") {
+            if name.name == "suppress_redundant_updates_trigger" {
                 let error = Error::unsupported(format_args!("the trigger function {name}"));
                 return Err(error.with_hint("Write a trigger function in PL/pgSQL."));
             }

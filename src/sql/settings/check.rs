@@ -9,6 +9,7 @@ use crate::{
         datetime::{DateFormat, Zone},
         limits,
         modes::Quorum,
+        search::configuration,
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
@@ -156,11 +157,25 @@ fn text_value(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>)
             Some(_) => Ok(value.to_string()),
             None => Err(refused("Give names of schemas, separated by commas.")),
         },
+        "default_text_search_config" => search_configuration(value)
+            .ok_or_else(|| refused("Give a configuration from pg_ts_config, with its schema unless it is built in.")),
         "application_name" => {
             let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
             Ok(names::cut(value.to_string()).bytes().map(printable).collect())
         }
         _ => Ok(value.to_string()),
+    }
+}
+
+/// The qualified name of a text search configuration. One that is not built in is looked up when it is used.
+fn search_configuration(value: &str) -> Option<String> {
+    let (schema, name) = value.split_once('.').unwrap_or(("pg_catalog", value));
+    match (&schema_names(schema)?[..], &schema_names(name)?[..]) {
+        ([schema], [name]) if schema == "pg_catalog" => {
+            configuration::built_in().any(|(_, known, _)| known == name).then(|| format!("pg_catalog.{name}"))
+        }
+        ([_], [_]) => Some(value.to_owned()),
+        _ => None,
     }
 }
 

@@ -104,6 +104,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("default_statistics_target", "100", Kind::Integer(1, 10_000)),
     setting("default_table_access_method", "heap", Kind::Word(&["heap"])),
     setting("default_tablespace", "", Kind::Word(&["", "pg_default"])),
+    setting("default_text_search_config", "pg_catalog.english", Kind::Text),
     setting("default_toast_compression", "pglz", Kind::Word(&["pglz", "lz4"])),
     setting("default_transaction_deferrable", "off", Kind::Bool),
     setting("default_transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),

@@ -9,6 +9,7 @@ use super::{
     routine::{AlterRoutine, CreateRoutine, CreateTrigger},
     sequence::{AlterSequence, CreateSequence},
     settings::AlterSettings,
+    text_search::{AlterMapping, CreateSearchObject},
     types::{AlterComposite, AlterDomain, AlterEnum, CreateComposite, CreateDomain, CreateEnum},
     view::{AlterView, CreateView, Refresh},
 };
@@ -34,6 +35,7 @@ edits! {
     AlterComposite,
     AlterDomain,
     AlterEnum,
+    AlterMapping,
     AlterObject,
     AlterRoutine,
     AlterSequence,
@@ -46,6 +48,7 @@ edits! {
     CreateEnum,
     CreateExtension,
     CreateRoutine,
+    CreateSearchObject,
     CreateSequence,
     CreateStatistics,
     CreateTrigger,

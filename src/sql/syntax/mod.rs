@@ -17,6 +17,7 @@ pub mod settings;
 pub mod table;
 pub mod table_change;
 pub mod target;
+pub mod text_search;
 pub mod types;
 pub mod utility;
 pub mod variables;

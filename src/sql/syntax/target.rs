@@ -13,6 +13,8 @@ pub enum Kind {
     Sequence,
     Type,
     Domain,
+    SearchConfiguration,
+    SearchDictionary,
     Function,
     Procedure,
     Routine,
@@ -41,7 +43,7 @@ impl Kind {
 }
 
 /// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 19] = [
+pub const KINDS: [(Kind, &str, &str, &str); 21] = [
     (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
     (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
     (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
@@ -49,6 +51,13 @@ pub const KINDS: [(Kind, &str, &str, &str); 19] = [
     (Kind::Sequence, "sequence", "DROP SEQUENCE", "ALTER SEQUENCE"),
     (Kind::Type, "type", "DROP TYPE", "ALTER TYPE"),
     (Kind::Domain, "domain", "DROP DOMAIN", "ALTER DOMAIN"),
+    (
+        Kind::SearchConfiguration,
+        "text search configuration",
+        "DROP TEXT SEARCH CONFIGURATION",
+        "ALTER TEXT SEARCH CONFIGURATION",
+    ),
+    (Kind::SearchDictionary, "text search dictionary", "DROP TEXT SEARCH DICTIONARY", "ALTER TEXT SEARCH DICTIONARY"),
     (Kind::Function, "function", "DROP FUNCTION", "ALTER FUNCTION"),
     (Kind::Procedure, "procedure", "DROP PROCEDURE", "ALTER PROCEDURE"),
     (Kind::Routine, "routine", "DROP ROUTINE", "ALTER ROUTINE"),

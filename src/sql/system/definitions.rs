@@ -378,6 +378,7 @@ pub(super) fn trigger_condition(
 /// `EXECUTE FUNCTION f(…)`.
 pub(super) fn trigger_action(viewer: &Viewer<'_>, trigger: &Trigger) -> String {
     let function = viewer.catalog.routine(trigger.function).map(|routine| routines::name(viewer, routine));
+    let function = function.or_else(|| super::functions::signature_of(trigger.function).map(|(name, _)| name));
     let arguments = Vec::from_iter(trigger.arguments.iter().map(|argument| literal(argument)));
     format!("EXECUTE FUNCTION {}({})", function.unwrap_or_default(), arguments.join(", "))
 }

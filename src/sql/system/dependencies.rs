@@ -13,6 +13,7 @@ use super::{
     relations::rule_oid,
     routines::language_oid,
     row::{Row, row},
+    text_search,
 };
 use crate::{
     base::{
@@ -41,6 +42,9 @@ const REWRITE: u32 = 2618;
 const TRIGGER: u32 = 2620;
 const EXTENSION: u32 = 3079;
 const POLICY: u32 = 3256;
+const SEARCH_DICTIONARY: u32 = 3600;
+const SEARCH_CONFIGURATION: u32 = 3602;
+const SEARCH_TEMPLATE: u32 = 3764;
 const STATISTICS: u32 = 3381;
 const PLPGSQL_EXTENSION_OID: u32 = 13_560;
 /// The comment that pg_dump expects of a schema `public` that was never changed.
@@ -69,6 +73,8 @@ fn place(viewer: &Viewer<'_>, address: Address) -> Option<Place> {
         Some(Object::Type(_)) if address.column.is_none() => TYPE,
         Some(Object::Routine(_)) => PROC,
         Some(Object::Extension(_)) => EXTENSION,
+        Some(Object::TextSearch(_)) if viewer.catalog.search_object(oid)?.is_configuration() => SEARCH_CONFIGURATION,
+        Some(Object::TextSearch(_)) => SEARCH_DICTIONARY,
         Some(_) => CLASS,
         None if viewer.catalog.relation_by_oid(oid).is_some() => class::find(viewer, oid).map(|_| CLASS)?,
         None if policies::find(viewer, oid).is_some() => POLICY,
@@ -235,6 +241,15 @@ impl Graph<'_, '_> {
             if let Some(extension) = function.extension(viewer) {
                 self.add((PROC, function.oid, 0), (EXTENSION, extension.oid, 0), 'e');
             }
+        }
+        for found in text_search::objects(viewer) {
+            let own = (if found.is_configuration() { SEARCH_CONFIGURATION } else { SEARCH_DICTIONARY }, found.oid, 0);
+            self.add_schema(own, found.schema);
+            self.add_all(own, found.dependencies());
+        }
+        if let Some(oid) = text_search::unaccent(viewer).map(|extension| extension.oid) {
+            self.add((SEARCH_DICTIONARY, oid, 0), (EXTENSION, oid, 0), 'e');
+            self.add((SEARCH_TEMPLATE, oid, 0), (EXTENSION, oid, 0), 'e');
         }
         if let Some(citext) = viewer.extensions().find(|extension| extension.name == TypeKind::Citext.name()) {
             self.add((TYPE, TypeKind::Citext.oid(), 0), (EXTENSION, citext.oid, 0), 'e');

@@ -17,7 +17,11 @@ use crate::{
     },
     catalog::{Catalog, Table},
     error::Result,
-    sql::{expr::Context, names::quote, resolve::reg},
+    sql::{
+        expr::Context,
+        names::quote,
+        resolve::{reg, text_search},
+    },
 };
 
 /// What of a relation a size is asked for.
@@ -134,6 +138,7 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
             viewer.catalog.roles().get(RoleId(oid)).map(|_| quote(&privileges::role_name(context, oid)))
         }
         TypeKind::Regcollation => Collation::built_in().find(|it| it.oid() == oid).map(|it| quote(it.name())),
+        TypeKind::Regconfig | TypeKind::Regdictionary => text_search::name(viewer.names(), kind, oid),
         TypeKind::Regtype => is_type_visible(&viewer, oid).map(|_| format_type(&viewer, oid, None)),
         TypeKind::Regclass => {
             class::find(&viewer, oid).map(|it| viewer.shortest(it.schema, it.name, is_class_visible(&viewer, &it)))

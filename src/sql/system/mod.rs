@@ -26,6 +26,7 @@ pub(crate) mod row;
 pub(crate) mod show;
 mod statistics;
 pub(crate) mod statistics_objects;
+mod text_search;
 pub(crate) mod types;
 mod viewer;
 
@@ -75,6 +76,7 @@ const PROVIDERS: &[&[Provider]] = &[
     roles::ROWS,
     statistics::ROWS,
     statistics_objects::ROWS,
+    text_search::ROWS,
     types::ROWS,
 ];
 

@@ -267,6 +267,9 @@ static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
     add("gist", "inet_ops".into(), K::Inet, false);
     add("spgist", "inet_ops".into(), K::Inet, true);
     add("spgist", "text_ops".into(), K::Text, true);
+    add("gin", "tsvector_ops".into(), K::Tsvector, true);
+    add("gist", "tsvector_ops".into(), K::Tsvector, true);
+    add("gist", "tsquery_ops".into(), K::Tsquery, true);
     classes
 });
 

@@ -13,7 +13,10 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, RowField, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
     },
-    catalog::{Catalog, Domain, Meanings, Object, Relation, Routine, Sequence, StoredSql, TypeDefinition, UserType},
+    catalog::{
+        Catalog, Domain, Meanings, Object, Relation, Routine, Sequence, StoredSql, TypeDefinition, UserType,
+        text_search,
+    },
     error::{Error, Result},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +94,10 @@ impl<'c> Importer<'c> {
         }
         if let Some(saved) = backup.routine(old) {
             return self.routine(saved, schema);
+        }
+        if let Some(saved) = backup.search_object(old) {
+            let found = text_search::named(self.target, schema, name, saved.is_configuration());
+            return found.ok_or_else(|| missing(saved.kind_name(), name));
         }
         if let Some(saved) = backup.sequence(old) {
             return self.shared_sequence(saved, schema);

@@ -22,9 +22,12 @@ use crate::{
         state::constraints::{Event, EventKind},
     },
     error::Result,
-    sql::plan::{
-        expressions::is_volatile,
-        write::{Change, TableRules},
+    sql::{
+        expr::functions::full_text,
+        plan::{
+            expressions::is_volatile,
+            write::{Change, TableRules},
+        },
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -111,7 +114,11 @@ fn matching<'r>(
     };
     rules.triggers.iter().map(|(trigger, _)| trigger).enumerate().filter(move |(_, trigger)| {
         let is_any_update = event != TriggerEvent::Update || trigger.columns.is_empty();
+        let is_changed =
+            |name: &String| rules.table.column_by_name(name).is_none_or(|(position, _)| is_assigned(position));
+        let has_work = |sources: &[String]| event != TriggerEvent::Update || sources.iter().any(is_changed);
         trigger.events.contains(&event)
+            && full_text::trigger::sources(trigger).is_none_or(has_work)
             && trigger.is_enabled(as_replica)
             && (is_any_update || trigger.columns.iter().any(|id| is_assigned(usize::from(id.0))))
     })

@@ -75,6 +75,8 @@ fn check_default_class(context: &BindContext<'_>, method: IndexMethod, data_type
     let is_scalar = !data_type.array && !matches!(data_type.kind, K::Json | K::Jsonb);
     let has_default = match method {
         IndexMethod::Btree => return check_indexable(data_type),
+        IndexMethod::Gin | IndexMethod::Gist if data_type.kind == K::Tsvector && is_scalar => true,
+        IndexMethod::Gist if data_type.kind == K::Tsquery && is_scalar => true,
         IndexMethod::Brin => is_scalar,
         IndexMethod::Gin | IndexMethod::Inverted => {
             data_type.array || data_type.kind == K::Jsonb || is_scalar && has("btree_gin")

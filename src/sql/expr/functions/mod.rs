@@ -20,6 +20,7 @@ mod datetime_operators;
 pub(crate) mod degrees;
 pub(crate) mod digits;
 mod format;
+pub(crate) mod full_text;
 mod hash;
 pub(crate) mod index_hints;
 pub(crate) mod indirect;

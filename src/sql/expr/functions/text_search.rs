@@ -15,7 +15,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("similarity", &[TEXT, TEXT], FLOAT4, |_, it| similarity(it).map(Value::Float4)).of_extension("pg_trgm"),
     operator("<->", &[TEXT, TEXT], FLOAT4, |_, it| Ok(Value::Float4(1.0 - similarity(it)?))).of_extension("pg_trgm"),
     operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().reads_settings().of_extension("pg_trgm"),
-    scalar("unaccent", &[TEXT], TEXT, unaccent).stable().of_extension("unaccent"),
+    scalar("unaccent", &[TEXT], TEXT, |_, it| without_accents(text(it, 0)?).map(Value::text))
+        .stable()
+        .of_extension("unaccent"),
 ];
 
 /// A trigram takes 12 bytes, so this bounds the memory of a call.
@@ -93,9 +95,9 @@ const SPELLINGS: [(char, &str); 16] = [
 ];
 
 /// Marks are removed only from Latin and Greek letters: in other scripts they make another letter.
-fn unaccent(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn without_accents(source: &str) -> Result<String> {
     let mut plain = String::new();
-    for character in text(arguments, 0)?.chars() {
+    for character in source.chars() {
         if let Some((_, spelling)) = SPELLINGS.iter().find(|(letter, _)| *letter == character) {
             append(&mut plain, spelling)?;
         } else if matches!(character, 'À'..='Ͽ' | 'Ḁ'..='ῼ') {
@@ -107,5 +109,5 @@ fn unaccent(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             append(&mut plain, character.encode_utf8(&mut [0; 4]))?;
         }
     }
-    Ok(Value::text(plain))
+    Ok(plain)
 }

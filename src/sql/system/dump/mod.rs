@@ -126,6 +126,8 @@ fn add_member(dump: &mut Dump<'_>, oid: u32) -> Result<()> {
         objects::user_type(dump, found)?;
     } else if let Some(extension) = catalog.extension(oid) {
         objects::extension(dump, extension);
+    } else if let Some(found) = catalog.search_object(oid) {
+        objects::search_object(dump, found);
     } else {
         return Err(Error::internal(format!("object {oid} is of a kind that cannot be dumped")));
     }

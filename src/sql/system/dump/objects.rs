@@ -6,17 +6,23 @@ use super::{
     rows, tables,
 };
 use crate::{
-    base::{ids::RoleId, types::DeclaredType},
+    base::{
+        ids::RoleId,
+        search::tokens::KINDS,
+        types::{DeclaredType, TypeKind},
+    },
     catalog::{
         Address, BodyForm, Defaults, Dependency, Domain, Extension, Object, Routine, Sequence, SequenceOptions,
         TypeDefinition, UserType, View,
+        text_search::{self, SearchObject},
     },
     error::{Error, Result},
     sql::{
         bind::stored::Row,
         names::quote,
+        resolve,
         system::{
-            Viewer,
+            self, Viewer,
             class::{self, Class},
             constraints::{Constraint, Kind},
             definitions::{self, literal},
@@ -31,6 +37,31 @@ pub fn extension(dump: &mut Dump<'_>, extension: &Extension) {
     dump.comment(Address::of(extension.oid), &format!("EXTENSION {name}"));
     if dump.contents.owners && dump.viewer.catalog.owner(Object::Extension(extension.oid)) != RoleId::ADMINISTRATOR {
         dump.warn(format!("extension {name} will belong to the role that restores it"));
+    }
+}
+
+/// It precedes all routines, whose bodies may name it.
+pub fn search_object(dump: &mut Dump<'_>, found: &SearchObject) {
+    let viewer = dump.viewer;
+    let target = format!("{} {}", found.kind_name().to_uppercase(), viewer.qualified(found.schema, &found.name));
+    describe(dump, Object::TextSearch(found.oid), &target);
+    let options = match text_search::dictionary(viewer.catalog, found.oid) {
+        Some(dictionary) => {
+            let template = format!("TEMPLATE = {}", if dictionary.stemmer.is_some() { "snowball" } else { "simple" });
+            [vec![template], system::text_search::options(dictionary)].concat().join(", ")
+        }
+        None => "PARSER = \"default\"".to_owned(),
+    };
+    let item = dump.create(Phase::Sequences, found.oid, format!("CREATE {target} ({options})"));
+    let mappings = KINDS.into_iter().zip(text_search::mappings(viewer.catalog, found.oid).unwrap_or_default());
+    for ((_, alias, _), dictionaries) in mappings.filter(|(_, dictionaries)| !dictionaries.is_empty()) {
+        let name = |oid| resolve::text_search::name(viewer.names(), TypeKind::Regdictionary, oid);
+        let names: Vec<String> = dictionaries.into_iter().filter_map(name).collect();
+        item.steps.push(Step::print(format!(
+            "ALTER {target} ADD MAPPING FOR {} WITH {}",
+            quote(alias),
+            names.join(", ")
+        )));
     }
 }
 

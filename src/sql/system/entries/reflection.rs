@@ -4,6 +4,7 @@ use crate::{
     base::{
         dump_step::Step,
         ids::{ColumnId, RoleId},
+        search::tokens::PARSER_OID,
         sqlstate::SqlState,
         types::{Collation, DataType, TypeKind},
         value::Value,
@@ -19,7 +20,7 @@ use crate::{
             resolve::Slot,
         },
         keywords::{self, Category},
-        resolve::reg,
+        resolve::{reg, text_search},
         system::{
             Viewer, acl, class, constraints,
             database::TABLESPACES,
@@ -27,6 +28,7 @@ use crate::{
             dependencies, describe, dump, functions,
             privileges::{Securable, has_privilege},
             routines, statistics_objects,
+            text_search::{SIMPLE_TEMPLATE, SNOWBALL_TEMPLATE},
             types::METHODS,
         },
     },
@@ -135,9 +137,13 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     about_nothing("pg_get_partition_constraintdef", &[OID], TEXT),
     about_nothing("pg_partition_root", &[REGCLASS], REGCLASS),
-    about_nothing("pg_ts_parser_is_visible", &[OID], BOOL),
-    about_nothing("pg_ts_dict_is_visible", &[OID], BOOL),
-    about_nothing("pg_ts_template_is_visible", &[OID], BOOL),
+    reflect("pg_ts_parser_is_visible", &[OID], BOOL, |_, values| truth((oid(values) == PARSER_OID).then_some(true))),
+    reflect("pg_ts_dict_is_visible", &[OID], BOOL, |call, values| {
+        truth(text_search::is_visible(Viewer::of(call.context).names(), TypeKind::Regdictionary, oid(values)))
+    }),
+    reflect("pg_ts_template_is_visible", &[OID], BOOL, |_, values| {
+        truth([SIMPLE_TEMPLATE, SNOWBALL_TEMPLATE].contains(&oid(values)).then_some(true))
+    }),
     about_nothing("has_server_privilege", &[OID, TEXT], BOOL),
     about_nothing("has_foreign_data_wrapper_privilege", &[OID, TEXT], BOOL),
     // No table is a partition.

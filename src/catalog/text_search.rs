@@ -1,0 +1,106 @@
+//! The text search configurations and dictionaries that users create. They need the feature `text_search`.
+
+use super::{Catalog, Dependency, Extension, FIRST_USER_OID, TypeDefinition};
+use crate::base::{
+    ids::SchemaId,
+    search::{
+        configuration::{built_in, built_in_mapping},
+        language::{Dictionary, Language},
+        tokens::KINDS,
+    },
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The extension that brings a dictionary of its name. The dictionary has the extension's oid.
+pub const UNACCENT: &str = "unaccent";
+
+/// A configuration or a dictionary.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SearchObject {
+    pub oid: u32,
+    pub schema: SchemaId,
+    pub name: String,
+    pub definition: SearchDefinition,
+}
+
+/// For each type of token, in the order of their numbers, the oids of its dictionaries.
+pub type Mappings = [Vec<u32>; KINDS.len()];
+
+/// The names of the variants are stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum SearchDefinition {
+    Configuration(Box<Mappings>),
+    /// With the names of languages.
+    Dictionary {
+        stemmer: Option<String>,
+        stop_words: Option<String>,
+    },
+}
+
+impl SearchObject {
+    pub fn is_configuration(&self) -> bool {
+        matches!(self.definition, SearchDefinition::Configuration(_))
+    }
+
+    /// What messages call it.
+    pub fn kind_name(&self) -> &'static str {
+        if self.is_configuration() { "text search configuration" } else { "text search dictionary" }
+    }
+
+    /// The dictionaries of a configuration that are not built in.
+    pub fn dependencies(&self) -> Vec<Dependency> {
+        let SearchDefinition::Configuration(mappings) = &self.definition else { return Vec::new() };
+        mappings.iter().flatten().copied().filter(|oid| *oid >= FIRST_USER_OID).map(Dependency::normal).collect()
+    }
+}
+
+/// The mappings of a configuration, which may be built in.
+pub fn mappings(catalog: &Catalog, oid: u32) -> Option<Mappings> {
+    if let Some(SearchDefinition::Configuration(mappings)) = catalog.search_object(oid).map(|it| &it.definition) {
+        return Some(Mappings::clone(mappings));
+    }
+    let (_, _, language) = built_in().find(|(known, ..)| *known == oid)?;
+    Some(KINDS.map(|(kind, ..)| built_in_mapping(language, kind).into_iter().collect()))
+}
+
+/// A dictionary other than `unaccent`, which may be built in.
+pub fn dictionary(catalog: &Catalog, oid: u32) -> Option<Dictionary> {
+    Dictionary::built_in(oid).or_else(|| {
+        let SearchDefinition::Dictionary { stemmer, stop_words } = &catalog.search_object(oid)?.definition else {
+            return None;
+        };
+        let [stemmer, stop_words] = [stemmer, stop_words].map(|name| name.as_deref().and_then(Language::named));
+        Some(Dictionary { stemmer, stop_words })
+    })
+}
+
+/// The extension, if the oid is that of the dictionary `unaccent`.
+pub fn unaccent(catalog: &Catalog, oid: u32) -> Option<&Arc<Extension>> {
+    catalog.extension(oid).filter(|extension| extension.name == UNACCENT)
+}
+
+/// The oid of the configuration, or else the dictionary, with a name in a schema.
+pub fn named(catalog: &Catalog, schema: SchemaId, name: &str, is_configuration: bool) -> Option<u32> {
+    catalog.entries_named(schema, name).find(|oid| match catalog.search_object(*oid) {
+        Some(found) => found.is_configuration() == is_configuration,
+        None => !is_configuration && unaccent(catalog, *oid).is_some(),
+    })
+}
+
+/// Whether a catalog has such an object, or a type of text search anywhere.
+pub fn is_used(catalog: &Catalog) -> bool {
+    let of_tables = catalog.tables().flat_map(|table| {
+        let keys = table.indexes.iter().flat_map(|index| &index.expressions).map(|it| it.data_type);
+        table.columns.iter().map(|column| column.data_type).chain(keys)
+    });
+    let of_views = catalog.views().flat_map(|view| &view.columns).map(|column| column.data_type);
+    let declared = catalog.routines().flat_map(|it| it.parameters.iter().map(|it| it.declared).chain([it.result]));
+    let of_types = catalog.user_types().flat_map(|found| match &found.definition {
+        TypeDefinition::Domain(domain) => vec![domain.base.data_type],
+        TypeDefinition::Composite(fields) => fields.iter().map(|field| field.data_type).collect(),
+        TypeDefinition::Enum(_) => Vec::new(),
+    });
+    let mut types = of_tables.chain(of_views).chain(declared.map(|it| it.data_type)).chain(of_types);
+    catalog.search_objects().next().is_some() || types.any(|it| it.kind.is_text_search())
+}
