@@ -34,9 +34,16 @@ pub struct KeyColumn {
     pub data_type: DataType,
     pub descending: bool,
     nulls_first: bool,
+    /// NULL is looked for, as by `IS NULL`.
+    finds_null: bool,
 }
 
 impl KeyColumn {
+    /// The same column, to which [`KeyColumn::push`] appends NULL too.
+    pub fn finding_null(self) -> KeyColumn {
+        KeyColumn { finds_null: true, ..self }
+    }
+
     /// Appends a value to a key; false if no key equals it.
     #[inline]
     pub fn push(&self, value: &Value, encoded: &mut Vec<u8>) -> bool {
@@ -51,7 +58,7 @@ impl KeyColumn {
     #[inline]
     fn outside(&self, value: &Value) -> Option<Encoded> {
         if value.is_null() {
-            return Some(Encoded::Null);
+            return (!self.finds_null).then_some(Encoded::Null);
         }
         let number = value.as_integer()?;
         let fits = match self.data_type.kind {
@@ -244,9 +251,9 @@ fn spans_of_row(
             }
             PlanBound::Search(_) => return Err(Error::internal("a search is no range of keys")),
             PlanBound::Null => {
-                let KeyColumn { data_type, descending, nulls_first, .. } = *column;
+                let column = column.clone().finding_null();
                 for span in &mut spans {
-                    key::encode_value(&Value::Null, data_type, descending, nulls_first, &mut span.equal);
+                    column.push(&Value::Null, &mut span.equal);
                 }
             }
             PlanBound::Any(_) | PlanBound::ForEach { .. } => {
@@ -333,17 +340,24 @@ pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
         data_type: table.columns[position].data_type,
         descending: false,
         nulls_first: false,
+        finds_null: false,
     };
     if index == IndexId::PRIMARY {
         return Ok(match &table.primary_key {
             Some(_) => table.key_positions().map(plain).collect(),
-            None => vec![KeyColumn { data_type: DataType::of(TypeKind::Int8), descending: false, nulls_first: false }],
+            None => vec![KeyColumn {
+                data_type: DataType::of(TypeKind::Int8),
+                descending: false,
+                nulls_first: false,
+                finds_null: false,
+            }],
         });
     }
     let index = table.index(index).ok_or_else(|| Error::internal("a scan of an index that the table lacks"))?;
     let part = |part: &crate::catalog::IndexColumn| KeyColumn {
         descending: part.descending,
         nulls_first: part.nulls_first,
+        finds_null: false,
         data_type: match index.expression {
             Some(_) => DataType::of(TypeKind::Text),
             None => table.key_type(index, part),

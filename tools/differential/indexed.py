@@ -37,9 +37,9 @@ class Indexed:
             'DROP TABLE IF EXISTS big, few',
             'CREATE TABLE big (k int, id int, a int, b bigint, c text, d numeric, u smallint, n int, PRIMARY KEY (k, id))'
             + (placement if is_distdb else ''),
-            "INSERT INTO big SELECT g % 150, g / 150, nullif(g * 7 % 151, 9), nullif(g * 13 % 149, 7), "
+            ("INSERT INTO big SELECT g % 150, g / 150, nullif(g * 7 % 151, 9), nullif(g * 13 % 149, 7), "
             "(ARRAY['a', 'A', 'b'])[g % 3 + 1] || nullif(g % 101, 3), nullif(g % 97, 5) / 2.0, CASE WHEN g % 200 > 0 THEN g END, 0 "
-            f'FROM generate_series(0, {ROWS - 1}) g',
+            f'FROM generate_series(0, {ROWS - 1}) g'),
             'CREATE TABLE few (id int PRIMARY KEY, x int, y bigint, t text, ids bigint[])', f'INSERT INTO few VALUES {", ".join(few)}']
         statements += [f'CREATE {index}' for index in INDEXES if self.random.random() < 0.7]
         return [*statements, 'ANALYZE few', *(['ANALYZE big'] if self.random.random() < 0.85 else [])]

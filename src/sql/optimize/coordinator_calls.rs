@@ -11,10 +11,10 @@ use super::{
 };
 use crate::base::fiber;
 use crate::sql::{
-    expr::Expr,
+    expr::{Expr, functions::subquery::needed_by},
     plan::{
         coordinated::{Batching, Lateral},
-        expressions::{free_slot, move_columns, needs_coordinator},
+        expressions::{any, free_slot, is_free_of_columns, move_columns, needs_coordinator},
         logical::Logical,
     },
 };
@@ -31,7 +31,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
             let slot = Expr::Subplan { number: first_slot + values.len(), data_type: operand.data_type() };
             values.push(std::mem::replace(operand, slot));
         };
-        scan.filter.iter_mut().flat_map(compared_values).for_each(&mut compute_first);
+        scan.filter.iter_mut().flat_map(known_values).for_each(&mut compute_first);
         let above: Vec<Expr> = scan.filter.extract_if(.., |part| needs_coordinator(part)).collect();
         if inverted::searchable(&scan.table, planner.known).next().is_some() {
             let mut all = [&scan.filter[..], &above[..]].concat();
@@ -51,6 +51,27 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         }
         plan.replace(|plan| plan.filtered(above));
     });
+}
+
+/// The values to compute first. Those within alternatives only if the scan can then check the whole condition.
+fn known_values(condition: &mut Expr) -> Vec<&mut Expr> {
+    if !matches!(condition, Expr::Or(_)) {
+        return Vec::from_iter(compared_values(condition));
+    }
+    let (mut values, mut open) = (Vec::new(), vec![condition]);
+    while let Some(part) = open.pop() {
+        match part {
+            Expr::Or(parts) | Expr::And(parts) => open.extend(parts.iter_mut().rev()),
+            // It may be there to keep a call from failing. A subquery must not run unless it is needed.
+            _ if is_free_of_columns(part) || any(part, &|it| needed_by(it).is_some()) => return Vec::new(),
+            _ if !needs_coordinator(part) => {}
+            _ => match compared_values(part) {
+                Some(value) => values.push(value),
+                None => return Vec::new(),
+            },
+        }
+    }
+    values
 }
 
 /// Visits the operands in a hint that call the coordinator. They have one value for the whole scan.

@@ -224,7 +224,7 @@ impl<'a> Compiler<'a> {
     fn scan(&mut self, scan: &Scan, above: Above<'_>) -> Option<Chain> {
         let (table, index, mut computed) = (scan.table.clone(), scan.index, Vec::new());
         let is_unique = index == IndexId::PRIMARY || table.index(index).is_some_and(Index::is_immediate);
-        let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. }));
+        let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. } | Bound::Null));
         let access = match KeyFormat::new(&table, index) {
             Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
                 Access::Key(KeyRead { format, inputs: self.key(scan, above.slot, &mut computed)? })
@@ -274,6 +274,7 @@ impl<'a> Compiler<'a> {
         for (bound, column) in scan.bounds.iter().zip(key_columns(&scan.table, scan.index).ok()?) {
             match bound {
                 Bound::Equal(value) if ranges.is_empty() => equal.push((column, self.input(value, computed))),
+                Bound::Null => equal.push((column.finding_null(), Input::Given(Operand::Constant(Value::Null)))),
                 Bound::Range { low, high } => {
                     let ends = if column.descending { [high, low] } else { [low, high] };
                     let ends = ends.map(|end| end.as_ref().map(|(value, is_in)| (self.input(value, computed), *is_in)));
