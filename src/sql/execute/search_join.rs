@@ -1,4 +1,4 @@
-//! Join by a list or a range of values for each left row, and perhaps equalities: the right rows are sorted, and searched by halves.
+//! Join by a list or a range of values for each left row, and perhaps equalities: a binary search in the sorted right rows.
 
 use super::{
     join::{Candidates, Join, Side},

@@ -28,6 +28,8 @@ use crate::{
 const UNKNOWN: f64 = 1.0 / 3.0;
 /// Part of the rows that a range with two ends keeps.
 const RANGE: f64 = 0.005;
+/// Part of the rows for which an expression has one value, as in PostgreSQL.
+const EQUAL: f64 = 0.005;
 /// Part of the rows that LIKE and other calls keep.
 const MATCH: f64 = 0.1;
 /// Part of the rows that containment and the other searches of GIN indexes keep.
@@ -160,7 +162,9 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
         Expr::Literal { value: Value::Null, .. } => 0.0,
         Expr::Compare { operator, left, right } => compared(part, *operator, left, right, known),
         Expr::InList { operand, list, negated } => {
-            let Some(facts) = column_under_casts(operand).and_then(known) else { return UNKNOWN };
+            let Some(facts) = column_under_casts(operand).and_then(known) else {
+                return if *negated { UNKNOWN } else { among(part, list.len() as f64, known) };
+            };
             let found: f64 = list.iter().map(|value| equal(&facts, value)).sum();
             if *negated { (facts.present() - found).max(0.0) } else { found.min(facts.present()) }
         }
@@ -192,7 +196,7 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
         }
         Expr::Call {
             function: Function::Quantified { comparison: Comparison::Equal, all: false }, arguments, ..
-        } => any_of(arguments, known).unwrap_or(UNKNOWN),
+        } => any_of(arguments, known).unwrap_or_else(|| among(part, super::candidates::ARRAY_GUESS, known)),
         Expr::Call {
             function: Function::Quantified { comparison: Comparison::NotEqual, all: true },
             arguments,
@@ -202,6 +206,13 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
         Expr::Call { .. } => tried(part, known).unwrap_or(MATCH),
         _ => tried(part, known).unwrap_or(UNKNOWN),
     }
+}
+
+/// Part of the rows for which a condition finds its first operand among so many values.
+fn among(part: &Expr, values: f64, known: Known<'_, '_>) -> f64 {
+    // An index on an expression can serve it.
+    let is_computed = part.children().first().is_some_and(|it| column_under_casts(it).is_none() && !is_constant(it));
+    if is_computed { tried(part, known).unwrap_or((values * EQUAL).min(UNKNOWN)) } else { UNKNOWN }
 }
 
 fn truth(value: bool) -> Expr {
@@ -214,6 +225,7 @@ fn compared(part: &Expr, operator: Comparison, left: &Expr, right: &Expr, known:
         return match (operator, both) {
             (Comparison::Equal, (Some(left), Some(right))) => 1.0 / left.distinct.max(right.distinct).max(1.0),
             (Comparison::NotEqual, (Some(left), Some(right))) => 1.0 - 1.0 / left.distinct.max(right.distinct).max(1.0),
+            (Comparison::Equal, _) if is_constant(left) != is_constant(right) => tried(part, known).unwrap_or(EQUAL),
             _ => tried(part, known).unwrap_or(UNKNOWN),
         };
     };

@@ -141,7 +141,7 @@ fn search_of(part: &Expr, width: usize) -> Option<Search> {
         && among.values().into_iter().all(is_left)
         && !is_volatile(part)
         && !needs_coordinator(part);
-    let mut operand = is_usable.then(|| operand.clone())?;
+    let mut operand = is_usable.then(|| as_key(operand).clone())?;
     move_columns(&mut operand, &|position| position - width);
     Some(Search { operand, among })
 }
