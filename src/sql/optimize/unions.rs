@@ -44,8 +44,9 @@ pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
     let open = (0..filter.len()).filter(|conjunct| !best.whole.contains(conjunct));
     let open = open.filter(|&conjunct| has_alternatives(&filter[conjunct]) && !is_volatile(&filter[conjunct]));
     let (tried, mut union): (Vec<usize>, Option<(Vec<Access>, f64)>) = (open.take(CONJUNCTS_MAX).collect(), None);
-    let cost_max = best.access.cost.max(best.total);
     for conjunct in tried {
+        let total_of = |way: &Way| way.total + cost_of_checking(way, conjunct, &filter[conjunct]);
+        let cost_max = best.access.cost.max(total_of(&best));
         let split = Split::new(question, conjunct);
         let mut one_scan = split.by_records();
         if let Some(groups) = split.groups(cost_max) {
@@ -60,7 +61,7 @@ pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
                 }
             }
         }
-        if let Some(way) = one_scan.filter(|way| way.total < best.total) {
+        if let Some(way) = one_scan.filter(|way| total_of(way) < total_of(&best)) {
             best = way;
         }
     }
@@ -75,6 +76,17 @@ fn has_alternatives(condition: &Expr) -> bool {
     match condition {
         Expr::Let { body, .. } => matches!(**body, Expr::Or(_)),
         _ => matches!(condition, Expr::Or(_) | Expr::Call { function: Function::AmongRows { negated: false }, .. }),
+    }
+}
+
+/// What a long list of alternatives adds to a way that tries them on each row. The way counts them as one condition.
+fn cost_of_checking(way: &Way, conjunct: usize, condition: &Expr) -> f64 {
+    let body = if let Expr::Let { body, .. } = condition { &**body } else { condition };
+    match body {
+        Expr::Or(list) if list.len() > SEARCHED_MAX && !way.whole.contains(&conjunct) => {
+            way.found * (way.total / way.access.cost).min(1.0) * list.len() as f64 * cost::CHECK
+        }
+        _ => 0.0,
     }
 }
 
