@@ -89,7 +89,7 @@ fn has_barrier(plan: &Plan) -> bool {
 }
 
 /// Whether no value of a column can make a condition fail or have an effect.
-fn is_leakproof(condition: &Expr) -> bool {
+pub fn is_leakproof(condition: &Expr) -> bool {
     // What a column is compared with may be any constant, since every row reaches it.
     let is_comparison = matches!(
         condition,

@@ -12,6 +12,7 @@ use crate::sql::{
     expr::Expr,
     optimize::{
         access::{Wanted, access},
+        barriers::is_leakproof,
         cost,
     },
     plan::{
@@ -71,6 +72,10 @@ fn starting_from(join: &Join<'_>, outer: usize, known: &dyn Statistics) -> Optio
     }
     behind.extend(projection.cloned().unwrap_or_else(|| expressions::columns(scanned.types())));
     condition.iter_mut().for_each(|part| substitute(part, &behind));
+    // In the scan it could meet rows that the policies hide.
+    if table.row_security.is_enabled && !condition.iter().all(is_leakproof) {
+        return None;
+    }
 
     let way = access(table, columns, [&filter[..], &condition[..]].concat(), Wanted::default(), known);
     let whole = access(table, columns, filter.clone(), Wanted::default(), known).cost;

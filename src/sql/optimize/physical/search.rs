@@ -209,11 +209,8 @@ impl Inner<'_> {
             }
             Logical::Scan { .. } if let Some(found) = self.through_index(side, conditions) => Some(found),
             _ if !self.is_union => None,
-            // Planning a union in it could come here again, twice for each level.
-            _ if side.operators().any(|(operator, _)| matches!(operator, Logical::Append { .. })) => None,
             _ => {
-                let optimized = logical(side.copy(), self.known);
-                let whole = super::placed(optimized.plan, optimized.expected, self.known);
+                let whole = whole_input(side, self.known)?;
                 self.cost += self.batches() * (cost::FRAGMENT + whole.estimate.cost + whole.rows() * cost::SENT);
                 self.whole_cost += whole.estimate.cost;
                 Some(whole)
@@ -257,6 +254,20 @@ impl Inner<'_> {
         self.found += way.rows;
         Some(scan::through(table.clone(), columns.clone(), *with_key, way))
     }
+}
+
+/// The plan for all rows of an input of a union.
+fn whole_input(input: &Logical, known: &dyn Statistics) -> Option<Placed> {
+    if let Logical::Scan { table, columns, filter, with_key } = input {
+        return Some(scan::placed(table.clone(), columns.clone(), filter.clone(), *with_key, known));
+    }
+    // The rules must not see a plan that has lost its barriers. A further union could come here again, twice for each level.
+    let may_plan = input.operators().all(|(operator, _)| match operator {
+        Logical::Scan { table, .. } => !table.row_security.is_enabled,
+        other => !matches!(other, Logical::Append { .. }),
+    });
+    let optimized = may_plan.then(|| logical(input.copy(), known))?;
+    Some(super::placed(optimized.plan, optimized.expected, known))
 }
 
 /// A condition over a scan, with a placeholder for each value of the outer row. Those are added to `values`.
