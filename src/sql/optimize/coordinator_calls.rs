@@ -7,6 +7,7 @@
 use super::{
     Planner, inverted,
     key_value::is_constant,
+    scan_cost,
     tree::{Operator, Plan},
 };
 use crate::base::fiber;
@@ -19,9 +20,12 @@ use crate::sql::{
     },
 };
 
+const ALTERNATIVES_GAIN_MIN: f64 = 10.0;
+
 /// Rewrites every scan of a plan.
 pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
     plan.bottom_up(&mut |plan| {
+        let opens_alternatives = alternatives_pay(plan, planner);
         let Operator::Scan(scan) = &mut plan.operator else { return };
         if !scan.filter.iter().any(needs_coordinator) {
             return;
@@ -31,7 +35,8 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
             let slot = Expr::Subplan { number: first_slot + values.len(), data_type: operand.data_type() };
             values.push(std::mem::replace(operand, slot));
         };
-        scan.filter.iter_mut().flat_map(known_values).for_each(&mut compute_first);
+        let opened = scan.filter.iter_mut().filter(|part| opens_alternatives || !matches!(part, Expr::Or(_)));
+        opened.flat_map(known_values).for_each(&mut compute_first);
         let above: Vec<Expr> = scan.filter.extract_if(.., |part| needs_coordinator(part)).collect();
         if inverted::searchable(&scan.table, planner.known).next().is_some() {
             let mut all = [&scan.filter[..], &above[..]].concat();
@@ -51,6 +56,26 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         }
         plan.replace(|plan| plan.filtered(above));
     });
+}
+
+/// Whether a scan reads far fewer rows if the values in its alternatives are computed first. That costs it the order of an index.
+fn alternatives_pay(plan: &Plan, planner: &Planner<'_>) -> bool {
+    let is_closed = |part: &Expr| matches!(part, Expr::Or(_)) && needs_coordinator(part);
+    if !matches!(&plan.operator, Operator::Scan(scan) if scan.filter.iter().any(is_closed)) {
+        return false;
+    }
+    let cost = |is_opened: bool| {
+        let mut trial = plan.clone();
+        if let Operator::Scan(scan) = &mut trial.operator {
+            scan.filter.retain(|part| is_opened || !is_closed(part));
+            for value in scan.filter.iter_mut().flat_map(known_values) {
+                *value = Expr::Parameter { number: 0, data_type: value.data_type() };
+            }
+            scan.filter.retain(|part| !needs_coordinator(part));
+        }
+        scan_cost::of_all(&trial, planner.known)
+    };
+    ALTERNATIVES_GAIN_MIN * cost(true) < cost(false)
 }
 
 /// The values to compute first. Those within alternatives only if the scan can then check the whole condition.
