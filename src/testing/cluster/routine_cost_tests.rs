@@ -1,8 +1,12 @@
 //! How the costs of loops, triggers and foreign keys grow, on one node and on three. They are counted in calls of tablets and in the
 //! steps of `base/steps.rs`. Each bound has a control: a statement that has to do the work, and must exceed it.
 
-use super::cost::{Meter, Shape, with_meter};
-use crate::base::steps;
+use super::{
+    Plan,
+    cost::{Meter, Shape, with_meter, with_meter_of},
+    tests::plan,
+};
+use crate::{base::steps, shard};
 
 const SHAPES: [Shape; 2] = [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }];
 
@@ -61,13 +65,19 @@ fn arithmetic_needs_no_general_evaluation() {
     });
 }
 
+/// A rollback visits only the writes that are still in memory.
+fn keep_writes_in_memory(options: &mut shard::Options) {
+    let options = &mut options.transactions;
+    (options.buffer_bytes_max, options.load_bytes_min, options.load_bytes_max) = (1 << 20, 1 << 20, 1 << 20);
+}
+
 #[test]
 fn a_caught_error_undoes_only_its_own_writes() {
     const EARLIER: usize = 1000;
     const ROUNDS: usize = 40;
     for shape in SHAPES {
-        with_meter(shape, move |meter| async move {
-            meter.setup(&["CREATE TABLE t (id int PRIMARY KEY)"]).await;
+        with_meter_of(Plan { adjust: keep_writes_in_memory, ..plan(1) }, shape, move |meter| async move {
+            meter.setup(&["CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id)"]).await;
             let after_writes = |script: String| {
                 format!("BEGIN; INSERT INTO t SELECT -generate_series(1, {EARLIER}); {script}; ROLLBACK")
             };
