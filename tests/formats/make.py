@@ -250,7 +250,7 @@ def fill_policies(node: Node) -> list[str]:
     node.sql("""CREATE ROLE ann; CREATE ROLE auditor BYPASSRLS; CREATE TABLE notes (id int PRIMARY KEY, author text, body text);
         INSERT INTO notes VALUES (1, 'ann', 'a'), (2, 'bob', 'b'), (3, 'ann', NULL);
         GRANT SELECT (id), UPDATE (body) ON notes TO ann, auditor; ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-        CREATE POLICY own ON notes TO ann USING (author = current_user) WITH CHECK (body <> '');
+        CREATE POLICY own ON notes TO ann USING (author = 'ann') WITH CHECK (body <> '');
         CREATE POLICY written ON notes AS RESTRICTIVE FOR SELECT USING (body IS NOT NULL);
         CREATE VIEW of_ann AS SELECT id FROM notes; ALTER VIEW of_ann OWNER TO ann;
         CREATE VIEW of_auditor AS SELECT id FROM notes; ALTER VIEW of_auditor OWNER TO auditor;""")
