@@ -33,6 +33,10 @@ impl Statistics for Known {
         !self.has_older_nodes
     }
 
+    fn has_index_plans(&self) -> bool {
+        !self.has_older_nodes
+    }
+
     fn rows(&self, table: &Table) -> Option<f64> {
         self.tables.get(&table.id).map(|found| found.rows)
     }
@@ -307,6 +311,31 @@ scripts!(
     unnesting,
     partitions
 );
+
+#[test]
+fn older_nodes_get_no_newer_bounds() {
+    let mut world = World::new();
+    world.run("CREATE TABLE t (k int PRIMARY KEY, a int, b int, c text, ids int[])");
+    for index in ["ta ON t (a)", "tb ON t (b, a)"] {
+        world.run(&format!("CREATE INDEX {index}"));
+    }
+    world.run("statistics t rows=100000 a=50000 b=50000 a.nulls=0.001");
+    for query in [
+        "SELECT c FROM t WHERE a IS NULL",
+        "SELECT c FROM t WHERE a = 5 OR b = 9",
+        "SELECT c FROM t WHERE (b, a) IN ((1, 2), (3, 4))",
+        "SELECT c FROM t WHERE (b, a) IN (SELECT 1, 2)",
+        "DELETE FROM t WHERE k = 1 OR k > 7 AND k < 9",
+        "SELECT t.c FROM t one JOIN t ON t.k BETWEEN one.a AND one.b WHERE one.k = 1",
+        "SELECT t.c FROM t one JOIN t ON t.k = ANY (one.ids) WHERE one.k = 1",
+    ] {
+        for has_older_nodes in [false, true] {
+            world.known.has_older_nodes = has_older_nodes;
+            let plan = world.run(query);
+            assert!(plan.contains("Scan") && plan.contains("Seq Scan") == has_older_nodes, "{query}\n{plan}");
+        }
+    }
+}
 
 #[test]
 fn older_nodes_compare_no_rows_with_jsonb_fields() {
