@@ -22,7 +22,9 @@ const SETUP: &str = "
     CREATE INDEX orders_lower ON orders (lower(note)) WHERE state = 'cross';
     CREATE TRIGGER shout BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION shout();
     CREATE VIEW totals AS SELECT sum(amount) FROM orders;
-    GRANT SELECT ON orders TO ann;
+    GRANT SELECT, UPDATE (note) ON orders TO ann;
+    ALTER TABLE orders ENABLE ROW LEVEL SECURITY;
+    CREATE POLICY small ON orders TO ann USING (orders.amount < 4 AND state = 'cross');
     COMMENT ON TABLE orders IS 'all orders';
     CREATE TABLE notes (note text);
     INSERT INTO notes VALUES ('a'), ('b');
@@ -79,6 +81,8 @@ fn a_table_comes_back_with_all_its_parts() {
         assert_says(&said, &["300 rows", "VALIDATE CONSTRAINT orders_customer_fkey", "public.totals"]);
         check_orders(&node, table, &saved);
         assert_eq!(rows(&node, &format!("SELECT has_table_privilege('ann', '{table}', 'SELECT')")), ["t"]);
+        assert_eq!(rows(&node, &format!("SET ROLE ann; SELECT count(*) FROM {table}")), ["3"]);
+        assert_eq!(rows(&node, &format!("SELECT has_column_privilege('ann', '{table}', 'note', 'UPDATE')")), ["t"]);
         assert_eq!(state_of(&node, &format!("UPDATE {table} SET customer = 2")), "23503");
         rows(&node, &format!("ALTER TABLE {table} VALIDATE CONSTRAINT orders_customer_fkey"));
     }

@@ -27,6 +27,9 @@ SELECT nextval('s')
 CREATE VIEW v AS SELECT id FROM t
 CREATE ROLE ann
 GRANT SELECT ON t, gone, emptied TO ann
+CREATE ROLE bob
+CREATE TABLE secured (id int PRIMARY KEY, n int)
+INSERT INTO secured VALUES (1, 10), (2, 20)
 CREATE TABLE ready ()";
 
 const MISTAKES: &str = "
@@ -41,6 +44,11 @@ ALTER TABLE emptied RENAME TO renamed
 REVOKE SELECT ON t FROM ann
 SELECT setval('s', 1)
 CREATE TABLE later (id int)
+UPDATE secured SET n = 30 - n
+ALTER TABLE secured ENABLE ROW LEVEL SECURITY, ADD added int
+GRANT SELECT (id) ON secured TO ann, bob
+CREATE POLICY low ON secured TO ann USING (n < 15)
+CREATE POLICY recent ON secured TO bob USING (added IS NULL)
 VACUUM FULL";
 
 /// Statements with their rows or SQLSTATE. `@` is the clause with the time before the mistakes.
@@ -64,6 +72,9 @@ SELECT a.id FROM t a JOIN t b @ USING (id) WHERE a.id = 1 FOR UPDATE OF a => 1
 SET ROLE ann; SELECT count(*) FROM emptied @ => 2
 SET ROLE ann; SELECT count(*) FROM t @ => 42501
 SET ROLE ann; SELECT f() => 42501
+SET ROLE ann; SELECT id FROM secured @ => 1
+SET ROLE ann; SELECT n FROM secured @ => 42501
+SET ROLE bob; SELECT id FROM secured @ => 0A000
 SET ROLE ann; SELECT count(*) FROM gone @ => 42501
 PREPARE p AS SELECT * FROM gone @; SET ROLE ann; EXECUTE p => 42501
 SELECT * FROM later @ => 42P01
@@ -137,7 +148,7 @@ fn make_mistakes(node: &Node) -> String {
     run_all(SETUP);
     assert_eq!(run_on(node, "SELECT * FROM t AS OF SYSTEM TIME '2020-01-01'").unwrap_err().0, "72000");
     set_retention(node, "3600");
-    let time = readable_time(&mut node.connect(), &["ready", "t", "gone", "emptied"]);
+    let time = readable_time(&mut node.connect(), &["ready", "t", "gone", "emptied", "secured"]);
     run_all(MISTAKES);
     time
 }

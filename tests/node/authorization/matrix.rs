@@ -44,6 +44,11 @@ fn other_grants() -> impl Iterator<Item = Grants> {
         ("GRANT writer TO u; ALTER ROLE u NOINHERIT", "REVOKE writer FROM u; ALTER ROLE u INHERIT"),
         ("GRANT SELECT, INSERT ON $ TO PUBLIC; GRANT UPDATE ON $ TO u", "REVOKE ALL ON $ FROM PUBLIC"),
         ("GRANT pg_read_all_data TO u", "REVOKE pg_read_all_data FROM u"),
+        (
+            "GRANT ALL ON $ TO u; ALTER TABLE kv.docs ENABLE ROW LEVEL SECURITY; ALTER ROLE u BYPASSRLS",
+            "ALTER TABLE kv.docs DISABLE ROW LEVEL SECURITY; ALTER ROLE u NOBYPASSRLS",
+        ),
+        ("GRANT SELECT (partition_key), INSERT (partition_key), UPDATE (clustering_key) ON $ TO u", ""),
         ("GRANT pg_write_all_data TO u", "REVOKE pg_write_all_data FROM u"),
         ("GRANT ALL ON $ TO u; REVOKE USAGE ON SCHEMA kv FROM PUBLIC", "GRANT USAGE ON SCHEMA kv TO PUBLIC"),
         ("ALTER TABLE kv.docs OWNER TO u; ALTER TABLE kv.spare OWNER TO u", "REASSIGN OWNED BY u TO distdb"),
@@ -274,6 +279,34 @@ fn on_one_node() {
     for wanted in ["DELETE /data/records", "Delete on docs", "WriteBatch on plain"] {
         assert!(differences.iter().any(|it| it.starts_with(wanted)), "{wanted} is not in {differences:#?}");
     }
+}
+
+/// SQL hides rows where these calls could not, so they must fail. `policies.rs` checks those that apply the policies.
+#[test]
+fn calls_that_cannot_apply_policies_are_refused() {
+    let plan = Plan::new();
+    let nodes = [start_single(&plan)];
+    let mut matrix = Matrix::new(&plan, &nodes);
+    let secured = ["docs", "plain", "latest", "counts", "items"];
+    let mut outcomes = BTreeSet::new();
+    matrix.grant("GRANT ALL ON $ TO u");
+    for table in secured {
+        let script =
+            format!("ALTER TABLE kv.{table} ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON kv.{table} USING (true)");
+        matrix.administrator.batch_execute(&script).unwrap();
+    }
+    for operation in operations().iter().filter(|operation| secured.contains(&operation.namespace)) {
+        let found = match operation.request {
+            Request::Http(route, query, body) => matrix.over_http(operation, route, query, body),
+            _ => matrix.by_driver(operation),
+        };
+        let runs_sql = ["POST /sql", "Execute"].contains(&operation.request.name())
+            || operation.namespace == "items" && !operation.sql.contains("FOR UPDATE");
+        let name = format!("{} on {}, {:?}", operation.request.name(), operation.namespace, operation.mode);
+        assert_eq!(found, if runs_sql { OK } else { "42501" }, "{name}");
+        outcomes.insert(found);
+    }
+    assert_eq!(outcomes.len(), 2, "some calls are allowed and some refused");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod connections;
 mod logins;
 mod matrix;
 mod operations;
+mod policies;
 mod records;
 mod roles;
 mod routes;
