@@ -355,7 +355,9 @@ impl Binder<'_> {
             Err(error) if matches!(error.state(), SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN) => {
                 self.subplans.truncate(subplans);
                 self.modifying_with.has_both_rows = true;
-                self.outputs(items, &with_old_and_new(namespace), Clause::Returning)?
+                let outputs = self.outputs(items, &with_old_and_new(namespace), Clause::Returning)?;
+                self.context.statistics.require_recent_sql()?;
+                outputs
             }
             outputs => outputs?,
         };

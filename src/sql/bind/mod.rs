@@ -232,6 +232,9 @@ pub fn statement(
     if parameter_types.len() > limits::PARAMETERS_MAX {
         return Err(Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many parameters"));
     }
+    if parsed.source.has_recent_spelling() {
+        context.statistics.require_recent_sql()?;
+    }
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
     let bind = |row_identity| {

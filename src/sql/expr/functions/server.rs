@@ -32,7 +32,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // The statistics views are read anew by each statement, and count it at once.
     scalar("pg_stat_clear_snapshot", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
-    scalar("system_user", &[], TEXT, system_user).stable().reads_catalog().reads_settings().on_coordinator(),
+    scalar("system_user", &[], TEXT, system_user).stable().reads_catalog().reads_settings().on_coordinator().recent(),
     scalar("pg_jit_available", &[], BOOL, |_, _| Ok(Value::Bool(false))).stable(),
     scalar("pg_encoding_max_length", &[INT4], INT4, encoding_max_length),
     // Transaction ids do not wrap around, so nothing ages.
