@@ -193,6 +193,16 @@ class Cluster:
         )
 
 
+def accepted_recent_sql(node: Node) -> list[bool]:
+    """Whether each of some statements runs that an old node could not store or evaluate."""
+    statements = [
+        "CREATE TABLE excluding (a int, EXCLUDE (a WITH =))",
+        "CREATE VIEW hexadecimal AS SELECT 0x10",
+        "SELECT count(uuidv7()) FROM of_raft",
+    ]
+    return [node.sql(statement) is not None for statement in statements]
+
+
 def upgrade(cluster: Cluster, old: str, new: str) -> None:
     first, second, third = cluster.nodes
     cluster.bootstrap(old)
@@ -202,10 +212,13 @@ def upgrade(cluster: Cluster, old: str, new: str) -> None:
         check(first.features() == before, "a feature was enabled beside an old node")
         if "application_sql" in before:
             cluster.check_row_order(first)
+    if "recent_sql" not in before:
+        check(not any(accepted_recent_sql(first)), "newer SQL was accepted beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
     cluster.restart(second, new)
     wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))
     print("enabled:", ", ".join(sorted(first.features() - before)))
+    check(all(accepted_recent_sql(first)), "newer SQL was refused after the upgrade")
 
     third.stop()
     third.start(old)
