@@ -31,6 +31,9 @@ use std::{
     sync::LazyLock,
 };
 
+/// Its overload of the first release is only for the plans of older nodes. SQL means the entry of this name.
+pub(super) const REPLACED_OVERLOAD: &str = "pg_get_statisticsobjdef_columns";
+
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
     functions::arithmetic::ENTRIES,
@@ -441,7 +444,8 @@ static BY_WIRE_NAME: LazyLock<BTreeMap<&'static str, Function>> = LazyLock::new(
 type Candidates = Vec<(Kind, Signature<Function>)>;
 
 static CANDIDATES: LazyLock<BTreeMap<&'static str, Candidates>> = LazyLock::new(|| {
-    let numbered = NUMBERED.iter().map(|(listing, signature)| (listing.kind, *signature));
+    let numbered =
+        [Kind::Scalar, Kind::Operator].into_iter().flat_map(|kind| numbered(kind).map(move |it| (kind, *it)));
     let others = entries().map(|found| (found.0.kind, found.signature(Function::Registered(found))));
     let mut by_name = BTreeMap::<_, Candidates>::new();
     for (kind, signature) in numbered.chain(others) {
@@ -474,7 +478,8 @@ pub(crate) fn by_wire_name(name: &str) -> Option<Function> {
 
 /// The signatures of one kind that the [`overloaded`] entries have, by number.
 pub(crate) fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
-    NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature)
+    let of_kind = NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature);
+    of_kind.filter(|signature| signature.name != REPLACED_OVERLOAD)
 }
 
 /// All entries with a single signature, by name.

@@ -109,15 +109,20 @@ impl<'t> Writer<'t> {
     }
 
     fn words(&mut self, text: &str) {
-        self.output.extend(text.split(' ').map(|word| {
+        for word in text.split(' ') {
             let token = match word {
                 "(" => Token::LParen,
                 ")" => Token::RParen,
                 "," => Token::Comma,
                 _ => tokens::unquoted(word.to_owned()),
             };
-            tokens::at(token, self.span)
-        }));
+            let mut span = self.span;
+            // The deparser tells column references apart by where they start, and a position ignores the line.
+            if word.starts_with("json_table_") {
+                span.start.line += self.output.len() as u64;
+            }
+            self.output.push(tokens::at(token, span));
+        }
     }
 
     /// What is in the parentheses of `COLUMNS (…)`, and what follows them.

@@ -6,12 +6,14 @@ use super::{Call, boolean, integer, text};
 use crate::{
     base::{sqlstate::SqlState, types::DataType, value::Value},
     error::{Error, Result},
-    sql::expr::{
-        context::SettingChange,
-        kinds::{ANY, BOOL, FLOAT8, INET, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
-        registry::{Entry, overload, overloaded},
+    sql::{
+        expr::{
+            context::SettingChange,
+            kinds::{ANY, BOOL, FLOAT8, INET, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
+            registry::{Entry, REPLACED_OVERLOAD, overload, overloaded},
+        },
+        settings,
     },
-    sql::settings,
 };
 
 /// What `version()` and `server_version` say: the PostgreSQL release whose behaviour is followed.
@@ -94,6 +96,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
             overload(245, "inet_server_addr", &[], INET).stable(),
             overload(246, "inet_server_port", &[], INT4).stable(),
             overload(254, "pg_get_partkeydef", &[OID], TEXT).stable(),
+            overload(255, REPLACED_OVERLOAD, &[OID], TEXT).stable(),
             overload(256, "pg_tablespace_location", &[OID], TEXT).stable(),
         ],
         |_, _| Ok(Value::Null),
