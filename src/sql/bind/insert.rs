@@ -28,7 +28,7 @@ use crate::{
             Field,
             expressions::{column, data_type},
             logical::Logical,
-            write::{ChangeSource, NEW_ROW, OLD_ROW},
+            write::{ChangeSource, HAS_ROW, NEW_ROW, OLD_ROW},
         },
     },
 };
@@ -378,7 +378,14 @@ fn with_old_and_new(namespace: &Namespace) -> Namespace {
     let Some(target) = namespace.tables.iter().find(|table| table.is_target) else { return all };
     for (name, start) in [("old", OLD_ROW), ("new", NEW_ROW)] {
         if namespace.tables.iter().all(|table| table.name != name) {
-            let mut row = Namespace::of_table(name, None, target.columns.clone());
+            let mut columns = target.columns.clone();
+            // A computed column of a view is NULL too if there is no such row.
+            for column in columns.iter_mut().filter(|column| !matches!(column.expression, Expr::Column { .. })) {
+                let has_row = Expr::Column { position: HAS_ROW, data_type: DataType::of(TypeKind::Bool) };
+                let (branches, data_type) = (vec![(has_row, column.expression.clone())], column.expression.data_type());
+                column.expression = Expr::Case { branches, otherwise: None, data_type };
+            }
+            let mut row = Namespace::of_table(name, None, columns);
             row.shift(start);
             row.may_miss_rows();
             all.tables.append(&mut row.tables);

@@ -71,6 +71,8 @@ pub struct Change {
 /// is no such row.
 pub const OLD_ROW: usize = 1 << 24;
 pub const NEW_ROW: usize = 2 * OLD_ROW;
+/// The place in either row that says whether there is such a row.
+pub const HAS_ROW: usize = OLD_ROW - 1;
 /// The position of `merge_action()`.
 pub const ACTION: usize = 3 * OLD_ROW;
 

@@ -29,7 +29,7 @@ use crate::{
     sql::plan::{
         Node,
         expressions::RoutineCalls,
-        write::{ACTION, Change, ChangeSource, MergeAction, NEW_ROW, Needs, OLD_ROW, RowProgram},
+        write::{ACTION, Change, ChangeSource, HAS_ROW, MergeAction, NEW_ROW, Needs, OLD_ROW, RowProgram},
     },
 };
 use std::collections::VecDeque;
@@ -368,5 +368,8 @@ fn merged_twice() -> Error {
 /// A value of the row `old` or `new` of RETURNING. An insert has no old row, and a delete no new one.
 fn named_row_value(row: &Row, live: &[usize], place: usize) -> Value {
     let values = if place >= NEW_ROW { &row.new } else { &row.old };
-    values.get(live[place % OLD_ROW]).cloned().unwrap_or(Value::Null)
+    match place % OLD_ROW {
+        HAS_ROW => Value::Bool(!values.is_empty()),
+        place => values.get(live[place]).cloned().unwrap_or(Value::Null),
+    }
 }
