@@ -179,6 +179,32 @@ fn the_definitions_of_a_release_keep_their_meaning_when_types_change() {
 }
 
 #[test]
+fn the_empty_gin_indexes_of_a_release_are_filled_under_writes_and_across_a_restart() {
+    use crate::{
+        gin::{is_searched, verify},
+        partitions::eventually,
+    };
+    let (folder, expected) = unpack("2-empty-gin.tar.xz");
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    let by_gated = "SELECT count(*) FROM post WHERE gated(tags) @> '{3}'";
+    let by_doc = "SELECT count(*) FROM post WHERE doc @> '{\"n\": 3}'";
+    let invalid = "SELECT indexrelid::regclass FROM pg_index WHERE NOT indisvalid";
+    // The indexes are filled in order. That on `gated` fails at one row while the gate is closed, and that on `raw` always.
+    eventually("the first index", || is_searched(&mut node.connect(), by_doc));
+    eventually("the end of the last index", || rows(&node, invalid) == ["by_raw"]);
+    assert!(!is_searched(&mut node.connect(), by_gated) && verify(&node).contains("\"by_gated\" is invalid or being"));
+    let changes = "UPDATE post SET tags = '{3, 11}' WHERE id % 100 = 4; DELETE FROM post WHERE id % 200 = 3;
+        INSERT INTO post VALUES (5000, '{\"n\": 3}', '{3}', 'new', 'no document')";
+    rows(&node, changes);
+    node.kill();
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    rows(&node, "UPDATE gate SET is_open = true");
+    eventually("the rest of the entries", || is_searched(&mut node.connect(), by_gated));
+    assert_eq!([rows(&node, by_gated), rows(&node, by_doc)], [["211"], ["191"]]);
+    assert!(!verify(&node).contains("by_gated"));
+}
+
+#[test]
 fn overlapping_schema_changes_go_on_from_the_stored_id_slots() {
     let (folder, expected) = unpack("2-locks.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

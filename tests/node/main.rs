@@ -31,6 +31,7 @@ mod founding;
 mod full_disk;
 mod functions;
 mod generator;
+mod gin;
 mod harness;
 mod hot_spots;
 mod http;

@@ -31,7 +31,7 @@ fn get(node: &Node, path: &str) -> Value {
 }
 
 /// Runs an action to its end.
-fn act(node: &Node, action: &str, parameters: Value) {
+pub fn act(node: &Node, action: &str, parameters: Value) {
     let path = format!("/cluster/actions/{action}?wait=true");
     let (status, body) = request(node, "POST", &path, "", &parameters.to_string());
     assert_eq!((status, &body["jobs"][0]["state"]), (200, &json!("done")), "{action} {parameters}: {body}");
