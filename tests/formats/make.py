@@ -135,6 +135,22 @@ def fill_ingested(node: Node) -> list[str]:
     return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
 
 
+def fill_gin(node: Node) -> list[str]:
+    """The entries of every operator class, which the feature inverted_indexes stores. The last row has too many."""
+    node.sql("""
+        CREATE EXTENSION pg_trgm; CREATE EXTENSION btree_gin;
+        CREATE TABLE post (id int PRIMARY KEY, kind int, doc jsonb, tags text[], body text);
+        CREATE INDEX ON post USING gin (kind, doc, tags, body gin_trgm_ops);
+        CREATE INDEX ON post USING gin ((doc -> 'in') jsonb_path_ops, to_tsvector('english', body));
+        INSERT INTO post SELECT g, g % 9, jsonb_build_object('k' || g % 7, g % 5 / 2.0, 'in', ARRAY[g % 11 = 0, NULL]),
+            (ARRAY['t' || g % 13, repeat('long', 20) || g % 3])[1:g % 3], 'Größen running ' || g FROM generate_series(1, 200) g;
+        INSERT INTO post (id, tags) SELECT 0, array_agg('t' || g) FROM generate_series(1, 17000) g;""")
+    conditions = ["kind = 3", "doc @> '{\"k2\": 1.5}'", "doc ? 'k4'", "doc -> 'in' @> '[true, null]'", "tags @> '{t5}'", "tags = '{}'",
+                  "tags && ARRAY[repeat('long', 20) || 2]", "body LIKE '%ößen running 17%'",
+                  "to_tsvector('english', body) @@ 'run & 12:*'"]
+    return [f"SELECT count(*), sum(id) FROM post WHERE {condition}" for condition in conditions]
+
+
 def fill_empty_gin(node: Node) -> list[str]:
     """GIN indexes without entries. Only release 8241a39d makes this fixture."""
     node.sql("""
@@ -371,7 +387,7 @@ def make(binary, kind):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
-                       "empty-gin": fill_empty_gin,
+                       "gin": fill_gin, "empty-gin": fill_empty_gin,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),

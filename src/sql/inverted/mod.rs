@@ -10,6 +10,7 @@
 //! How items are made is on disk and never changes.
 
 pub(crate) mod json;
+pub(crate) mod lexemes;
 pub(crate) mod matcher;
 mod search;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use crate::{
     base::{
         fiber, key,
         limits::{ROW_ENTRIES_BYTES_MAX, ROW_TOKENS_MAX},
+        search::Vector,
         types::{DataType, TypeKind},
         value::Value,
         varint,
@@ -46,6 +48,7 @@ pub enum Class {
     },
     Elements,
     Trigrams,
+    Lexemes,
     /// The whole value, as with the extension `btree_gin`.
     Whole,
 }
@@ -67,6 +70,7 @@ impl Key {
         let class = match data_type.kind {
             kind if kind.is_row() => return None,
             _ if data_type.array => Class::Elements,
+            TypeKind::Tsvector => Class::Lexemes,
             TypeKind::Jsonb => Class::Json { has_members: declared != Some("jsonb_path_ops") },
             TypeKind::Text | TypeKind::Varchar if declared == Some("gin_trgm_ops") => Class::Trigrams,
             _ => Class::Whole,
@@ -98,6 +102,7 @@ impl Key {
             (_, Value::Null) => Some(()),
             (Class::Json { has_members }, Value::Text(text)) => json::each_item(text, has_members, add),
             (Class::Trigrams, Value::Text(text)) => trigram::each_item(text, add),
+            (Class::Lexemes, Value::Bytea(bytes)) => Vector::new(bytes).lexemes().try_for_each(|it| add(it.bytes)),
             (Class::Elements, Value::Array(array)) if array.values.iter().all(Value::is_null) => add(NO_ELEMENTS),
             (Class::Elements, Value::Array(array)) => {
                 array.values.iter().filter(|value| !value.is_null()).try_for_each(|value| add(&self.item(value)))

@@ -5,7 +5,7 @@ use super::Search;
 use crate::base::fiber;
 use std::collections::BTreeSet;
 
-/// A longer text is not taken apart. The functions of `pg_trgm` refuse it too.
+/// A longer text is not taken apart. The functions of `pg_trgm` refuse it too, since a trigram takes 12 bytes.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// The only letter whose lower case is two characters, `i` and a dot above, or just `i` under simple case rules.
 const DOTTED_I: char = '\u{130}';

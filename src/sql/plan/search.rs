@@ -7,6 +7,7 @@ use super::expressions::{columns_of, is_free_of_columns};
 use crate::{
     base::{
         fiber, json,
+        search::Query,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -38,6 +39,7 @@ enum Test {
     PathMatches,
     Like,
     Regex,
+    TextSearch,
     /// By this operator of `pg_trgm`.
     Similar(&'static str),
 }
@@ -118,6 +120,10 @@ impl<'e> Condition<'e> {
             (Class::Trigrams, Test::Equal | Test::Among) => {
                 Search::any_of(present().filter_map(Value::as_text).map(trigram::equal_to))
             }
+            (_, Test::TextSearch) => match argument {
+                Value::Bytea(bytes) => inverted::lexemes::matching(&Query::decode(bytes).ok()?)?,
+                _ => return None,
+            },
             (_, Test::Like) => trigram::like(argument.as_text()?),
             (_, Test::Regex) => regexp::search::search(argument.as_text()?),
             (_, Test::Similar(operator)) => {
@@ -150,6 +156,7 @@ fn test_of(class: Class, operator: &'static str, is_left: bool) -> Option<Test> 
         (Class::Json { has_members: true }, "?|" | "jsonb_exists_any", true) => Test::HasAnyKey,
         (Class::Elements, "ArrayContains", true) | (Class::Elements, "ArrayContainedBy", false) => Test::Contains,
         (Class::Elements, "ArrayContains", false) | (Class::Elements, "ArrayContainedBy", true) => Test::ContainedBy,
+        (Class::Lexemes, "@@" | "@@@", _) => Test::TextSearch,
         (Class::Elements, "ArrayOverlaps", _) => Test::Overlaps,
         (Class::Elements, "= ANY", false) => Test::HasElement,
         (Class::Elements | Class::Trigrams | Class::Whole, "=" | "IN", _) => Test::Equal,

@@ -2,11 +2,14 @@
 
 use super::{Call, append, text};
 use crate::{
-    base::{fiber, sqlstate::SqlState, value::Value},
+    base::{sqlstate::SqlState, value::Value},
     error::{Error, Result},
-    sql::expr::{
-        kinds::{BOOL, FLOAT4, TEXT},
-        registry::{Entry, operator, scalar},
+    sql::{
+        expr::{
+            kinds::{BOOL, FLOAT4, TEXT},
+            registry::{Entry, operator, scalar},
+        },
+        inverted::trigram,
     },
 };
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
@@ -20,10 +23,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
         .of_extension("unaccent"),
 ];
 
-/// A trigram takes 12 bytes, so this bounds the memory of a call.
-const TEXT_BYTES_MAX: usize = 1 << 20;
-
-/// The distinct trigrams of a text's words, in order. A word is padded with two spaces before it and one behind.
+/// The distinct trigrams of a text's words, in order.
 pub(crate) fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
     let mut found = word_trigrams(source)?;
     found.sort_unstable();
@@ -33,20 +33,11 @@ pub(crate) fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
 
 /// The same as they stand in the text, with repetitions.
 pub(super) fn word_trigrams(source: &str) -> Result<Vec<[char; 3]>> {
-    if source.len() > TEXT_BYTES_MAX {
+    if source.len() > trigram::TEXT_BYTES_MAX {
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "text is too long for a trigram comparison")
             .with_hint("Compare at most 1 MiB, for example with left()."));
     }
-    let mut found = Vec::new();
-    for word in source.split(|it: char| !it.is_alphanumeric()).filter(|word| !word.is_empty()) {
-        fiber::charge(10);
-        let mut window = [' '; 3];
-        for next in word.chars().flat_map(char::to_lowercase).chain([' ']) {
-            window = [window[1], window[2], next];
-            found.push(window);
-        }
-    }
-    Ok(found)
+    Ok(trigram::trigrams(source).collect())
 }
 
 /// The share of all trigrams that both texts have.
