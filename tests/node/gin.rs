@@ -36,7 +36,7 @@ fn write(mut client: Client, stop: &AtomicBool) {
         let (id, fresh) = (step * 37 % ROWS, ROWS + step);
         let text = match step % 4 {
             0 => format!("DELETE FROM item WHERE id = {id}"),
-            1 => format!("INSERT INTO item VALUES ({id}, '{{3}}') ON CONFLICT (id) DO UPDATE SET tags = '{{3, 4}}'"),
+            1 => format!("INSERT INTO item VALUES ({id}) ON CONFLICT (id) DO UPDATE SET tags = ARRAY[{step} % 7]"),
             2 => format!("UPDATE item SET id = {fresh} WHERE id = {id}"),
             _ => format!("UPDATE item SET tags = tags[2:] || {step} % 9 WHERE id = {id}"),
         };
