@@ -193,6 +193,37 @@ fn privileges_of_built_in_functions_wait_for_the_last_upgrade() {
 }
 
 #[test]
+fn row_security_waits_for_the_last_upgrade() {
+    const CHANGES: [&str; 4] = [
+        "ALTER TABLE t ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY p ON t USING (k = 1)",
+        "GRANT SELECT (k) ON t TO ann",
+        "CREATE ROLE auditor BYPASSRLS",
+    ];
+    with_machines_of(plan(1), |scenario| async move {
+        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
+        old.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::RowSecurity as u32));
+        scenario.begin_with_table().await;
+        scenario.env.sleep(BALANCED).await;
+        for setup in ["CREATE ROLE ann", "CREATE TABLE t (k INT PRIMARY KEY)"] {
+            insist(&scenario, upgraded, setup).await;
+        }
+        for change in CHANGES {
+            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
+            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
+        }
+        assert!(!shard(upgraded).catalog().needs_row_security());
+
+        old.build.replace(Build::current());
+        restart(&scenario, old).await;
+        for change in CHANGES {
+            insist(&scenario, upgraded, change).await;
+        }
+        until(&scenario, "the policy", || shard(old).catalog().policies().count() == 1).await;
+    });
+}
+
+#[test]
 fn a_transaction_that_outlasts_an_upgrade_expects_what_it_wrote_before() {
     // As a leader of the older build does once its list is full.
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsAborts);
