@@ -87,6 +87,8 @@ fn a_table_comes_back_with_all_its_parts() {
         rows(&node, &format!("ALTER TABLE {table} VALIDATE CONSTRAINT orders_customer_fkey"));
     }
     assert_eq!(rows(&node, "SELECT count(*) FROM orders"), ["1"]);
+    // The original still has its parts.
+    rows(&node, "DROP POLICY small ON orders; DROP TRIGGER shout ON orders");
     node.kill();
     assert_eq!(rows(&folder.start(), "SELECT count(*) FROM from_files"), ["301"]);
 

@@ -89,8 +89,10 @@ fn name_relations(import: &mut Importer<'_>, saved: &Table, table: &mut Table) -
         oids.push((old.oid, sequence.oid));
         import.target.put_sequence(sequence);
     }
-    // The objects that are created next must find these names taken.
-    import.target.put_table(table.clone());
+    // The objects that are created next must find these names taken. The other parts still have the backup's oids, which may be in use.
+    let mut named = table.clone();
+    (named.checks, named.foreign_keys, named.triggers, named.recorded, named.row_security) = Default::default();
+    import.target.put_table(named);
     oids
 }
 
