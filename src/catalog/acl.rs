@@ -127,6 +127,7 @@ pub enum ObjectKind {
     Type,
     Extension,
     TextSearch,
+    Collation,
 }
 
 impl ObjectKind {
@@ -141,6 +142,7 @@ impl ObjectKind {
             ObjectKind::Type => "type",
             ObjectKind::Extension => "extension",
             ObjectKind::TextSearch => "text search object",
+            ObjectKind::Collation => "collation",
         }
     }
 
@@ -167,7 +169,7 @@ impl ObjectKind {
             ObjectKind::Sequence => Privileges::USAGE | Privileges::SELECT | Privileges::UPDATE,
             ObjectKind::Function => Privileges::EXECUTE,
             ObjectKind::Type => Privileges::USAGE,
-            ObjectKind::Extension | ObjectKind::TextSearch => Privileges::NONE,
+            ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation => Privileges::NONE,
         }
     }
 }

@@ -57,6 +57,11 @@ impl Dependency {
         Dependency { on, kind: DependencyKind::Internal }
     }
 
+    /// A normal dependency on the collation of a type, if a user has created that. The OID is a stand-in.
+    pub(super) fn on_collation(data_type: DataType) -> Option<Dependency> {
+        data_type.collation().filter(|it| it.is_of_user()).map(|it| Dependency::normal(it.oid()))
+    }
+
     /// A normal dependency on a type, or on the element type of an array. `None` for a built-in type that no extension provides.
     pub fn on_type(data_type: DataType) -> Option<Dependency> {
         let oid = data_type.element().oid();

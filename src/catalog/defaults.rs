@@ -1,6 +1,6 @@
 //! The defaults and the locale of a database, and the row that says which defaults new databases get.
 
-use super::{Catalog, Database, objects::Entry};
+use super::{Catalog, Database, Table, objects::Entry};
 use crate::base::types::TextRules;
 use serde::{Deserialize, Serialize};
 
@@ -130,8 +130,17 @@ pub fn is_marked(catalog: &Catalog) -> bool {
 pub fn needs_mark(catalog: &Catalog, base: &Catalog) -> bool {
     let mut databases = base.databases.changes(&catalog.databases).filter_map(|(_, _, new)| new);
     let mut entries = base.objects.entries.changes(&catalog.objects.entries).filter_map(|(_, _, new)| new);
+    let mut tables = base.tables.changes(&catalog.tables).filter_map(|(_, _, new)| new);
+    let is_new = |table: &Table| {
+        table.indexes.iter().any(|index| !index.collated.is_empty())
+            || table.columns.iter().any(|column| column.data_type.collation().is_some_and(|it| !it.is_released()))
+    };
     databases.any(|it| !it.is_as_released())
-        || entries.any(|entry| matches!(entry, Entry::Sequence(it) if it.options.is_ordered))
+        || tables.any(|table| !table.id.is_temporary() && is_new(table))
+        || entries.any(|entry| match entry {
+            Entry::Sequence(it) => it.options.is_ordered,
+            other => matches!(other, Entry::Collation(_)),
+        })
 }
 
 /// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.

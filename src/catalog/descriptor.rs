@@ -195,6 +195,14 @@ impl Table {
     /// The type in which a key column of an index is encoded.
     #[inline]
     pub fn key_type(&self, index: &Index, part: &IndexColumn) -> DataType {
+        let declared = self.declared_key_type(index, part);
+        let order = index.order_of(part.column).filter(|_| super::collation::has_collated_keys(declared));
+        order.map_or(declared, |order| declared.with_rules(order))
+    }
+
+    /// The type of the values of such a column.
+    #[inline]
+    pub fn declared_key_type(&self, index: &Index, part: &IndexColumn) -> DataType {
         let found = match part.expression() {
             Some(place) => index.expressions.get(place).map(|expression| expression.data_type),
             None => self.columns.get(usize::from(part.column.0)).map(|column| column.data_type),

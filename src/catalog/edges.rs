@@ -100,7 +100,9 @@ impl Catalog {
 
     /// The tables and other objects that depend on an object or its columns. It may be among them itself.
     pub fn users_of(&self, oid: u32) -> impl Iterator<Item = u32> + '_ {
-        self.objects.users.get(&oid)
+        let stand_in = self.collation(oid).map(|collation| collation.number.oid());
+        let by_type = stand_in.into_iter().flat_map(|stand_in| self.objects.users.get(&stand_in));
+        self.objects.users.get(&oid).chain(by_type)
     }
 
     /// The sequences that belong to columns of a table.
@@ -125,6 +127,19 @@ impl Catalog {
 
     /// The edges that begin at an object, its columns and its parts. Those to its schema, and from a part to its holder, are implied.
     pub fn edges_of(&self, holder: u32) -> Vec<Edge> {
+        let mut edges = self.stored_edges(holder);
+        for edge in &mut edges {
+            if let Some(collation) = crate::base::types::Collation::of_stand_in(edge.on.oid) {
+                edge.on.oid = super::collation::oid(self, collation);
+            }
+        }
+        edges.sort_unstable();
+        edges.dedup();
+        edges
+    }
+
+    /// The same in any order, as the object's descriptor alone tells them. The catalog may not have read its collations yet.
+    fn stored_edges(&self, holder: u32) -> Vec<Edge> {
         let mut edges = Edges(Vec::new());
         if let Some(table) = self.visible_table(holder) {
             edges.columns(table);
@@ -141,10 +156,8 @@ impl Catalog {
             Some(Entry::Type(it)) => edges.user_type(it),
             Some(Entry::View(it)) => edges.view(it),
             Some(Entry::TextSearch(it)) => edges.add(Node::Object(holder), it.dependencies()),
-            Some(Entry::Extension(_)) | None => {}
+            Some(Entry::Extension(_) | Entry::Collation(_)) | None => {}
         }
-        edges.0.sort_unstable();
-        edges.0.dedup();
         edges.0
     }
 
@@ -200,7 +213,7 @@ impl Catalog {
     pub(super) fn relinked(&mut self, holder: u32, change: impl FnOnce(&mut Catalog)) {
         let links = |catalog: &Catalog| -> [BTreeSet<u32>; 2] {
             let parts = catalog.parts_of(holder).iter().map(|part| part.oid).collect();
-            [parts, catalog.edges_of(holder).iter().map(|edge| edge.on.oid).collect()]
+            [parts, catalog.stored_edges(holder).iter().map(|edge| edge.on.oid).collect()]
         };
         let [old_parts, old_used] = links(self);
         change(self);
@@ -257,6 +270,7 @@ impl Edges {
         for (_, column) in table.live_columns() {
             let node = Node::Column(table.id.0, column.id);
             self.on_domain(node, column.domain);
+            self.add(node, Dependency::on_collation(column.data_type));
             self.add(node, Dependency::on_type(column.data_type).filter(|_| column.domain.is_none()));
             if let Some(generated) = &column.generated {
                 self.on_expression(node, table.id.0, DependencyKind::Normal, generated);
@@ -276,6 +290,8 @@ impl Edges {
             let keys = index.columns.iter().filter(|key| key.expression().is_none()).map(|key| key.column);
             let node = Node::Object(index.oid);
             self.on_columns(node, table.id.0, DependencyKind::Auto, keys.chain(index.include.iter().copied()));
+            let collations = index.key_options.iter().filter_map(|options| options.collation);
+            self.add(node, collations.filter(|oid| *oid >= super::FIRST_USER_OID).map(Dependency::normal));
             index.stored_sql().for_each(|sql| self.on_expression(node, table.id.0, DependencyKind::Auto, sql));
         }
     }
@@ -322,11 +338,13 @@ impl Edges {
                 for (id, field) in (0..).map(ColumnId).zip(fields.iter()).filter(|(_, field)| !field.dropped) {
                     let node = Node::Column(user_type.oid, id);
                     self.on_domain(node, field.domain);
+                    self.add(node, Dependency::on_collation(field.data_type));
                     self.add(node, Dependency::on_type(field.data_type).filter(|_| field.domain.is_none()));
                 }
             }
             TypeDefinition::Domain(domain) => {
                 self.add(node, domain.base.dependency().map(Dependency::normal));
+                self.add(node, Dependency::on_collation(domain.base.data_type));
                 self.add(node, domain.default.iter().flat_map(StoredSql::dependencies));
                 domain.checks.iter().for_each(|it| self.add(Node::Object(it.oid), it.expression.dependencies()));
             }

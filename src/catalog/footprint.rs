@@ -38,6 +38,9 @@ enum Aspect {
     SchemaName = 14,
     DatabaseName = 15,
     RoleName = 16,
+    CollationName = 30,
+    /// The number that stands for a collation in types.
+    CollationNumber = 31,
 }
 
 /// The oid of what belongs to no object.
@@ -194,6 +197,10 @@ impl Collector<'_> {
                 Entry::Routine(_) => vec![Resource::name(Aspect::RoutineName, schema.0, name)],
                 // It may bring a type of its name.
                 Entry::Extension(_) => vec![relation, Resource::name(Aspect::ExtensionName, database, name)],
+                Entry::Collation(it) => vec![
+                    Resource::name(Aspect::CollationName, schema.0, name),
+                    Resource { oid: CLUSTER, aspect: Aspect::CollationNumber, detail: it.number.number().into() },
+                ],
                 _ => vec![relation],
             }
         });

@@ -73,6 +73,9 @@ pub struct Index {
     /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_definitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_rules: Option<Box<ZoneRules>>,
+    /// The key columns that are not in the order of their bytes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub collated: Vec<super::collation::CollatedKey>,
 }
 
 /// The time zone rules that the entries of an index depend on.
@@ -224,6 +227,7 @@ impl Index {
             completed: None,
             parameters: Vec::new(),
             zone_rules: None,
+            collated: Vec::new(),
         }
     }
 

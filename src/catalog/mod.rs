@@ -9,6 +9,7 @@
 
 mod acl;
 mod address;
+pub(crate) mod collation;
 pub(crate) mod constraint;
 pub mod control_rows;
 pub mod deal;

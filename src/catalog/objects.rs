@@ -2,6 +2,7 @@
 
 use super::{
     Address, Catalog, Extension, Object, Relation, View, add_name,
+    collation::UserCollation,
     map::Map,
     remove_name,
     routine::Routine,
@@ -25,6 +26,7 @@ pub(super) enum Entry {
     View(Arc<View>),
     Extension(Arc<Extension>),
     TextSearch(Arc<SearchObject>),
+    Collation(Arc<UserCollation>),
 }
 
 /// The row of the comments on an object and its columns, in the order of the columns.
@@ -70,7 +72,9 @@ pub(super) struct Objects {
     /// Derived: the entries of each schema.
     members: OidSets<SchemaId>,
     /// Derived: the same by name, which the overloads of a routine and objects of different kinds share.
-    names: OidSets<(SchemaId, String)>,
+    pub names: OidSets<(SchemaId, String)>,
+    /// Derived: the OIDs of collations by their numbers.
+    pub collations: Map<u16, u32>,
     /// Derived: the tables and entries that depend on an OID.
     pub users: OidSets<u32>,
     /// Derived: the table, view or domain that an index, constraint or trigger belongs to.
@@ -86,6 +90,7 @@ impl Entry {
             Entry::View(it) => (it.oid, it.schema, &it.name),
             Entry::Extension(it) => (it.oid, it.schema, &it.name),
             Entry::TextSearch(it) => (it.oid, it.schema, &it.name),
+            Entry::Collation(it) => (it.oid, it.schema, &it.name),
         }
     }
 
@@ -130,6 +135,7 @@ impl Catalog {
     accessors!(Type: UserType, user_types, put_type);
     accessors!(View: View, views, put_view, view);
     accessors!(Extension: Extension, extensions, put_extension, extension);
+    accessors!(Collation: UserCollation, collations, put_collation, collation);
     accessors!(TextSearch: SearchObject, search_objects, put_search_object, search_object);
 
     /// The oids of the entries of any kind with a name.
@@ -207,6 +213,7 @@ impl Catalog {
             Some(Entry::View(_)) => Object::View(oid),
             Some(Entry::Extension(_)) => Object::Extension(oid),
             Some(Entry::TextSearch(_)) => Object::TextSearch(oid),
+            Some(Entry::Collation(_)) => Object::Collation(oid),
             None if self.schema(SchemaId(oid)).is_some() => Object::Schema(SchemaId(oid)),
             None => Object::Database(self.databases.get(&DatabaseId(oid))?.id),
         })
@@ -270,6 +277,9 @@ impl Catalog {
             Some(Entry::TextSearch(it)) => {
                 self.put_search_object(SearchObject { schema, name, ..Arc::unwrap_or_clone(it) })
             }
+            Some(Entry::Collation(it)) => {
+                self.put_collation(UserCollation { schema, name, ..Arc::unwrap_or_clone(it) })
+            }
             None => {}
         }
     }
@@ -324,6 +334,9 @@ impl Catalog {
             if let Some(relation) = entry.relation() {
                 add_name(&mut catalog.relations, schema, name, relation);
             }
+            if let Entry::Collation(it) = &entry {
+                catalog.objects.collations.insert(it.number.number(), oid);
+            }
             catalog.objects.entries.insert(oid, Arc::new(entry.clone()));
         });
     }
@@ -333,6 +346,9 @@ impl Catalog {
         let (_, schema, name) = entry.identity();
         self.objects.members.set(schema, oid, false);
         self.objects.names.set((schema, name.to_owned()), oid, false);
+        if let Entry::Collation(it) = &*entry {
+            self.objects.collations.remove(&it.number.number());
+        }
         if entry.relation().is_some() {
             remove_name(&mut self.relations, schema, name);
         }

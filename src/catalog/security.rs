@@ -31,6 +31,7 @@ pub enum Object {
     Extension(u32),
     /// A text search configuration or dictionary.
     TextSearch(u32),
+    Collation(u32),
 }
 
 impl Object {
@@ -45,6 +46,7 @@ impl Object {
             Object::Type(_) => ObjectKind::Type,
             Object::Extension(_) => ObjectKind::Extension,
             Object::TextSearch(_) => ObjectKind::TextSearch,
+            Object::Collation(_) => ObjectKind::Collation,
         }
     }
 
@@ -57,6 +59,7 @@ impl Object {
             | Object::Routine(oid)
             | Object::Type(oid)
             | Object::TextSearch(oid)
+            | Object::Collation(oid)
             | Object::Extension(oid) => oid,
         }
     }

@@ -29,6 +29,9 @@ pub struct Meanings {
     pub row: Vec<(ColumnId, String)>,
     pub relations: Vec<NamedObject>,
     pub types: Vec<NamedObject>,
+    /// Those of users. Needs the feature `postgres_defaults`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub collations: Vec<NamedObject>,
     /// One entry for each overload that is called.
     pub routines: Vec<NamedObject>,
     /// All columns that each relation in a FROM clause and each row type had, by its OID. `*` and NATURAL mean these.

@@ -122,11 +122,21 @@ impl Catalog {
 
     /// The rules of a collation in a database, or without one those of the database.
     ///
-    /// `None` for a built-in collation in a database without a locale. Plans then name the collation as those of earlier releases
+    /// `None` for a collation of the first releases in a database without a locale. Plans then name the collation as those of earlier releases
     /// do, and only its order, `lower` and `upper` apply.
     pub fn rules_in(&self, database: DatabaseId, collation: Option<Collation>) -> Option<TextRules> {
+        if let Some(collation) = collation.filter(|it| !it.is_released()) {
+            return Some(
+                super::collation::numbered(self, collation).map_or(TextRules::of(collation), |it| it.locale.rules),
+            );
+        }
         let own = self.databases.get(&database)?.locale.as_ref()?.rules;
         Some(collation.filter(|it| *it != Collation::DEFAULT).map_or(own, TextRules::of))
+    }
+
+    /// The order of those rules, in any database; `None` if that is the order of the bytes.
+    pub fn order_in(&self, database: DatabaseId, collation: Option<Collation>) -> Option<TextRules> {
+        self.rules_in(database, collation).or(collation.map(TextRules::of))?.order()
     }
 
     /// What a type that was found by its name or oid is in a database. Only `citext` differs between them.

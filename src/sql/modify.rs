@@ -252,9 +252,13 @@ impl<'a> Layout<'a> {
     fn key_columns(&self, index: &Index, values: &[Value]) -> Result<(Vec<u8>, bool)> {
         let mut columns = Vec::with_capacity(48);
         let mut null = false;
+        index.require_current_keys()?;
         for part in &index.columns {
             let (value, data_type) = match part.expression() {
-                None => (&values[usize::from(part.column.0)], self.types[usize::from(part.column.0)]),
+                None if index.collated.is_empty() => {
+                    (&values[usize::from(part.column.0)], self.types[usize::from(part.column.0)])
+                }
+                None => (&values[usize::from(part.column.0)], self.table.key_type(index, part)),
                 Some(place) => (self.computed(index, place, values)?, self.table.key_type(index, part)),
             };
             let field = index.expression.as_ref().map(|expression| expression.evaluate(value));

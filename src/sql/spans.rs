@@ -354,6 +354,7 @@ pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
         });
     }
     let index = table.index(index).ok_or_else(|| Error::internal("a scan of an index that the table lacks"))?;
+    index.require_current_keys()?;
     let part = |part: &crate::catalog::IndexColumn| KeyColumn {
         descending: part.descending,
         nulls_first: part.nulls_first,

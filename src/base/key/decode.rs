@@ -107,7 +107,11 @@ impl Reader<'_> {
             TypeKind::Numeric => Value::Numeric(self.numeric(data_type)?),
             TypeKind::Jsonb if has_jsonb_keys(data_type) => super::jsonb::decode(&self.escaped()?)?,
             kind if kind.is_textual() => {
-                let mut text = String::from_utf8(self.escaped()?).ok()?;
+                let mut bytes = self.escaped()?;
+                if !data_type.array && data_type.rules().is_some_and(|rules| rules.order().is_some()) {
+                    bytes.drain(..=memchr::memchr(0, &bytes)?);
+                }
+                let mut text = String::from_utf8(bytes).ok()?;
                 if kind == TypeKind::Bpchar {
                     // The blanks that the encoding left out.
                     let missing = data_type.length().unwrap_or(0).saturating_sub(text.chars().count());

@@ -45,11 +45,22 @@ pub fn encode_value(value: &Value, data_type: DataType, descending: bool, nulls_
         super::jsonb::encode(value, out);
     } else if data_type.array {
         payload(value, data_type.kind, out);
+    } else if data_type.rules().is_some() {
+        collated_payload(value, data_type, out);
     } else {
         typed_payload(value, data_type.kind, out);
     }
     if descending {
         invert(&mut out[start..]);
+    }
+}
+
+/// A text in an index that follows a locale: its sort key, which ends with a zero and the text. A bound may be a sort key already.
+#[cold]
+fn collated_payload(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    match value {
+        Value::Text(text) => escaped(&crate::base::types::Order::of(data_type).key(text.as_bytes()), out),
+        other => payload(other, data_type.kind, out),
     }
 }
 
@@ -102,7 +113,9 @@ pub fn encode_column_value(
 ) {
     let start = out.len() + 1;
     match &column.data {
-        ColumnData::Text(strings) if !column.is_null(row) && !has_jsonb_keys(data_type) => {
+        ColumnData::Text(strings)
+            if !column.is_null(row) && !has_jsonb_keys(data_type) && data_type.rules().is_none() =>
+        {
             out.push(PRESENT);
             text_payload(strings.get_bytes(row), data_type.kind, out);
         }

@@ -15,7 +15,11 @@ const NUMBERS: usize = 1 << 10;
 const RULES_BITS: i32 = i32::MAX & !LENGTH_MASK;
 
 // Column types store the numbers, so these lists may only grow at their ends.
-const BYTEWISE: &str = "default C POSIX ucs_basic C.utf8";
+const BYTEWISE: &str = "default C POSIX ucs_basic C.utf8 pg_c_utf8 pg_unicode_fast";
+/// `unicode` follows them. It and the two before it came with the feature `postgres_defaults`.
+const UNICODE: u16 = 7;
+/// From here on the catalog gives numbers to the collations of users.
+const FIRST_USER: u16 = 512;
 const FIRST_LANGUAGE: usize = 16;
 const LANGUAGES: &str = "und af am ar az be bg bn bs ca cs cy da de el en eo es et eu fa fi fil fo fr ga gl gu he hi hr hu hy id is \
     it ja ka kk km kn ko ky lb lo lt lv mk ml mn mr ms mt my nb ne nl nn pa pl ps pt ro ru si sk sl sq sr sv sw ta te th tk tr uk ur uz \
@@ -46,6 +50,7 @@ static ENTRIES: LazyLock<Vec<Option<Entry>>> = LazyLock::new(|| {
     for (number, name) in BYTEWISE.split_ascii_whitespace().enumerate() {
         put(number, name.to_owned(), None);
     }
+    put(UNICODE.into(), "unicode".into(), Some("und"));
     for (at, language) in LANGUAGES.split_ascii_whitespace().enumerate() {
         put(FIRST_LANGUAGE + at, format!("{language}-x-icu"), Some(language));
     }
@@ -60,11 +65,12 @@ static ENTRIES: LazyLock<Vec<Option<Entry>>> = LazyLock::new(|| {
 });
 
 /// A collation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
 pub struct Collation(u16);
 
 impl Collation {
-    /// The collation of the database, which compares bytes.
+    /// The collation of the database.
     pub const DEFAULT: Collation = Collation(0);
     /// `"C"`.
     pub const C: Collation = Collation(1);
@@ -74,7 +80,28 @@ impl Collation {
         (0..NUMBERS as u16).map(Collation).filter(|collation| collation.entry().is_some())
     }
 
-    /// The collation of a name. The encoding may be spelled `.utf8` or `.UTF-8`.
+    /// The numbers that the collations of users can have. Only the catalog knows their names and rules.
+    pub fn for_users() -> impl Iterator<Item = Collation> {
+        (FIRST_USER..NUMBERS as u16 - 1).map(Collation)
+    }
+
+    /// Whether it is one of those.
+    pub fn is_of_user(self) -> bool {
+        self.0 >= FIRST_USER
+    }
+
+    /// Whether nodes without the feature `postgres_defaults` know it.
+    pub fn is_released(self) -> bool {
+        !self.is_of_user() && !(UNICODE - 2..=UNICODE).contains(&self.0)
+    }
+
+    /// The collation of a user that [`Collation::oid`] has given an oid for.
+    pub(crate) fn of_stand_in(oid: u32) -> Option<Collation> {
+        let number = oid.checked_sub(FIRST_OID).filter(|number| *number < NUMBERS as u32)?;
+        Some(Collation(number as u16)).filter(|it| it.is_of_user())
+    }
+
+    /// The built-in collation of a name. The encoding may be spelled `.utf8` or `.UTF-8`.
     pub fn named(name: &str) -> Option<Collation> {
         let name = name.replace(".UTF-8", ".utf8");
         Collation::built_in().find(|collation| collation.name() == name)
@@ -93,7 +120,7 @@ impl Collation {
         ENTRIES.get(usize::from(self.0))?.as_ref()
     }
 
-    /// Its oid in `pg_collation`.
+    /// Its oid in `pg_collation`. For that of a user it is a stand-in, which the catalog replaces.
     pub fn oid(self) -> u32 {
         match self.0 {
             0 => 100,
@@ -108,11 +135,12 @@ impl Collation {
         self.entry().map_or("default", |entry| &entry.name)
     }
 
-    /// `collprovider`: `d` for the default, `i` for the names of ICU, `c` for those of the C library.
+    /// `collprovider`: `d` for the default, `i` for the names of ICU, `b` for PostgreSQL's own, `c` for those of the C library.
     pub fn provider(self) -> char {
         match self.name() {
             "default" => 'd',
-            name if name.ends_with("-x-icu") => 'i',
+            name if name == "unicode" || name.ends_with("-x-icu") => 'i',
+            name if name.starts_with("pg_") => 'b',
             _ => 'c',
         }
     }
@@ -197,6 +225,8 @@ mod tests {
     fn stored_numbers_do_not_move() {
         let number = |name| Collation::named(name).unwrap().0;
         assert_eq!(["C.utf8", "und-x-icu", "de-x-icu", "en_US", "de_DE.UTF-8"].map(number), [4, 16, 29, 257, 327]);
+        assert_eq!(["pg_c_utf8", "pg_unicode_fast", "unicode"].map(number), [5, 6, 7]);
+        assert!(!Collation::built_in().any(Collation::is_of_user));
     }
 
     #[test]

@@ -39,9 +39,12 @@ const VARIANTS: [&str; 6] = ["standard", "phonebk", "trad", "pinyin", "stroke", 
 
 /// How many collators with options a thread keeps.
 const COLLATORS_MAX: usize = 8;
+/// The same for the versions of orders.
+const VERSIONS_MAX: usize = 256;
 
 thread_local! {
     static COLLATORS: RefCell<Vec<(TextRules, Option<CollatorBorrowed<'static>>)>> = const { RefCell::new(Vec::new()) };
+    static VERSIONS: RefCell<Vec<(TextRules, u64)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// An order of texts and rules of case. The default is those of the `C` locale.
@@ -192,7 +195,7 @@ impl TextRules {
         out
     }
 
-    /// Bytes that sort as the texts do. They depend on the version of the locale data.
+    /// Bytes that sort as the texts do. They depend on [`TextRules::version`].
     pub(crate) fn sort_key(self, text: &[u8]) -> Vec<u8> {
         let mut key: Vec<u8> = Vec::with_capacity(4 * text.len() + 8);
         if let Some(order) = self.order() {
@@ -206,6 +209,26 @@ impl TextRules {
         }
         key.extend_from_slice(text);
         key
+    }
+
+    /// Differs if the sort keys of an order do. It is a hash of those of many characters, so it follows the locale data that the
+    /// program was linked with, whatever their release is called.
+    pub(crate) fn version(self) -> u64 {
+        VERSIONS.with_borrow_mut(|known| {
+            if let Some((_, version)) = known.iter().find(|(rules, _)| *rules == self) {
+                return *version;
+            }
+            let codes = (0x20..0x700).chain((0x700..0x2_0000).step_by(97));
+            let sample: String = codes.filter_map(char::from_u32).chain("ch ll dž aa cs 10".chars()).collect();
+            let mut key: Vec<u8> = Vec::new();
+            self.with_collator(|collator| {
+                let Ok(()) = collator.write_sort_key_utf8_to(sample.as_bytes(), &mut key);
+            });
+            let version = xxhash_rust::xxh3::xxh3_64(&key);
+            known.truncate(VERSIONS_MAX - 1);
+            known.push((self, version));
+            version
+        })
     }
 
     fn with_collator(self, work: impl FnOnce(&CollatorBorrowed<'static>)) {
@@ -330,6 +353,15 @@ mod tests {
         assert_eq!(libc[..3], [0, 0x200, 0x301]);
         assert_eq!(libc[3] & CASE, 0xa00);
         assert_eq!(TextRules::of_icu("de-u-co-phonebk-kn-kf-upper-ka-shifted-ks-level2").unwrap().0, 0x3_761d);
+    }
+
+    #[test]
+    fn orders_with_other_keys_have_other_versions() {
+        let version = |tag| TextRules::of_icu(tag).and_then(TextRules::order).unwrap().version();
+        assert_eq!(version("en"), version("und"));
+        for other in ["sv", "cs", "en-u-kn", "en-u-kf-upper"] {
+            assert_ne!(version("en"), version(other), "{other}");
+        }
     }
 
     #[test]

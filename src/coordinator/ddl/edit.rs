@@ -47,6 +47,7 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
     if execution.connection.core.shard.router().is_enabled(Feature::BoundDefinitions) {
         record_zone_rules(execution, &mut table);
     }
+    record_collated_keys(execution, &mut table);
     table.version += 1;
     let id: TableId = table.id;
     execution.connection.catalog_mut()?.put_table(table);
@@ -66,6 +67,21 @@ fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
                 }
                 current_rules(&catalog, index, &|name| settings.get(name), settings.search_path()).map(Box::new)
             }
+        };
+    }
+}
+
+/// New entries follow the collations of their keys, and older ones keep their order.
+fn record_collated_keys(execution: &Execution<'_>, table: &mut Table) {
+    let catalog = execution.connection.catalog();
+    let is_enabled = execution.connection.core.shard.router().is_enabled(Feature::PostgresDefaults);
+    let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
+    for place in 0..table.indexes.len() {
+        let index = &table.indexes[place];
+        table.indexes[place].collated = match old.and_then(|old| old.index(index.id)) {
+            Some(filled) => filled.collated.clone(),
+            None if is_enabled => crate::catalog::collation::keys_of(&catalog, table, index),
+            None => Vec::new(),
         };
     }
 }

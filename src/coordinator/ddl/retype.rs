@@ -224,6 +224,13 @@ fn is_affected(index: &Index, changed: &BTreeMap<ColumnId, Impact>) -> bool {
         || index.stored_sql().flat_map(|sql| sql.row_columns()).any(|column| changed.contains_key(&column))
 }
 
+/// Whether a changed column of an index has a collation that its entries do not follow.
+fn is_reordered(execution: &Execution<'_>, table: &Table, index: &Index, changed: &BTreeMap<ColumnId, Impact>) -> bool {
+    index.columns.iter().any(|part| changed.contains_key(&part.column))
+        && execution.connection.core.shard.router().is_enabled(crate::base::features::Feature::PostgresDefaults)
+        && index.collated != crate::catalog::collation::keys_of(&execution.connection.catalog(), table, index)
+}
+
 /// The sequence of an identity column has the column's type.
 fn retype_sequences(execution: &mut Execution<'_>, table: &Table, changed: &BTreeMap<ColumnId, Impact>) -> Result<()> {
     let catalog = execution.connection.catalog_mut()?;

@@ -413,6 +413,10 @@ impl Statistics for Known<'_> {
         self.connection.core.shard.router().require_feature(feature)
     }
 
+    fn has_postgres_defaults(&self) -> bool {
+        self.connection.core.shard.router().is_enabled(Feature::PostgresDefaults)
+    }
+
     fn is_followed(&self, table: &Table) -> bool {
         is_followed(self.connection, table.id)
     }

@@ -5,9 +5,9 @@
 //! means, so a function that needs its rules gets them in the type of an argument.
 
 use super::{
-    BindContext,
+    BindContext, Binder,
     anonymous_rows::{comparable, with_fields},
-    rows::{integer_literal, internal_call},
+    rows::integer_literal,
 };
 use crate::{
     base::{
@@ -17,7 +17,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        expr::{Comparison, Expr, comparable::is_incomparable, function::type_name},
+        expr::{Comparison, Expr, collation_key::collation_key, comparable::is_incomparable, function::type_name},
         names,
         parse::SourceText,
         plan::SortKey,
@@ -30,18 +30,29 @@ use sqlparser::{
 };
 
 /// The collation that `COLLATE name` gives an expression, column or index key of a type.
-pub(super) fn collation_named(source: &SourceText, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
-    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
-    types::collation(&parts.join("."), data_type).map_err(|error| source.at(error, name.span()))
+pub(super) fn collation_named(binder: &Binder<'_>, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
+    let (context, at) = (binder.context, |error| binder.at(error, name.span()));
+    types::require_collatable(data_type).map_err(at)?;
+    let mut parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
+    let (own, schema) = (parts.pop().unwrap_or_default(), parts.pop());
+    let lookup = |schema: Option<&str>, name: &str| binder.lookup_collation(schema, name);
+    let found = types::collation(context.catalog, schema.as_deref(), &own, &lookup).map_err(at)?;
+    if let Some(of_user) = crate::catalog::collation::numbered(context.catalog, found) {
+        context.catalog.require_schema_of(binder.naming_role(), of_user.oid).map_err(at)?;
+    } else if !found.is_released() && !context.statistics.has_postgres_defaults() {
+        let error = Error::unsupported(format_args!("the collation {own} before all nodes are upgraded"));
+        return Err(at(error.with_hint("It needs the feature postgres_defaults.")));
+    }
+    Ok(found)
 }
 
 /// The type of a column that is declared with `COLLATE name`.
 pub(super) fn column_type_with_collation(
-    source: &SourceText,
+    binder: &Binder<'_>,
     data_type: DataType,
     name: &ast::ObjectName,
 ) -> Result<DataType> {
-    types::collated(data_type, collation_named(source, name, data_type)?).map_err(|error| source.at(error, name.span()))
+    types::collated(data_type, collation_named(binder, name, data_type)?).map_err(|error| binder.at(error, name.span()))
 }
 
 /// `operand COLLATE name`
@@ -61,8 +72,7 @@ pub(super) fn sort_key(context: &BindContext<'_>, key: Expr, source: &Expr) -> R
 
 /// The order of a value that has a collation, or else that of the database. `None` unless a locale orders it.
 fn order_of(context: &BindContext<'_>, collation: Option<Collation>, value: &Expr) -> Option<TextRules> {
-    let rules = context.catalog.rules_in(context.database, collation).or(collation.map(TextRules::of));
-    rules?.order().filter(|_| is_string(value.data_type()))
+    context.catalog.order_in(context.database, collation).filter(|_| is_string(value.data_type()))
 }
 
 fn is_string(data_type: DataType) -> bool {
@@ -209,8 +219,10 @@ impl Derivation {
     fn merge(self, other: Derivation) -> Result<Derivation> {
         Ok(match (self, other) {
             (Derivation::Explicit(a), Derivation::Explicit(b)) if a != b => {
-                let message =
-                    format!("collation mismatch between explicit collations \"{}\" and \"{}\"", a.name(), b.name());
+                let mut message = "collation mismatch between explicit collations".to_owned();
+                if !a.is_of_user() && !b.is_of_user() {
+                    message += &format!(" \"{}\" and \"{}\"", a.name(), b.name());
+                }
                 return Err(Error::new(SqlState::COLLATION_MISMATCH, message));
             }
             (explicit @ Derivation::Explicit(_), _) | (_, explicit @ Derivation::Explicit(_)) => explicit,
@@ -275,9 +287,4 @@ fn without_collate(expr: Expr) -> Expr {
         }
         other => other,
     }
-}
-
-fn collation_key(text: Expr, order: TextRules) -> Result<Expr> {
-    let data_type = DataType { array: text.data_type().array, ..DataType::of(TypeKind::Bytea) };
-    internal_call("collation_key", vec![text, integer_literal(order.bits() as usize)], data_type)
 }

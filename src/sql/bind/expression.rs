@@ -395,7 +395,7 @@ impl Binder<'_> {
 
     fn collate(&mut self, operand: &ast::Expr, collation: &ast::ObjectName, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(operand, scope)?;
-        let named = collation_named(self.source, collation, bound.data_type())?;
+        let named = collation_named(self, collation, bound.data_type())?;
         Ok(collated(self.settle(bound, collation.span())?, named))
     }
 

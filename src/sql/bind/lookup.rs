@@ -224,6 +224,17 @@ impl<'a> Binder<'a> {
         Some(oid)
     }
 
+    /// The OID of the user's collation of a name.
+    pub(super) fn lookup_collation(&self, schema: Option<&str>, name: &str) -> Option<u32> {
+        if let Some(meanings) = self.lookup.replayed() {
+            return recorded(&meanings.collations, schema, name).first().copied();
+        }
+        let in_schema = |schema| crate::catalog::collation::named(self.context.catalog, schema, name);
+        let oid = self.searched(schema).into_iter().find_map(in_schema)?.oid;
+        self.lookup.record_name(|it| &mut it.collations, schema, name, oid);
+        Some(oid)
+    }
+
     /// The routines of a name, in the order of the search path. A temporary one must be called with its schema.
     pub(super) fn lookup_routines(&self, schema: Option<&str>, name: &str) -> Vec<&'a Arc<Routine>> {
         let catalog = self.context.catalog;

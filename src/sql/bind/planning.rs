@@ -75,8 +75,12 @@ impl Statistics for WithCatalog<'_> {
         self.bind.statistics.has_index_plans()
     }
 
+    fn has_postgres_defaults(&self) -> bool {
+        self.bind.statistics.has_postgres_defaults()
+    }
+
     fn is_filled(&self, index: &Index) -> bool {
-        self.bind.statistics.is_filled(index)
+        index.has_current_keys() && self.bind.statistics.is_filled(index)
     }
 
     fn prefers_keys(&self, table: &Table) -> bool {

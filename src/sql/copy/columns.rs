@@ -40,7 +40,10 @@ impl<'a> BatchEncoder<'a> {
     /// `None` unless all indexes of the table are plain.
     pub fn new(table: &'a Table, keyspace: &'a Keyspace) -> Option<BatchEncoder<'a>> {
         let entry = |index: &'a Index| {
-            let is_plain = index.expression.is_none() && index.is_plain() && !index.has_extended_entries();
+            let is_plain = index.expression.is_none()
+                && index.is_plain()
+                && !index.has_extended_entries()
+                && index.collated.is_empty();
             is_plain.then(|| Entry { index, key: Vec::new(), tablet: TabletId::default(), insert: false })
         };
         let entries = table.indexes.iter().filter(|index| index.is_maintained()).map(entry).collect::<Option<_>>()?;

@@ -148,7 +148,11 @@ impl Direct {
         let mut spans = 0;
         let indexes = table.indexes.iter().enumerate().map(|(number, index)| {
             // The keys of an index on an expression are not made of the line's fields.
-            (index.expression.is_none() && index.is_plain() && !index.has_extended_entries()).then_some(())?;
+            (index.expression.is_none()
+                && index.is_plain()
+                && !index.has_extended_entries()
+                && index.collated.is_empty())
+            .then_some(())?;
             let first = spans;
             for part in &index.columns {
                 let part_of = columns_of_rows.get_mut(usize::from(part.column.0))?;

@@ -102,11 +102,22 @@ impl Printer<'_> {
                 if *negated { self.not(test) } else { test }
             }
             E::Subquery(query) => Piece::atom(self.subquery(query)),
-            E::Collate { expr, collation } => {
-                Piece::atom(format!("({} COLLATE {collation})", self.enclosed(self.settled(expr), &[])))
-            }
+            E::Collate { expr, collation } => Piece::atom(format!(
+                "({} COLLATE {})",
+                self.enclosed(self.settled(expr), &[]),
+                self.collation(collation)
+            )),
             _ => self.call_like(tree, bound),
         }
+    }
+
+    /// A user's collation may have another name by now.
+    fn collation(&self, written: &ast::ObjectName) -> String {
+        let mut parts = Vec::from_iter(written.0.iter().filter_map(|it| it.as_ident()).map(crate::sql::names::fold));
+        let (name, schema) = (parts.pop().unwrap_or_default(), parts.pop());
+        let oids = crate::sql::bind::lookup::recorded(&self.meanings.collations, schema.as_deref(), &name);
+        let found = oids.first().and_then(|oid| self.names.catalog.collation(*oid));
+        found.map_or_else(|| written.to_string(), |found| self.names.collation(found.number))
     }
 
     fn value(&self, value: &ast::ValueWithSpan) -> Piece {

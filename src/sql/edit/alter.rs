@@ -119,6 +119,8 @@ fn move_object(edit: &mut Editor<'_>, oid: u32, schema: SchemaId, name: &str) ->
         edit.require_free_type(schema, name)?;
     } else if let Some(found) = catalog.search_object(oid) {
         super::text_search::require_free(edit, schema, name, found.is_configuration())?;
+    } else if catalog.collation(oid).is_some() && crate::catalog::collation::named(catalog, schema, name).is_some() {
+        return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("collation \"{name}\" already exists")));
     }
     edit.catalog.rename_object(oid, schema, name);
     super::dependent_indexes::follow_name(edit, oid);

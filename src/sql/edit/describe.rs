@@ -52,6 +52,7 @@ fn object(names: Names<'_>, oid: u32) -> String {
         Object::TextSearch(_) => {
             catalog.schema_and_name(oid).map(|(schema, name)| names.qualified(schema, name, names.is_searched(schema)))
         }
+        Object::Collation(_) => catalog.collation(oid).map(|found| names.collation(found.number)),
         Object::Database(_) | Object::Schema(_) | Object::Extension(_) => catalog.name_of(found).map(str::to_owned),
     };
     format!("{} {}", catalog.kind_name(found), name.unwrap_or_default())

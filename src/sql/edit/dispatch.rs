@@ -41,6 +41,7 @@ fn executable(statement: &EditStatement) -> &dyn CatalogEdit {
         Edit::AlterStatistics(node) => &**node,
         Edit::AlterView(node) => &**node,
         Edit::Comment(node) => &**node,
+        Edit::CreateCollation(node) => &**node,
         Edit::CreateComposite(node) => &**node,
         Edit::CreateDomain(node) => &**node,
         Edit::CreateEnum(node) => &**node,

@@ -6,6 +6,7 @@
 
 pub mod aggregate;
 pub mod cast;
+pub(crate) mod collation_key;
 pub(crate) mod comparable;
 pub mod context;
 pub mod convert;

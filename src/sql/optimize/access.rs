@@ -2,7 +2,7 @@
 //! any; the cheapest by estimate.
 
 use super::{
-    candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, null, range},
+    candidates::{Candidate, LIST_MAX, Served, candidates, collated_range, equality, has_array, null, range},
     cost, estimate,
     expression_index::{self, Predicate},
     field_index::field_candidates,
@@ -346,9 +346,11 @@ impl<'a> Question<'a> {
                 prefix.whole.extend(whole);
                 continue;
             }
-            if let Some(Served { bound, from, whole, .. }) =
-                range(part.column, data_type, candidates).filter(|_| part.is_ordered())
-            {
+            let limits = match part.order {
+                Some(order) => collated_range(part.column, order, candidates),
+                None => range(part.column, data_type, candidates),
+            };
+            if let Some(Served { bound, from, whole, .. }) = limits {
                 prefix.bounds.push(bound);
                 prefix.from.extend(from);
                 prefix.whole.extend(whole);

@@ -3,11 +3,11 @@
 use super::key_value::{column_of, is_constant, key_value};
 use crate::{
     base::{
-        types::{DataType, TypeKind},
+        types::{DataType, TextRules, TypeKind},
         value::Value,
     },
     sql::{
-        expr::{Comparison, Expr, function::Function},
+        expr::{Comparison, Expr, collation_key::collated_operand, function::Function},
         plan::{Bound, expressions::BOOL},
     },
 };
@@ -36,6 +36,8 @@ pub enum Kind<'f> {
     /// A text that begins so.
     Begins(String),
     NotNull,
+    /// [`Kind::Less`] or [`Kind::Greater`] for the sort key of a text under a locale.
+    Collated(TextRules, Box<Kind<'f>>),
     Null,
 }
 
@@ -54,6 +56,13 @@ pub fn candidates<'f>(filter: &'f [Expr], columns: &[usize]) -> Vec<Candidate<'f
 /// The column and restriction of a predicate that an index can serve.
 fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
     match part {
+        Expr::Compare { .. } if let Some((text, order, operator, value)) = collated_sides(part) => {
+            let kind = match operator {
+                Comparison::Less | Comparison::LessOrEqual => Kind::Less(value, operator == Comparison::LessOrEqual),
+                _ => Kind::Greater(value, operator == Comparison::GreaterOrEqual),
+            };
+            Some((column_of(text)?, Kind::Collated(order, Box::new(kind))))
+        }
         Expr::Compare { operator, left, right } => {
             let (column, value, operator) = match (column_of(left), column_of(right)) {
                 (Some(column), _) if is_constant(right) => (column, &**right, *operator),
@@ -114,6 +123,21 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         },
         _ => None,
     }
+}
+
+/// An ordering of a text and a constant by their sort keys: the text, its order, the operator with the text on its left, and the
+/// constant's key.
+pub fn collated_sides(part: &Expr) -> Option<(&Expr, TextRules, Comparison, &Expr)> {
+    use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
+    let Expr::Compare { operator: operator @ (Less | LessOrEqual | Greater | GreaterOrEqual), left, right } = part
+    else {
+        return None;
+    };
+    let sides = [(left, right, *operator), (right, left, mirrored(*operator))];
+    sides.into_iter().find_map(|(key, value, operator)| {
+        let (text, order) = collated_operand(key).filter(|_| is_constant(value))?;
+        Some((text, order, operator, &**value))
+    })
 }
 
 /// `a = 1 OR a = 2 OR …` is `a IN (1, 2, …)`.
@@ -238,6 +262,23 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
         whole,
         seeks: 1.0,
     })
+}
+
+/// The same for a column whose keys are in the order of a locale. The limits are sort keys.
+pub fn collated_range(key: usize, order: TextRules, candidates: &[Candidate<'_>]) -> Option<Served> {
+    let limits = candidates.iter().filter_map(|Candidate { conjunct, column, kind }| {
+        let kind = match kind {
+            Kind::Collated(own, limit) if *own == order => match **limit {
+                Kind::Less(value, included) => Kind::Less(value, included),
+                Kind::Greater(value, included) => Kind::Greater(value, included),
+                _ => return None,
+            },
+            Kind::NotNull => Kind::NotNull,
+            _ => return None,
+        };
+        Some(Candidate { conjunct: *conjunct, column: *column, kind })
+    });
+    range(key, DataType::of(TypeKind::Bytea), &Vec::from_iter(limits))
 }
 
 fn is_text(data_type: DataType) -> bool {

@@ -7,11 +7,14 @@ use super::field_index::virtual_column;
 use crate::{
     base::{
         ids::IndexId,
-        types::{DataType, TypeKind},
+        types::{DataType, TextRules, TypeKind},
     },
     catalog::{IndexColumn, Table},
     sql::{
-        expr::Expr,
+        expr::{
+            Expr,
+            collation_key::{collated_operand, without_collations},
+        },
         plan::{Bound, SortKey},
     },
 };
@@ -32,6 +35,8 @@ pub struct OrderKey<'a> {
     pub column: usize,
     /// Over the scan's output.
     pub expression: &'a Expr,
+    /// The locale that orders the expression's values, if their bytes do not.
+    pub order: Option<TextRules>,
     pub descending: bool,
     pub nulls_first: bool,
 }
@@ -50,12 +55,14 @@ pub struct KeyPart {
     /// The key gives the value back exactly as it was.
     pub readable: bool,
     pub data_type: DataType,
+    /// The locale that orders its keys.
+    pub order: Option<TextRules>,
 }
 
 impl KeyPart {
-    /// Whether its keys are in the order of its comparisons. They are in byte order whatever the collation.
-    pub fn is_ordered(&self) -> bool {
-        self.data_type.has_ordered_keys() && self.data_type.collation().is_none_or(|it| it.locale().is_none())
+    /// Whether its keys are in the order of a locale, or else in that of the bytes of its values.
+    pub fn has_order(&self, order: Option<TextRules>) -> bool {
+        self.data_type.has_ordered_keys() && self.order == order
     }
 }
 
@@ -65,7 +72,17 @@ pub fn key_parts(table: &Table, index: IndexId) -> Vec<KeyPart> {
         let described = table.columns.get(column)?;
         let not_null = described.not_null || table.key_positions().any(|key| key == column);
         let readable = is_readable(described.data_type.kind) && !described.data_type.array;
-        Some(KeyPart { column, descending, nulls_first, not_null, own, readable, data_type: described.data_type })
+        let order = table.index(index).filter(|_| own).and_then(|index| index.order_of(described.id));
+        Some(KeyPart {
+            column,
+            descending,
+            nulls_first,
+            not_null,
+            own,
+            readable,
+            data_type: described.data_type,
+            order,
+        })
     };
     let primary = |own: bool| table.key_positions().filter_map(move |column| part(column, false, false, own));
     match table.index(index) {
@@ -75,7 +92,7 @@ pub fn key_parts(table: &Table, index: IndexId) -> Vec<KeyPart> {
                 let IndexColumn { column, descending, nulls_first } = *of;
                 let (column, data_type) = match virtual_column(table, index) {
                     Some(column) => (column, DataType::of(TypeKind::Text)),
-                    None if of.expression().is_some() => (usize::from(column.0), table.key_type(index, of)),
+                    None if of.expression().is_some() => (usize::from(column.0), table.declared_key_type(index, of)),
                     None => return part(usize::from(column.0), descending, nulls_first, true),
                 };
                 Some(KeyPart {
@@ -86,6 +103,7 @@ pub fn key_parts(table: &Table, index: IndexId) -> Vec<KeyPart> {
                     own: true,
                     readable: false,
                     data_type,
+                    order: index.order_of(of.column),
                 })
             });
             if index.unique { own.collect() } else { own.chain(primary(false)).collect() }
@@ -118,7 +136,7 @@ impl Order<'_> {
             if single(part.column) {
                 continue;
             }
-            if part.column != key.column || !part.is_ordered() {
+            if part.column != key.column || !part.has_order(key.order) {
                 return None;
             }
             let turned = part.descending != key.descending;
@@ -138,11 +156,14 @@ impl Order<'_> {
 /// Sort keys over a scan's output.
 pub fn order_keys<'k>(keys: &'k [SortKey], columns: &[usize]) -> Option<Vec<OrderKey<'k>>> {
     let key = |SortKey { expression, descending, nulls_first }: &'k SortKey| {
+        let collated = collated_operand(expression);
+        let (expression, order) =
+            collated.map_or((without_collations(expression), None), |(text, order)| (text, Some(order)));
         let column = match expression {
             Expr::Column { position, .. } => *columns.get(*position)?,
             _ => usize::MAX,
         };
-        Some(OrderKey { column, expression, descending: *descending, nulls_first: *nulls_first })
+        Some(OrderKey { column, expression, order, descending: *descending, nulls_first: *nulls_first })
     };
     keys.iter().map(key).collect()
 }

@@ -8,9 +8,12 @@ use super::{
     key_value::{column_of, is_constant, key_value},
     order::KeyPart,
 };
-use crate::sql::{
-    expr::{Comparison, Expr},
-    plan::Bound,
+use crate::{
+    base::types::{DataType, TypeKind},
+    sql::{
+        expr::{Comparison, Expr, collation_key::collated_operand},
+        plan::Bound,
+    },
 };
 
 /// The limits that one comparison gives a run of key columns.
@@ -30,9 +33,12 @@ pub fn row_limits(filter: &[Expr], columns: &[usize], parts: &[KeyPart]) -> Vec<
         for is_mirrored in [false, true] {
             let limit = |((left, right), part): (&(Expr, Expr), &KeyPart)| {
                 let (key, value) = if is_mirrored { (right, left) } else { (left, right) };
+                let (key, order) = collated_operand(key).map_or((key, None), |(text, order)| (text, Some(order)));
+                let data_type = if order.is_some() { DataType::of(TypeKind::Bytea) } else { part.data_type };
                 let is_key = columns.get(column_of(key)?) == Some(&part.column);
-                let fits = is_key && part.is_ordered() && part.descending == parts[0].descending && is_constant(value);
-                key_value(value, part.data_type, false).filter(|_| fits)
+                let fits =
+                    is_key && part.has_order(order) && part.descending == parts[0].descending && is_constant(value);
+                key_value(value, data_type, false).filter(|_| fits)
             };
             let values: Vec<Expr> = pairs.iter().zip(parts).map_while(limit).collect();
             if !values.is_empty() {

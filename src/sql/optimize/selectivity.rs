@@ -107,6 +107,13 @@ struct End {
 }
 
 fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
+    if let Some((text, _, operator, _)) = super::candidates::collated_sides(part) {
+        // The histogram is in the order of the bytes, so it serves only as a sample.
+        let (column, upper) =
+            (column_under_casts(text)?, matches!(operator, Comparison::Less | Comparison::LessOrEqual));
+        let (present, found) = (known(column)?.present(), tried(part, known));
+        return Some(End { column, upper, selectivity: found.unwrap_or(UNKNOWN), present, guessed: found.is_none() });
+    }
     let Expr::Compare { operator, left, right } = part else { return None };
     let (column, value, operator) = sides(left, right, *operator)?;
     let (upper, inclusive) = match operator {

@@ -12,6 +12,7 @@
 //! Start at [`Script`].
 
 pub(crate) mod body;
+mod collation;
 mod copy;
 mod cursor;
 mod database;

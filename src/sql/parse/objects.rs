@@ -22,7 +22,6 @@ use sqlparser::{ast, tokenizer::Token};
 const ABSENT: &[&str] = &[
     "DROP ACCESS METHOD",
     "DROP AGGREGATE",
-    "DROP COLLATION",
     "DROP CONVERSION",
     "DROP EVENT TRIGGER",
     "DROP FOREIGN DATA WRAPPER",
@@ -46,6 +45,8 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         comment(reader).map(Some)
     } else if reader.accept_all(&["create", "extension"]) {
         create_extension(reader).map(Some)
+    } else if reader.accept_all(&["create", "collation"]) {
+        super::collation::create(reader).map(Some)
     } else {
         Ok(None)
     }
@@ -227,9 +228,9 @@ pub(super) fn schema_elements(reader: &mut Reader<'_, '_>, start: usize) -> Resu
 fn comment(reader: &mut Reader<'_, '_>) -> Result<Tree> {
     let Some(kind) = kind(reader) else {
         return match reader.peek(0) {
-            word @ ("access" | "aggregate" | "cast" | "collation" | "conversion" | "event" | "foreign" | "language"
-            | "large" | "operator" | "procedural" | "publication" | "rule" | "server" | "subscription"
-            | "tablespace" | "text" | "transform") => {
+            word @ ("access" | "aggregate" | "cast" | "conversion" | "event" | "foreign" | "language" | "large"
+            | "operator" | "procedural" | "publication" | "rule" | "server" | "subscription" | "tablespace"
+            | "text" | "transform") => {
                 Err(Error::unsupported(format_args!("COMMENT ON {}", word.to_uppercase())).with_hint("Leave it out."))
             }
             _ => reader.here(),

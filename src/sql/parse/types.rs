@@ -58,7 +58,7 @@ fn attribute(reader: &mut Reader<'_, '_>) -> Result<Attribute> {
 
 fn written_type(reader: &mut Reader<'_, '_>) -> Result<WrittenType> {
     let data_type = reader.data_type()?;
-    let collation = if reader.accept("collate") { Some(reader.dotted_name()?.join(".")) } else { None };
+    let collation = if reader.accept("collate") { Some(reader.qualified_name()?) } else { None };
     Ok(WrittenType { data_type, collation })
 }
 
@@ -128,7 +128,7 @@ fn create_domain(reader: &mut Reader<'_, '_>, name: QualifiedName) -> Result<Tre
                 return conflict("multiple default expressions");
             }
         } else if reader.accept("collate") {
-            domain.base.collation = Some(reader.dotted_name()?.join("."));
+            domain.base.collation = Some(reader.qualified_name()?);
         } else if reader.next_are(&["not", "null"]) || reader.next_is("null") {
             domain.not_null = reader.accept("not");
             reader.expect_word("null")?;

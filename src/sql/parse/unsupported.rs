@@ -14,7 +14,8 @@ const LEAVE_OUT: &str = "Leave it out.";
 const OBJECTS: &[(&str, &str)] = &[
     ("event trigger|rule", "Use a view, or a trigger on a table."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
-    ("extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
+    ("collation", "Each index records the version of its collations, and REINDEX renews it."),
+    ("extension|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
     ("text search parser|text search template|large object", NO_OBJECTS),
 ];

@@ -37,6 +37,10 @@ pub trait Statistics {
     fn require_feature(&self, _: Feature) -> Result<()> {
         Ok(())
     }
+    /// Whether all nodes know the collations of the feature `postgres_defaults`.
+    fn has_postgres_defaults(&self) -> bool {
+        true
+    }
     /// The catalog at a past time, in microseconds since the Unix epoch.
     fn catalog_at(&self, _: i64) -> Result<Arc<PastCatalog>> {
         Err(Error::unsupported("AS OF SYSTEM TIME in this statement"))

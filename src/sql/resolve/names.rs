@@ -7,7 +7,7 @@ use crate::{
         text::Style,
         types::{Collation, DataType, DeclaredType},
     },
-    catalog::Catalog,
+    catalog::{Catalog, collation},
     sql::{actor::Scope, names::quote},
 };
 
@@ -94,9 +94,34 @@ impl<'a> Names<'a> {
 
     /// The type of a column with its COLLATE clause.
     pub fn column_type(&self, data_type: DataType) -> String {
-        let is_chosen =
-            |it: &Collation| it.oid() == data_type.collation_oid() && it.oid() != data_type.bare().collation_oid();
-        let collation = Collation::built_in().find(is_chosen).map(|it| format!(" COLLATE {}", quote(it.name())));
-        self.data_type(data_type) + &collation.unwrap_or_default()
+        let chosen = data_type.collation().filter(|it| it.oid() != data_type.bare().collation_oid());
+        self.data_type(data_type) + &self.collate_clause(chosen)
+    }
+
+    /// ` COLLATE name`, or nothing.
+    pub fn collate_clause(&self, collation: Option<Collation>) -> String {
+        collation.map(|it| format!(" COLLATE {}", self.collation(it))).unwrap_or_default()
+    }
+
+    /// Any collation.
+    pub fn collation(&self, collation: Collation) -> String {
+        match collation::numbered(self.catalog, collation) {
+            Some(found) => self.qualified(found.schema, &found.name, self.is_collation_visible(found)),
+            None => quote(collation.name()),
+        }
+    }
+
+    /// Whether the name of a user's collation means it without its schema.
+    pub fn is_collation_visible(&self, found: &collation::UserCollation) -> bool {
+        Collation::named(&found.name).is_none() && self.find_collation(None, &found.name) == Some(found.oid)
+    }
+
+    /// The oid of the user's collation that a name means.
+    pub fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<u32> {
+        let in_schema = |schema: SchemaId| Some(collation::named(self.catalog, schema, name)?.oid);
+        match schema {
+            Some(schema) => in_schema(self.catalog.resolve_schema(self.database, schema)?.id),
+            None => self.searched().find_map(in_schema),
+        }
     }
 }

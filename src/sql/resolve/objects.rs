@@ -123,6 +123,15 @@ impl Finder<'_> {
             Kind::Extension => {
                 catalog.extension_named(session.database, name).ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT))?.oid
             }
+            Kind::Collation => {
+                let mut schemas = self.schemas_for(&target.name)?.into_iter();
+                let is_system = matches!(target.name.schema.as_deref(), None | Some("pg_catalog"));
+                if is_system && crate::base::types::Collation::named(name).is_some() {
+                    return Err(required("collation", name));
+                }
+                let found = schemas.find_map(|schema| crate::catalog::collation::named(catalog, schema, name));
+                found.ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT))?.oid
+            }
             Kind::Role => find_role(catalog, name, session.actor.session_name)?.id.0,
         };
         Ok(Address::of(oid))

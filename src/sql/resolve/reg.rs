@@ -145,7 +145,10 @@ pub fn reg_oid(scope: Names<'_>, login: &str, kind: TypeKind, written: &str) -> 
         }
         TypeKind::Regrole => Ok(find_role(scope.catalog, &names::unquoted(written), login)?.id.0),
         TypeKind::Regcollation => {
-            Collation::named(&qualified(scope, written)?.1).map(Collation::oid).ok_or_else(|| missing("collation"))
+            let (schema, name) = qualified(scope, written)?;
+            let built_in = Collation::named(&name).filter(|_| matches!(schema.as_deref(), None | Some("pg_catalog")));
+            let found = built_in.map(Collation::oid).or_else(|| scope.find_collation(schema.as_deref(), &name));
+            found.ok_or_else(|| missing("collation"))
         }
         TypeKind::Regconfig | TypeKind::Regdictionary => {
             let (schema, name) = qualified(scope, written)?;

@@ -122,14 +122,21 @@ pub fn format_type(catalog: &Catalog, database: DatabaseId, search_path: &[Strin
     format!("{}{}{brackets}", schema.unwrap_or_default(), names::quote(name))
 }
 
-/// The collation that `COLLATE name` gives a value of a type.
-pub fn collation(name: &str, data_type: DataType) -> Result<Collation> {
-    if !data_type.kind.is_collatable() && data_type.kind != TypeKind::Unknown {
-        let message = format!("collations are not supported by type {}", data_type.bare());
-        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+/// Fails with 42804 unless a value of a type can have a collation.
+pub fn require_collatable(data_type: DataType) -> Result<()> {
+    if data_type.kind.is_collatable() || data_type.kind == TypeKind::Unknown {
+        return Ok(());
     }
-    Collation::named(name.strip_prefix("pg_catalog.").unwrap_or(name)).ok_or_else(|| {
-        let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+    let message = format!("collations are not supported by type {}", data_type.bare());
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+}
+
+/// The collation of a name. The built-in ones come first; `lookup` gives the oid of a user's.
+pub(crate) fn collation(catalog: &Catalog, schema: Option<&str>, name: &str, lookup: Lookup<'_>) -> Result<Collation> {
+    let built_in = Collation::named(name).filter(|_| matches!(schema, None | Some("pg_catalog")));
+    built_in.or_else(|| Some(catalog.collation(lookup(schema, name)?)?.number)).ok_or_else(|| {
+        let schema = schema.map(|schema| format!("{schema}.")).unwrap_or_default();
+        let message = format!("collation \"{schema}{name}\" for encoding \"UTF8\" does not exist");
         Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint("pg_collation lists the collations.")
     })
 }
@@ -138,7 +145,7 @@ pub fn collation(name: &str, data_type: DataType) -> Result<Collation> {
 pub fn collated(data_type: DataType, collation: Collation) -> Result<DataType> {
     match data_type.with_collation(collation).filter(|_| collation != Collation::DEFAULT) {
         Some(collated) => Ok(collated),
-        None if collation.locale().is_none() => Ok(data_type.without_collation()),
+        None if collation.locale().is_none() && collation.is_released() => Ok(data_type.without_collation()),
         None => Err(Error::unsupported("a collation for strings with a length above 1048571")),
     }
 }

@@ -1,6 +1,7 @@
 //! The statements that only edit the catalog.
 
 use super::{
+    locale::CreateCollation,
     objects::{
         AlterObject, AlterStatistics, Comment, CreateExtension, CreateStatistics, DropAbsent, DropDatabaseByForce,
         DropObjects, SchemaScript,
@@ -43,6 +44,7 @@ edits! {
     AlterStatistics,
     AlterView,
     Comment,
+    CreateCollation,
     CreateComposite,
     CreateDomain,
     CreateEnum,

@@ -1,5 +1,17 @@
 //! The options of databases and collations that choose a locale.
 
+use super::name::QualifiedName;
+
+/// CREATE COLLATION.
+#[derive(Debug)]
+pub struct CreateCollation {
+    pub name: QualifiedName,
+    pub if_not_exists: bool,
+    /// The collation of `FROM`, in place of options.
+    pub copied: Option<QualifiedName>,
+    pub locale: LocaleOptions,
+}
+
 /// The options of CREATE DATABASE that have an effect. `None` is DEFAULT.
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseOptions {

@@ -12,6 +12,7 @@ pub enum Kind {
     Index,
     Sequence,
     Type,
+    Collation,
     Domain,
     SearchConfiguration,
     SearchDictionary,
@@ -43,13 +44,14 @@ impl Kind {
 }
 
 /// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 21] = [
+pub const KINDS: [(Kind, &str, &str, &str); 22] = [
     (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
     (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
     (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
     (Kind::Index, "index", "DROP INDEX", "ALTER INDEX"),
     (Kind::Sequence, "sequence", "DROP SEQUENCE", "ALTER SEQUENCE"),
     (Kind::Type, "type", "DROP TYPE", "ALTER TYPE"),
+    (Kind::Collation, "collation", "DROP COLLATION", "ALTER COLLATION"),
     (Kind::Domain, "domain", "DROP DOMAIN", "ALTER DOMAIN"),
     (
         Kind::SearchConfiguration,

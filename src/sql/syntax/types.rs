@@ -7,7 +7,7 @@ use sqlparser::ast;
 #[derive(Debug)]
 pub struct WrittenType {
     pub data_type: ast::DataType,
-    pub collation: Option<String>,
+    pub collation: Option<QualifiedName>,
 }
 
 #[derive(Debug)]

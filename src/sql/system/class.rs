@@ -240,7 +240,7 @@ fn index_attributes<'a>(table: &'a Table, index: &Index) -> Vec<Attribute<'a>> {
                 let text =
                     part.expression().and_then(|place| index.expressions.get(place)).map_or("", |it| it.sql.text());
                 let name = super::definitions::called_function(text).unwrap_or("expr").to_ascii_lowercase();
-                Attribute { name: name.into(), ..Attribute::new("", table.key_type(index, &part)) }
+                Attribute { name: name.into(), ..Attribute::new("", table.declared_key_type(index, &part)) }
             }
         };
         if index.hash {

@@ -51,7 +51,7 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
         attidentity: identity,
         attgenerated: if !attribute.is_generated() { "" } else if is_virtual { "v" } else { "s" },
         attislocal: true,
-        attcollation: data_type.collation_oid(),
+        attcollation: crate::catalog::collation::oid_of_type(viewer.catalog, data_type),
         attacl: grants.map(|list| acl::items(viewer.context, list)),
         attoptions: column.and_then(|column| non_empty(&column.options)),
     };

@@ -10,7 +10,7 @@ use crate::{
     base::{
         ids::{ColumnId, DatabaseId},
         text::Style,
-        types::{Collation, DataType, TypeKind},
+        types::{DataType, TypeKind},
     },
     catalog::{
         Catalog, Deferral, ForeignKey, Index, ReferentialAction, StoredSql, Table, Trigger, TypeDefinition, View,
@@ -243,11 +243,9 @@ fn index_keys(viewer: &Viewer<'_>, table: &Table, index: &Index, pretty: bool) -
     for (place, part) in index.columns.iter().enumerate() {
         let mut key = index_column(viewer, table, index, place, pretty)?;
         let options = index.key_options.get(place);
-        let collation =
-            options.and_then(|it| it.collation).filter(|it| *it != table.key_type(index, part).collation_oid());
-        if let Some(collation) = Collation::built_in().find(|known| Some(known.oid()) == collation) {
-            key += &format!(" COLLATE {}", quote(collation.name()));
-        }
+        let collation = options.and_then(|it| crate::catalog::collation::by_oid(viewer.catalog, it.collation?));
+        let own = table.declared_key_type(index, part).collation_oid();
+        key += &viewer.names().collate_clause(collation.filter(|it| it.oid() != own));
         if let Some(class) = options.and_then(|it| it.class.as_ref()) {
             key += &format!(" {}", operator_class_name(viewer, class));
         }
@@ -444,7 +442,7 @@ fn column(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) -> 
     let crdt = column.and_then(|column| column.crdt).map(|kind| kind.name().to_owned());
     let mut text =
         format!("{} {}", quote(&attribute.name), crdt.unwrap_or_else(|| viewer.type_name(attribute.declared)));
-    text.extend(data_type.collation().map(|collation| format!(" COLLATE {}", quote(collation.name()))));
+    text += &viewer.names().collate_clause(data_type.collation());
     if attribute.is_not_null() {
         text += " NOT NULL";
     }

@@ -40,6 +40,7 @@ const LANGUAGE: u32 = 2612;
 const NAMESPACE: u32 = 2615;
 const REWRITE: u32 = 2618;
 const TRIGGER: u32 = 2620;
+const COLLATION: u32 = 3456;
 const EXTENSION: u32 = 3079;
 const POLICY: u32 = 3256;
 const SEARCH_DICTIONARY: u32 = 3600;
@@ -75,6 +76,7 @@ fn place(viewer: &Viewer<'_>, address: Address) -> Option<Place> {
         Some(Object::Extension(_)) => EXTENSION,
         Some(Object::TextSearch(_)) if viewer.catalog.search_object(oid)?.is_configuration() => SEARCH_CONFIGURATION,
         Some(Object::TextSearch(_)) => SEARCH_DICTIONARY,
+        Some(Object::Collation(_)) => COLLATION,
         Some(_) => CLASS,
         None if viewer.catalog.relation_by_oid(oid).is_some() => class::find(viewer, oid).map(|_| CLASS)?,
         None if policies::find(viewer, oid).is_some() => POLICY,
@@ -126,6 +128,10 @@ impl Graph<'_, '_> {
         if let Some(oid) = declared.dependency() {
             self.add(from, (TYPE, oid, 0), 'n');
         }
+        let collation = declared.data_type.collation();
+        if let Some(found) = collation.and_then(|it| crate::catalog::collation::numbered(self.viewer.catalog, it)) {
+            self.add(from, (COLLATION, found.oid, 0), 'n');
+        }
     }
 
     fn add_class(&mut self, class: &Class<'_>) {
@@ -170,6 +176,8 @@ impl Graph<'_, '_> {
         } else if columns.count() == 0 {
             self.add(own, (CLASS, table.id.0, 0), 'a');
         }
+        let collations = index.key_options.iter().filter_map(|it| self.viewer.catalog.collation(it.collation?));
+        self.add_all(own, Vec::from_iter(collations.map(|it| Dependency::normal(it.oid))));
         index.stored_sql().for_each(|stored| self.add_expression(own, table.id.0, stored, 'a'));
     }
 
@@ -236,6 +244,7 @@ impl Graph<'_, '_> {
                 self.add(own, (LANGUAGE, language_oid(routine.language), 0), 'n');
             }
         }
+        viewer.collations().for_each(|collation| self.add_schema((COLLATION, collation.oid, 0), collation.schema));
         viewer.extensions().for_each(|extension| self.add_schema((EXTENSION, extension.oid, 0), extension.schema));
         for function in functions::built_in().filter(|function| !function.is_operator()) {
             if let Some(extension) = function.extension(viewer) {

@@ -12,7 +12,7 @@ use crate::{
     base::{
         ids::{RoleId, SchemaId},
         text,
-        types::{Collation, DataType, DeclaredType, TypeKind, user_element_oid},
+        types::{DataType, DeclaredType, TypeKind, user_element_oid},
         value::Value,
     },
     catalog::{Catalog, Table},
@@ -137,7 +137,9 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
         TypeKind::Regrole => {
             viewer.catalog.roles().get(RoleId(oid)).map(|_| quote(&privileges::role_name(context, oid)))
         }
-        TypeKind::Regcollation => Collation::built_in().find(|it| it.oid() == oid).map(|it| quote(it.name())),
+        TypeKind::Regcollation => {
+            crate::catalog::collation::by_oid(viewer.catalog, oid).map(|it| viewer.names().collation(it))
+        }
         TypeKind::Regconfig | TypeKind::Regdictionary => text_search::name(viewer.names(), kind, oid),
         TypeKind::Regtype => is_type_visible(&viewer, oid).map(|_| format_type(&viewer, oid, None)),
         TypeKind::Regclass => {

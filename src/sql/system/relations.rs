@@ -24,7 +24,7 @@ const RULE_OID_OFFSET: u32 = 1 << 29;
 pub(super) const ROWS: &[Provider] = &[
     ("pg_namespace", namespaces),
     ("pg_class", |viewer| class::all(viewer).iter().map(|class| class_row(viewer, class)).collect()),
-    ("pg_index", |viewer| each_index(viewer, index_row)),
+    ("pg_index", |viewer| each_index(viewer, |table, index| index_row(viewer, table, index))),
     ("pg_indexes", |viewer| each_index(viewer, |table, index| index_listing(viewer, table, index))),
     ("pg_tables", tables),
     ("pg_views", views),
@@ -125,14 +125,15 @@ fn each_index(viewer: &Viewer<'_>, row: impl Fn(&Table, &Index) -> Row) -> Vec<R
     viewer.tables().flat_map(|table| class::indexes(table).map(|(_, index)| row(table, &index))).collect()
 }
 
-fn index_row(table: &Table, index: &Index) -> Row {
+fn index_row(viewer: &Viewer<'_>, table: &Table, index: &Index) -> Row {
     let is_computed = |place: usize| index.expression.is_some() || index.columns[place].expression().is_some();
     let places = 0..index.columns.len();
     // 0 stands for an expression.
     let keys = places.clone().map(|place| if is_computed(place) { 0 } else { number(index.columns[place].column) });
-    let key_type = |place: usize| table.key_type(index, &index.columns[place]);
+    let key_type = |place: usize| table.declared_key_type(index, &index.columns[place]);
     let options = |place: usize| index.key_options.get(place);
-    let collation = |place| options(place).and_then(|it| it.collation).unwrap_or(key_type(place).collation_oid());
+    let of_type = |place| crate::catalog::collation::oid_of_type(viewer.catalog, key_type(place));
+    let collation = |place| options(place).and_then(|it| it.collation).unwrap_or_else(|| of_type(place));
     let class = |place| {
         types::operator_class(index.method_name(), key_type(place), options(place).and_then(|it| it.class.as_deref()))
     };

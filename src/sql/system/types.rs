@@ -174,7 +174,9 @@ fn push_user_type(viewer: &Viewer<'_>, found: &UserType, rows: &mut Vec<Row>) {
     let owner = viewer.catalog.owner(object);
     let listed =
         Listed { oid, array_oid: user_array_oid(oid), name: &found.name, schema: found.schema, owner, data_type };
+    let (first, collation) = (rows.len(), crate::catalog::collation::oid_of_type(viewer.catalog, data_type));
     listed.push(rows, io, particular.and(row! { typacl: viewer.acl(object) }));
+    rows[first..].iter_mut().for_each(|row| *row = std::mem::take(row).and(row! { typcollation: collation }));
 }
 
 fn enum_labels(viewer: &Viewer<'_>) -> Vec<Row> {
@@ -188,7 +190,7 @@ fn enum_labels(viewer: &Viewer<'_>) -> Vec<Row> {
     rows
 }
 
-fn collations(_: &Viewer<'_>) -> Vec<Row> {
+fn collations(viewer: &Viewer<'_>) -> Vec<Row> {
     let row = |collation: Collation| {
         let (provider, name) = (collation.provider(), collation.name());
         let of_libc = (provider == 'c').then_some(name);
@@ -205,7 +207,22 @@ fn collations(_: &Viewer<'_>) -> Vec<Row> {
             colliculocale: collation.locale().filter(|_| provider == 'i'),
         }
     };
-    Collation::built_in().map(row).collect()
+    let of_users = viewer.collations().map(|found| {
+        let locale = &found.locale;
+        row! {
+            oid: found.oid,
+            collname: &found.name,
+            collnamespace: found.schema,
+            collowner: viewer.catalog.owner(Object::Collation(found.oid)),
+            collprovider: locale.provider.code(),
+            collisdeterministic: true,
+            collencoding: -1,
+            collcollate: locale.name.is_none().then_some(&locale.collate),
+            collctype: locale.name.is_none().then_some(&locale.ctype),
+            colliculocale: locale.name.as_deref(),
+        }
+    });
+    Collation::built_in().map(row).chain(of_users).collect()
 }
 
 /// Like PostgreSQL, it leaves out the casts from and to text that every type has.

@@ -81,6 +81,11 @@ impl<'a> Viewer<'a> {
         self.catalog.extensions().map(|found| &**found).filter(|found| self.has_schema(found.schema))
     }
 
+    /// The collations that users have created in the database.
+    pub fn collations(&self) -> impl Iterator<Item = &'a crate::catalog::collation::UserCollation> {
+        self.catalog.collations().map(|found| &**found).filter(|found| self.has_schema(found.schema))
+    }
+
     /// The name of any schema; empty if there is none.
     pub fn schema_name(&self, id: SchemaId) -> &'a str {
         match id.0 {

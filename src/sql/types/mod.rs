@@ -1,12 +1,13 @@
 //! The statements that create and alter types.
 
-pub(super) mod composites;
+pub(super) mod collations;
+mod composites;
 pub(super) mod domains;
 pub(super) mod enums;
 
 use super::{
     edit::Editor,
-    resolve::types::{collated, collation, require_usage},
+    resolve::types::{collated, require_collatable, require_usage},
     syntax::{name::QualifiedName, types::WrittenType},
 };
 use crate::{
@@ -25,7 +26,8 @@ impl WrittenType {
         let mut declared = edit.declared_type(&self.data_type)?;
         require_usage(&edit.catalog, edit.role(), declared)?;
         if let Some(name) = &self.collation {
-            declared.data_type = collated(declared.data_type, collation(name, declared.data_type)?)?;
+            require_collatable(declared.data_type)?;
+            declared.data_type = collated(declared.data_type, collations::find(edit, name)?)?;
         }
         Ok(declared)
     }

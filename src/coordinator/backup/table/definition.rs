@@ -118,6 +118,9 @@ fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
             import.data_type(&mut expression.data_type, &mut None)?;
         }
         index.predicate.iter_mut().try_for_each(|sql| import.sql(sql))?;
+        for collation in index.key_options.iter_mut().filter_map(|options| options.collation.as_mut()) {
+            *collation = import.oid(*collation)?;
+        }
         let mut is_stale = index.stored_sql().any(|sql| calls_changed_routine(import, sql));
         for routine in index.zone_rules.iter_mut().flat_map(|rules| &mut rules.routines) {
             *routine = import.oid(*routine)?;

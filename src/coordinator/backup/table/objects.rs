@@ -14,7 +14,7 @@ use crate::{
         types::{DataType, RowField, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
     },
     catalog::{
-        Catalog, Domain, Meanings, Object, Relation, Routine, Sequence, StoredSql, TypeDefinition, UserType,
+        Catalog, Domain, Meanings, Object, Relation, Routine, Sequence, StoredSql, TypeDefinition, UserType, collation,
         text_search,
     },
     error::{Error, Result},
@@ -92,6 +92,16 @@ impl<'c> Importer<'c> {
         if let Some(saved) = backup.user_type(old) {
             return self.user_type(saved, schema);
         }
+        if let Some(saved) = backup.collation(old) {
+            return match collation::named(self.target, schema, name) {
+                Some(found) if found.locale.rules == saved.locale.rules => Ok(found.oid),
+                Some(_) => Err(self.differs(old, "Its locale differs.")),
+                None => {
+                    let new = collation::create(self.target, schema, name, saved.locale.clone())?;
+                    Ok(self.created("collation", old, new))
+                }
+            };
+        }
         if let Some(saved) = backup.routine(old) {
             return self.routine(saved, schema);
         }
@@ -131,6 +141,11 @@ impl<'c> Importer<'c> {
             TypeKind::Citext | TypeKind::UnicodeCitext => _ = self.extension(TypeKind::Citext.name())?,
             _ => {}
         }
+        if let Some(saved) = data_type.collation().and_then(|it| collation::numbered(self.backup, it)) {
+            let oid = self.oid(saved.oid)?;
+            let new = collation::by_oid(self.target, oid).and_then(|it| data_type.with_collation(it));
+            *data_type = new.ok_or_else(|| Error::internal("a collation was not restored"))?;
+        }
         *domain = domain.map(|oid| self.oid(oid)).transpose()?;
         Ok(())
     }
@@ -149,8 +164,8 @@ impl<'c> Importer<'c> {
     }
 
     fn meanings(&mut self, meanings: &mut Meanings) -> Result<()> {
-        let Meanings { relations, types, routines, columns, whole_rows, literals, uses, .. } = meanings;
-        let named = [relations, types, routines].into_iter().flatten().map(|named| &mut named.oid);
+        let Meanings { relations, types, collations, routines, columns, whole_rows, literals, uses, .. } = meanings;
+        let named = [relations, types, collations, routines].into_iter().flatten().map(|named| &mut named.oid);
         let others = columns.iter_mut().map(|(oid, _)| oid).chain(uses.iter_mut().map(|on| &mut on.oid));
         for oid in named.chain(others).chain(whole_rows) {
             *oid = self.oid(*oid)?;

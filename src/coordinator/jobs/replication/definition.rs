@@ -15,7 +15,7 @@ pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -
         (false, Some(options)) => {
             changed.set_multi(options.clone());
             // As after CREATE INDEX … USING hash on such a table.
-            changed.indexes.iter_mut().for_each(|index| index.hash = false);
+            changed.indexes.iter_mut().for_each(|index| (index.hash, index.collated) = (false, Vec::new()));
         }
         (true, None) => {
             check_may_leave_multi(catalog, table)?;

@@ -79,10 +79,7 @@ fn with_column_collation(
     collation: Option<&ast::ObjectName>,
 ) -> Result<DeclaredType> {
     let Some(collation) = collation else { return Ok(declared) };
-    Ok(DeclaredType {
-        data_type: column_type_with_collation(binder.source, declared.data_type, collation)?,
-        ..declared
-    })
+    Ok(DeclaredType { data_type: column_type_with_collation(binder, declared.data_type, collation)?, ..declared })
 }
 
 /// The integer type that `serial` or one of its relatives stands for.

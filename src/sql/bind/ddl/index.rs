@@ -153,8 +153,9 @@ fn add_index_key(binder: &Binder<'_>, table: &Table, index: &mut Index, tree: &I
             (column, data_type, name, Span::empty())
         }
     };
-    let collation = tree.collation.as_ref().map(|name| collation_named(binder.source, name, data_type)).transpose()?;
-    let collation = collation.map(|it| it.oid()).filter(|oid| *oid != data_type.collation_oid());
+    let collation = tree.collation.as_ref().map(|name| collation_named(binder, name, data_type)).transpose()?;
+    let collation = collation.filter(|it| it.oid() != data_type.collation_oid());
+    let collation = collation.map(|it| crate::catalog::collation::oid(binder.context.catalog, it));
     let class =
         operator_class(binder, tree.class.as_ref(), index.method, data_type).map_err(|it| binder.at(it, span))?;
     index.key_options.push(KeyOptions { class, collation });

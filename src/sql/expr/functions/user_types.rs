@@ -26,7 +26,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("enum_last", &[ENUM], ENUM, |call, _| end_label(call, false)).nullable().stable().reads_catalog(),
     scalar("enum_range", &[ENUM], ARRAY, |call, _| range(call, &[])).nullable().stable().reads_catalog(),
     scalar("enum_range", &[ENUM, ENUM], ARRAY, range).nullable().stable().reads_catalog(),
-    scalar("pg_collation_for", &[ANY], TEXT, collation_for).nullable().stable(),
+    scalar("pg_collation_for", &[ANY], TEXT, collation_for).nullable().stable().reads_catalog(),
     internal("row_field", row_field),
     internal("described_row", described_row).stable().reads_catalog(),
     internal("with_row_field", with_row_field).nullable(),
@@ -139,7 +139,9 @@ fn collation_for(call: &Call<'_>, _: &[Value]) -> Result<Value> {
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
     }
     let implied = if data_type.kind == TypeKind::Name { Collation::C } else { Collation::DEFAULT };
-    Ok(Value::text(crate::sql::names::quote(data_type.collation().unwrap_or(implied).name())))
+    let collation = data_type.collation().unwrap_or(implied);
+    let of_user = crate::catalog::collation::numbered(&call.context.session.catalog, collation);
+    Ok(Value::text(crate::sql::names::quote(of_user.map_or(collation.name(), |found| &found.name))))
 }
 
 /// `name[index]`, which counts from 0 in the 64 bytes of a name.

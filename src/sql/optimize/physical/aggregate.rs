@@ -8,9 +8,13 @@ use super::{
     sort,
 };
 use crate::{
-    base::types::DataType,
+    base::types::{DataType, Order},
     sql::{
-        expr::{Aggregate, Expr, function::AggregateFunction},
+        expr::{
+            Aggregate, Expr,
+            collation_key::{collation_key, without_collations},
+            function::AggregateFunction,
+        },
         optimize::{cost, estimate::Rows},
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
@@ -75,9 +79,14 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
         _ => return None,
     };
     let [argument] = aggregate.arguments.as_slice() else { return None };
+    let (order, argument) = (Order::of(argument.data_type()), without_collations(argument));
     if aggregate.filter.is_some() || !matches!(argument, Expr::Column { .. }) {
         return None;
     }
+    let expression = match order {
+        Order::Collated { rules, .. } => collation_key(argument.clone(), rules).ok()?,
+        _ => argument.clone(),
+    };
     let not_null = Expr::IsNull { operand: Box::new(argument.clone()), negated: true };
     let Logical::Scan { table, columns, filter, with_key } = input else { return None };
     // Each aggregate gets a scan of its own, and all must see the same rows.
@@ -86,7 +95,7 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
     }
     let filter = filter.iter().cloned().chain([not_null]).collect();
     let input = Logical::Scan { table: table.clone(), columns: columns.clone(), filter, with_key: *with_key };
-    let key = SortKey { expression: argument.clone(), descending, nulls_first: descending };
+    let key = SortKey { expression, descending, nulls_first: descending };
     sort::first_by_index(input, &[key], 1, known)
 }
 

@@ -144,7 +144,7 @@ fn default_privileges(dump: &mut Dump<'_>, creator: RoleId, defaults: &DefaultPr
         ObjectKind::Function => "FUNCTIONS",
         ObjectKind::Type => "TYPES",
         // No statement gives these default privileges.
-        ObjectKind::Database | ObjectKind::Extension | ObjectKind::TextSearch => return,
+        ObjectKind::Database | ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation => return,
     };
     let creator = role(dump, creator);
     let (scope, mut changes) = match defaults.schema {

@@ -124,6 +124,8 @@ fn add_member(dump: &mut Dump<'_>, oid: u32) -> Result<()> {
         objects::routine(dump, routine);
     } else if let Some(found) = catalog.user_type(oid) {
         objects::user_type(dump, found)?;
+    } else if let Some(collation) = catalog.collation(oid) {
+        objects::collation(dump, collation);
     } else if let Some(extension) = catalog.extension(oid) {
         objects::extension(dump, extension);
     } else if let Some(found) = catalog.search_object(oid) {

@@ -65,10 +65,21 @@ pub fn search_object(dump: &mut Dump<'_>, found: &SearchObject) {
     }
 }
 
+pub fn collation(dump: &mut Dump<'_>, found: &crate::catalog::collation::UserCollation) {
+    let (target, locale) = (format!("COLLATION {}", dump.viewer.qualified(found.schema, &found.name)), &found.locale);
+    let options = match &locale.name {
+        Some(name) => format!("provider = {}, locale = {}", locale.provider.name(), literal(name)),
+        None => format!("lc_collate = {}, lc_ctype = {}", literal(&locale.collate), literal(&locale.ctype)),
+    };
+    // Before all that can name it.
+    dump.create(Phase::Schemas, found.oid, format!("CREATE {target} ({options})"));
+    access::owner(dump, Object::Collation(found.oid), &target);
+    dump.comment(Address::of(found.oid), &target);
+}
+
 /// A type with its collation.
 pub fn collated_type(viewer: &Viewer<'_>, declared: DeclaredType) -> String {
-    let collation = declared.data_type.collation().map(|it| format!(" COLLATE {}", quote(it.name())));
-    viewer.type_name(declared) + &collation.unwrap_or_default()
+    viewer.type_name(declared) + &viewer.names().collate_clause(declared.data_type.collation())
 }
 
 fn class_of<'a>(viewer: &Viewer<'a>, oid: u32) -> Result<Class<'a>> {

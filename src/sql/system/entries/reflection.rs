@@ -89,8 +89,11 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     reflect("pg_function_is_visible", &[OID], BOOL, is_function_visible),
     reflect("pg_operator_is_visible", &[OID], BOOL, is_function_visible),
-    reflect("pg_collation_is_visible", &[OID], BOOL, |_, values| {
-        truth(Collation::built_in().any(|collation| collation.oid() == oid(values)).then_some(true))
+    reflect("pg_collation_is_visible", &[OID], BOOL, |call, values| {
+        let viewer = viewer(call);
+        let of_user =
+            viewer.collations().find(|it| it.oid == oid(values)).map(|it| viewer.names().is_collation_visible(it));
+        truth(of_user.or(Collation::built_in().any(|collation| collation.oid() == oid(values)).then_some(true)))
     }),
     reflect("pg_opclass_is_visible", &[OID], BOOL, |_, values| truth(describe::is_operator_class_visible(oid(values)))),
     reflect("pg_opfamily_is_visible", &[OID], BOOL, |_, values| {

@@ -64,7 +64,9 @@ pub(super) fn descriptor(viewer: &Viewer<'_>, declared: DeclaredType) -> Row {
     let (data_type, name) = (declared.data_type, row! { data_type: standard_name(declared) });
     let collation =
         Collation::built_in().find(|it| it.oid() == data_type.collation_oid() && it.oid() != DEFAULT_COLLATION_OID);
-    let name = name.and(collation.map(|it| place!("collation", viewer, PG_CATALOG, it.name())).unwrap_or_default());
+    let of_user = data_type.collation().and_then(|it| crate::catalog::collation::numbered(viewer.catalog, it));
+    let collation = of_user.map(|it| (it.schema, it.name.as_str())).or(collation.map(|it| (PG_CATALOG, it.name())));
+    let name = name.and(collation.map(|(schema, name)| place!("collation", viewer, schema, name)).unwrap_or_default());
     let binary = |bits: i32, scale: Option<i32>| row! { numeric_precision: bits, numeric_precision_radix: 2, numeric_scale: scale };
     name.and(match data_type.kind {
         _ if data_type.array => Row::default(),
@@ -171,7 +173,9 @@ fn element_types(viewer: &Viewer<'_>) -> Vec<Row> {
 }
 
 fn collations(viewer: &Viewer<'_>) -> impl Iterator<Item = Row> {
-    Collation::built_in().map(move |collation| place!("collation", viewer, PG_CATALOG, collation.name()))
+    let of_users = viewer.collations().map(|it| (it.schema, it.name.as_str()));
+    let all = Collation::built_in().map(|it| (PG_CATALOG, it.name())).chain(of_users);
+    Vec::from_iter(all.map(|(schema, name)| place!("collation", viewer, schema, name))).into_iter()
 }
 
 fn character_sets(viewer: &Viewer<'_>) -> Vec<Row> {
