@@ -124,3 +124,38 @@ fn other_version(index: &Index) -> Error {
         .with_detail("This node does not read the index, and cannot change its entries.")
         .with_hint("Once all nodes run the same release, rebuild it with REINDEX INDEX.")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::ids::IndexId,
+        catalog::{Defaults, differences, from_rows},
+    };
+
+    #[test]
+    fn an_index_with_keys_of_other_locale_data_is_refused() {
+        let order = TextRules::of_icu("sv").and_then(TextRules::order).unwrap();
+        let mut index = Index::new(IndexId(1), 1, "i".into(), Vec::new());
+        index.collated.push(CollatedKey { column: ColumnId(0), order, version: order.version() });
+        index.require_current_keys().unwrap();
+        index.collated[0].version += 1;
+        assert_eq!(index.require_current_keys().unwrap_err().state(), SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    }
+
+    #[test]
+    fn numbers_are_limited_and_come_back_after_a_drop() {
+        let (mut catalog, schema) = (Catalog::bootstrap(1), SchemaId(2200));
+        let add = |catalog: &mut Catalog, name: usize| {
+            create(catalog, schema, &name.to_string(), Defaults::Postgres.locale())
+        };
+        let oids = Vec::from_iter((0..511).map(|name| add(&mut catalog, name).unwrap()));
+        assert_eq!(add(&mut catalog, 511).unwrap_err().state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
+        let number = by_oid(&catalog, oids[7]).unwrap();
+        catalog.remove_object(oids[7]);
+        let new = add(&mut catalog, 511).unwrap();
+        assert_eq!(oid(&catalog, number), new);
+        let rows = differences(None, &catalog).unwrap().into_iter().map(|(key, value)| (key, value.unwrap()));
+        assert_eq!(from_rows(rows).unwrap(), catalog);
+    }
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [empty-gin] [gin] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [gin] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -166,6 +166,29 @@ def fill_empty_gin(node: Node) -> list[str]:
         CREATE INDEX by_gated ON post USING gin (gated(tags));
         CREATE INDEX by_raw ON post USING gin ((raw::jsonb));""")
     return [f"SELECT count(*), sum(id) FROM post WHERE {it}" for it in ["doc @> '{\"n\": 3}'", "body LIKE '%t 177%'"]]
+
+
+WORDS = """CREATE TABLE word (id int PRIMARY KEY, t text COLLATE "de-x-icu"); CREATE UNIQUE INDEX by_t ON word (t);
+    INSERT INTO word SELECT g, (ARRAY['a', 'B', 'ä'])[g % 3 + 1] || g FROM generate_series(1, 900) g; ANALYZE word;"""
+WORD_QUERIES = ["SELECT t FROM word ORDER BY t LIMIT 5", "SELECT id FROM word WHERE t IN ('ä2', 'B1') ORDER BY id"]
+
+
+def fill_byte_keys(node: Node) -> list[str]:
+    """An index in byte order on a collated column. Only release 8241a39d makes this fixture."""
+    node.sql(WORDS)
+    return WORD_QUERIES
+
+
+def fill_defaults(node: Node) -> list[str]:
+    """What the feature postgres_defaults stores: locales, ordered sequences, collations, and keys that follow them."""
+    node.sql(WORDS + """
+        CREATE EXTENSION citext; CREATE COLLATION numbers (provider = icu, locale = 'en-u-kn');
+        CREATE TABLE file (id serial, owner citext PRIMARY KEY, name text COLLATE numbers CHECK (name < 'a99' COLLATE numbers));
+        INSERT INTO file (owner, name) VALUES ('Zoë', 'a10'), ('Émile', 'a2');""")
+    node.sql("CREATE DATABASE swedish DEFAULTS distdb LOCALE_PROVIDER icu LOCALE 'sv'")
+    return [*WORD_QUERIES, "SELECT lower(owner) FROM file ORDER BY name", "SELECT id FROM file WHERE owner = 'ZOË'",
+            "SELECT datname, datctype, daticulocale FROM pg_database ORDER BY 1", "SHOW transaction_isolation",
+            "SELECT reloptions FROM pg_class WHERE relname = 'file_id_seq'"]
 
 
 def fill_zones(node: Node) -> list[str]:
@@ -356,7 +379,8 @@ def format_of(folder):
 
 def start(binary, folder, kind):
     if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity", "replication", "rebuilt"):
-        return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
+        defaults = ["--defaults", "postgres"] if kind == "defaults" else []
+        return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT), *defaults])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
     for number in (1, 2, 3):
@@ -388,6 +412,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin,
+                       "defaults": fill_defaults, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
@@ -411,8 +436,8 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "definitions", "policies", "locks", "replication", "rebuilt"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "empty-gin"}:
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "definitions", "policies", "defaults", "locks", "replication", "rebuilt"]
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         make(os.path.abspath(sys.argv[1]), kind)

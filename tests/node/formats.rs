@@ -205,6 +205,19 @@ fn the_empty_gin_indexes_of_a_release_are_filled_under_writes_and_across_a_resta
 }
 
 #[test]
+fn an_older_index_keeps_its_byte_order_until_it_is_rebuilt() {
+    let (folder, expected) = unpack("2-byte-keys.tar.xz");
+    let nodes = start(folder.path(), &expected.nodes);
+    let first = "SELECT t FROM word ORDER BY t LIMIT 2";
+    let uses_index = || rows(&nodes[0], &format!("EXPLAIN {first}")).concat().contains("by_t");
+    rows(&nodes[0], "INSERT INTO word VALUES (0, 'A')");
+    assert!(nodes[0].connect().batch_execute("INSERT INTO word VALUES (-1, 'B1')").is_err());
+    assert_eq!((uses_index(), rows(&nodes[0], first)), (false, vec!["A".into(), "a10".into()]));
+    rows(&nodes[0], "REINDEX INDEX by_t");
+    assert_eq!((uses_index(), rows(&nodes[0], first)), (true, vec!["A".into(), "a10".into()]));
+}
+
+#[test]
 fn overlapping_schema_changes_go_on_from_the_stored_id_slots() {
     let (folder, expected) = unpack("2-locks.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

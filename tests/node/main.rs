@@ -17,6 +17,7 @@ mod constraints;
 mod copy_input;
 mod ddl_lock_modes;
 mod deadlocks;
+mod defaults;
 mod demo;
 mod driver;
 mod driver_batches;

@@ -1,6 +1,7 @@
 //! Runs the sqllogictest files in `tests/sql` on one node and on a cluster, each file in a database of its own.
 //!
-//! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`.
+//! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`, or where a file names another
+//! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE.
 
 use crate::{
     cluster::{NODES, Plan},
@@ -77,7 +78,9 @@ fn files() -> Vec<PathBuf> {
 /// The first failure of each file. A file's connections go to the nodes in turn.
 fn failures(nodes: &[Node], files: &[PathBuf], programs: &str) -> Vec<String> {
     let run = |(number, file): (usize, &PathBuf)| {
-        nodes[0].connect().batch_execute(&format!("CREATE DATABASE script_{number}")).unwrap();
+        let text = fs::read_to_string(file).unwrap();
+        let options = text.lines().next().and_then(|line| line.strip_prefix("# database:")).unwrap_or_default();
+        nodes[0].connect().batch_execute(&format!("CREATE DATABASE script_{number} {options}")).unwrap();
         let mut ports = nodes.iter().map(|node| node.pg_port).cycle().skip(number);
         let connect = || {
             let settings =

@@ -132,6 +132,7 @@ async fn copy_identities(execution: &mut Execution<'_>, id: TableId, source: &Ta
             start: Some(old.start),
             cache: Some(old.cache),
             cycle: Some(old.cycle),
+            is_ordered: Some(old.is_ordered),
             ..SequenceClauses::default()
         });
         let generation = Generation::Identity { always: identity.always, options };

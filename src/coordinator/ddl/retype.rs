@@ -112,7 +112,9 @@ async fn recheck(
 ) -> Result<()> {
     for index in new.indexes.iter().filter(|index| index.is_maintained()) {
         // A rewrite does not find the duplicates of a deferrable key.
-        if is_affected(index, impacts) && (!rewrites || index.deferral.is_deferrable()) {
+        if (is_affected(index, impacts) || is_reordered(execution, new, index, impacts))
+            && (!rewrites || index.deferral.is_deferrable())
+        {
             rebuild_index(execution, new.id, index.oid).await?;
         }
     }

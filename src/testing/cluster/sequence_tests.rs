@@ -119,3 +119,66 @@ fn a_node_that_is_cut_off_keeps_its_block_for_multi_leader_tables() {
         assert_eq!(draw(first, "m_id_seq", 80).await, Vec::from_iter(1..=80));
     });
 }
+
+#[test]
+fn an_ordered_sequence_increases_across_nodes_also_when_its_block_is_cut_off() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let all = &machines.all[..];
+        set_up(&all[0], "CREATE SEQUENCE ordered ORDER; CREATE SEQUENCE loose").await;
+        let (mut ordered, mut loose) = (Vec::new(), Vec::new());
+        for (turn, machine) in all.iter().cycle().take(30).enumerate() {
+            ordered.extend(draw(machine, "ordered", 1 + turn as u32 % 7).await);
+            loose.extend(draw(machine, "loose", 1).await);
+        }
+        assert_eq!(ordered, Vec::from_iter(1..=ordered.len() as i64));
+        assert!(!loose.is_sorted(), "the control: {loose:?}");
+
+        // Each node in turn has the newest block, loses its peers, and comes back with values left in that block.
+        for (place, alone) in all.iter().enumerate() {
+            let others = [&all[(place + 1) % all.len()], &all[(place + 2) % all.len()]];
+            set_up(alone, "SELECT setval('ordered', nextval('ordered'))").await;
+            ordered.extend(draw(alone, "ordered", 1).await);
+            for other in others {
+                machines.simulation.cut(alone.address, other.address);
+                machines.simulation.cut(other.address, alone.address);
+            }
+            env.sleep(Duration::from_secs(10)).await;
+            for other in others {
+                ordered.extend(draw(other, "ordered", 2).await);
+            }
+            assert!(!on(alone, "SELECT nextval('ordered')").await.contains("SELECT 1"));
+            machines.simulation.mend_all();
+            env.sleep(BALANCED).await;
+            for machine in [alone, others[0], alone] {
+                ordered.extend(draw(machine, "ordered", 1).await);
+            }
+        }
+        assert!(ordered.is_sorted_by(|before, after| before < after), "{ordered:?}");
+    });
+}
+
+#[test]
+fn nodes_that_draw_from_an_ordered_sequence_at_once_skip_and_repeat_nothing() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let [first, second, third] = &machines.all[..] else { panic!("three machines") };
+        set_up(first, "CREATE SEQUENCE ordered ORDER").await;
+        let newest = std::cell::Cell::new(0);
+        let rounds = async |machine: &Machine| {
+            let mut given = Vec::new();
+            for _ in 0..40 {
+                let before = newest.get();
+                let values = draw(machine, "ordered", 5).await;
+                assert!(values[0] > before && values.is_sorted(), "{values:?} after {before}");
+                newest.set(newest.get().max(values[4]));
+                given.extend(values);
+            }
+            given
+        };
+        let (one, (two, three)) = zip(rounds(first), zip(rounds(second), rounds(third))).await;
+        let mut given = [one, two, three].concat();
+        given.sort_unstable();
+        assert_eq!(given, Vec::from_iter(1..=600));
+    });
+}
