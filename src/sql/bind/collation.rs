@@ -247,7 +247,9 @@ fn derive(expr: &Expr) -> Result<Derivation> {
         _ => Ok(match (fiber::recurse(|| derive_from(expr.children()))?, own) {
             (explicit @ Derivation::Explicit(_), _) => explicit,
             (_, Some(collation)) if collation != Collation::DEFAULT => Derivation::Implicit(collation),
-            (Derivation::Default, _) if data_type.kind == TypeKind::Name => Derivation::Name,
+            (Derivation::Default, _) if data_type.kind == TypeKind::Name && !matches!(expr, Expr::Cast { .. }) => {
+                Derivation::Name
+            }
             (derived, _) => derived,
         }),
     }

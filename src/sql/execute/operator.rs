@@ -44,7 +44,7 @@ use crate::{
         plan::{
             Node, Scan,
             coordinated::{Batching, Nesting, Operation},
-            expressions::{RoutineCalls, any, effects},
+            expressions::{RoutineCalls, any, effects, sequences_drawn},
         },
     },
 };
@@ -150,7 +150,7 @@ fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     let subplans = context.correlated.as_deref().unwrap_or_default();
     let is_volatile_subquery = |part: &Expr| matches!(part, Expr::Correlated { number, .. } if subplans.get(*number).is_some_and(|it| it.is_volatile));
     match expressions.iter().map(effects).sum::<usize>() {
-        2.. => true,
+        count @ 2.. => count != sequences_drawn(expressions),
         1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,
         1 if expressions.iter().any(|expr| any(expr, &locks_or_notifies)) => true,
         _ => !subplans.is_empty() && expressions.iter().any(|expr| any(expr, &is_volatile_subquery)),

@@ -4,11 +4,12 @@ use crate::{
     base::{
         fiber,
         types::{DataType, Order, TypeKind},
+        value::Value,
     },
     sql::expr::{
         Aggregate, Expr,
         function::{self, Volatility},
-        functions::routines::calls_routine,
+        functions::{routines::calls_routine, sequences::draws_value},
         volatility,
     },
 };
@@ -89,6 +90,23 @@ pub(crate) fn effects(expr: &Expr) -> usize {
         }
     });
     count
+}
+
+/// How many different sequences, given by constants, some expressions draw values from. Such draws do not affect each other.
+pub(crate) fn sequences_drawn(expressions: &[Expr]) -> usize {
+    let mut oids: Vec<u32> = Vec::new();
+    for expr in expressions {
+        walk(expr, &mut |part| {
+            if let Expr::Call { function, arguments, .. } = part
+                && let [Expr::Literal { value: Value::Oid(oid), .. }] = arguments.as_slice()
+                && draws_value(*function)
+                && !oids.contains(oid)
+            {
+                oids.push(*oid);
+            }
+        });
+    }
+    oids.len()
 }
 
 /// The least predictable kind of user-defined routine that some expressions call.

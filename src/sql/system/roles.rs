@@ -121,7 +121,11 @@ fn default_privileges(viewer: &Viewer<'_>) -> Vec<Row> {
                 ObjectKind::Schema => 'n',
                 ObjectKind::Function => 'f',
                 ObjectKind::Type => 'T',
-                ObjectKind::Table | ObjectKind::Database | ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation => 'r',
+                ObjectKind::Table
+                | ObjectKind::Database
+                | ObjectKind::Extension
+                | ObjectKind::TextSearch
+                | ObjectKind::Collation => 'r',
             };
             let (schema, list) = (it.schema.map_or(0, |schema| schema.0), acl::items(viewer.context, &it.acl));
             row! { oid: oid, defaclrole: role, defaclnamespace: schema, defaclobjtype: kind, defaclacl: list }
