@@ -134,6 +134,8 @@ enum Source {
     Ready(VecDeque<Batch>, Held),
     /// The next leader is looked for in the reader's task.
     Lost,
+    /// It did not start, and fails when it is read.
+    Refused(Error),
     Ended,
 }
 
@@ -281,6 +283,11 @@ impl FragmentStream {
         FragmentStream { target, ..self }
     }
 
+    /// Stands for a fragment that another node has refused at its start, so that its reader need not give up the others.
+    pub(crate) fn refused(error: Error, context: Arc<sql::expr::Context>) -> FragmentStream {
+        FragmentStream::new(Source::Refused(error), context)
+    }
+
     /// Its target, if the tablet has refused it before any rows because it did not own them at the snapshot.
     pub(crate) fn take_refused(&mut self) -> Option<Target> {
         self.target.take_if(|_| matches!(self.source, Source::Ended)).map(|target| *target)
@@ -300,9 +307,13 @@ impl FragmentStream {
                 Source::Lost => {
                     let rerun =
                         self.rerun.as_ref().ok_or_else(|| Error::internal("a lost fragment cannot be run again"))?;
-                    self.source = Box::pin(rerun.start()).await?;
+                    self.source = match Box::pin(rerun.start()).await {
+                        Err(error) if is_moved(&error) => Source::Refused(error),
+                        source => source?,
+                    };
                     continue;
                 }
+                Source::Refused(error) => Next::End(Err(error.clone())),
                 Source::Local(driver) => match driver.next().await {
                     Ok(Some(batch)) => Next::Batch(batch),
                     Ok(None) => Next::End(Ok(Box::new(driver.take_summary()))),
@@ -360,7 +371,7 @@ impl FragmentStream {
                     stream.end.as_ref()?.as_ref().err().filter(|_| stream.batches.is_empty()).cloned()
                 })?
             }
-            Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Ended => None,
+            Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Refused(_) | Source::Ended => None,
         };
         let is_refusal = |error: &Error| self.target.is_some() && is_moved(error);
         error.filter(|error| !is_refusal(error) && !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
@@ -372,7 +383,9 @@ impl FragmentStream {
             let next = match &mut stream.source {
                 Source::Remote(remote) => remote.poll_next(context),
                 Source::Distant(distant) => distant.poll_next(context),
-                Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Ended => Poll::Pending,
+                Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Refused(_) | Source::Ended => {
+                    Poll::Pending
+                }
             };
             if let Poll::Ready(next) = next {
                 return Poll::Ready(stream.take(next));
@@ -413,7 +426,9 @@ impl FragmentStream {
         if let Source::Distant(distant) = &self.source {
             return distant.is_ready();
         }
-        let Source::Remote(remote) = &self.source else { return matches!(self.source, Source::Ready(..)) };
+        let Source::Remote(remote) = &self.source else {
+            return matches!(self.source, Source::Ready(..) | Source::Refused(_));
+        };
         let Ok(peer) = remote.fragments.peer(remote.target) else { return true };
         peer.streams.with(remote.number, |stream| !stream.batches.is_empty() || stream.end.is_some()).unwrap_or(true)
     }
@@ -428,7 +443,7 @@ impl FragmentStream {
                 let peer = remote.fragments.peer(remote.target).ok();
                 peer.and_then(|peer| peer.streams.with(remote.number, held)?).unwrap_or(0)
             }
-            Source::Local(_) | Source::Lost | Source::Ended => 0,
+            Source::Local(_) | Source::Lost | Source::Refused(_) | Source::Ended => 0,
         }
     }
 

@@ -13,7 +13,7 @@ use crate::{
     rpc::{FragmentRequest, calls::ReadShort, reads::follower_terms},
     shard::Shard,
     sql::{self, expr::Context, plan::Node, routing::Target},
-    txn::ReadView,
+    txn::{ReadView, is_moved},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -89,7 +89,13 @@ impl FragmentStarter<'_> {
         let kept = (self.follows_moves && self.followers.is_none()).then(|| Box::new(target.clone()));
         let request = self.request(plan, view, target.positions);
         if !is_multi(plan) {
-            return Ok(self.shard.fragments().start(tablet, request).await?.with_target(kept));
+            let stream = match self.shard.fragments().start(tablet, request).await {
+                Err(error) if kept.is_some() && is_moved(&error) => {
+                    FragmentStream::refused(error, self.context.clone())
+                }
+                stream => stream?,
+            };
+            return Ok(stream.with_target(kept));
         }
         // Boxed: every fragment would have to have room for it.
         Box::pin(async {
