@@ -32,7 +32,7 @@ const QUERIES: &[(&str, &str)] = &[
     ),
     ("EXECUTE take (1)", "1"),
     (
-        "SELECT id FROM t WHERE NOT EXISTS (SELECT FROM t o WHERE o.owner = t.owner) ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
+        "SELECT id FROM t WHERE NOT EXISTS (SELECT FROM t o WHERE o.owner = t.owner AND o.id < t.id) ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
         "1",
     ),
     ("SELECT take_one()", "1"),
