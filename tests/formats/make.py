@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [gin] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [gin] [text-search] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -189,6 +189,22 @@ def fill_defaults(node: Node) -> list[str]:
     return [*WORD_QUERIES, "SELECT lower(owner) FROM file ORDER BY name", "SELECT id FROM file WHERE owner = 'ZOË'",
             "SELECT datname, datctype, daticulocale FROM pg_database ORDER BY 1", "SHOW transaction_isolation",
             "SELECT reloptions FROM pg_class WHERE relname = 'file_id_seq'"]
+
+
+def fill_text_search(node: Node) -> list[str]:
+    """Vectors and queries as values and keys, a configuration, a dictionary and a built-in trigger."""
+    node.sql("""
+        CREATE EXTENSION unaccent; CREATE TEXT SEARCH DICTIONARY stems (TEMPLATE = snowball, Language = french);
+        CREATE TEXT SEARCH CONFIGURATION plain (COPY = french);
+        ALTER TEXT SEARCH CONFIGURATION plain ALTER MAPPING FOR word WITH unaccent, stems;
+        CREATE TABLE note (id int PRIMARY KEY, body text, config regconfig, kept tsvector, search tsquery UNIQUE,
+            words tsvector GENERATED ALWAYS AS (setweight(to_tsvector('english', body), 'B')) STORED);
+        CREATE TRIGGER keep BEFORE INSERT OR UPDATE ON note FOR EACH ROW EXECUTE FUNCTION tsvector_update_trigger_column(kept, config, body);
+        CREATE INDEX ON note (to_tsvector('plain', body));
+        INSERT INTO note (id, body, config, search) VALUES (1, 'The hôtels', 'plain', '!a:*B <2> hotel'), (2, 'running cats', 'english', 'cat');""")
+    return ["SELECT id, config::text, kept, search, words, kept @@ search FROM note ORDER BY id",
+            "SELECT id FROM note WHERE search = 'cat'", "SELECT id FROM note WHERE to_tsvector('plain', body) = 'the:1 hotel:2'",
+            "UPDATE note SET body = body WHERE id = 1 RETURNING kept, words"]
 
 
 def fill_zones(node: Node) -> list[str]:
@@ -415,6 +431,7 @@ def make(binary, kind):
                        "defaults": fill_defaults, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent,
+                       "text-search": fill_text_search,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
@@ -436,7 +453,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "definitions", "policies", "defaults", "locks", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "definitions", "policies", "defaults", "text-search", "locks", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
