@@ -8,7 +8,7 @@ use super::{
     tokens::{KINDS, Kind, Tokens},
     vector::POSITIONS_MAX,
 };
-use crate::error::Result;
+use crate::{base::types::TypeKind, error::Result};
 use std::borrow::Cow;
 
 /// Changes a token before its dictionary sees it.
@@ -61,6 +61,26 @@ pub fn built_in_mapping(language: Option<Language>, kind: Kind) -> Option<u32> {
 pub fn built_in() -> impl Iterator<Item = (u32, &'static str, Option<Language>)> {
     let languages = Language::all().map(|it| (it.configuration_oid(), it.name(), Some(it)));
     [(SIMPLE_CONFIGURATION, "simple", None)].into_iter().chain(languages)
+}
+
+/// The oid of each built-in object that a type names, and its name in two parts.
+fn objects_of(kind: TypeKind) -> impl Iterator<Item = (u32, &'static str, &'static str)> {
+    built_in().map_while(move |(oid, name, language)| match (kind, language) {
+        (TypeKind::Regconfig, _) => Some((oid, name, "")),
+        (TypeKind::Regdictionary, Some(language)) => Some((language.dictionary_oid(), name, "_stem")),
+        (TypeKind::Regdictionary, None) => Some((SIMPLE_DICTIONARY, name, "")),
+        _ => None,
+    })
+}
+
+/// The built-in `regconfig` or `regdictionary` with a name.
+pub fn built_in_oid(kind: TypeKind, name: &str) -> Option<u32> {
+    objects_of(kind).find(|(_, stem, suffix)| name.strip_suffix(*suffix) == Some(*stem)).map(|(oid, ..)| oid)
+}
+
+/// The name of a built-in `regconfig` or `regdictionary`.
+pub fn built_in_name(kind: TypeKind, oid: u32) -> Option<String> {
+    objects_of(kind).find(|(known, ..)| *known == oid).map(|(_, stem, suffix)| format!("{stem}{suffix}"))
 }
 
 impl Configuration {

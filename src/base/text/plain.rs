@@ -3,6 +3,7 @@
 use super::number::{invalid, shorten, trim, write_integer};
 use crate::base::fiber;
 use crate::base::limits::IDENTIFIER_BYTES_MAX;
+use crate::base::search::configuration::{built_in_name, built_in_oid};
 use crate::base::sqlstate::SqlState;
 use crate::base::types::{DataType, TypeKind};
 use crate::error::{Error, Result};
@@ -198,10 +199,10 @@ pub(super) fn parse_name_as_oid(text: &str, kind: TypeKind) -> Result<u32> {
             }
         };
     }
-    Err(Error::unsupported(format!("a name as {} here", kind.shown())))
+    built_in_oid(kind, text).ok_or_else(|| Error::unsupported(format!("a name as {} here", kind.shown())))
 }
 
-/// The name of a type, `-` for no object, else the number.
+/// The name of a type or of a built-in text search object, `-` for no object, else the number.
 pub(super) fn write_oid(oid: u32, kind: TypeKind, out: &mut Vec<u8>) {
     match DataType::from_oid(oid) {
         Some(named) if kind == TypeKind::Regtype && named.is_vector() => out.extend_from_slice(named.name().as_bytes()),
@@ -210,6 +211,11 @@ pub(super) fn write_oid(oid: u32, kind: TypeKind, out: &mut Vec<u8>) {
             out.extend_from_slice(if named.array { b"[]" } else { b"" });
         }
         _ if oid == 0 && kind.is_object_name() => out.push(b'-'),
+        _ if kind.is_object_name()
+            && let Some(name) = built_in_name(kind, oid) =>
+        {
+            out.extend(name.bytes())
+        }
         _ => write_integer(oid, out),
     }
 }

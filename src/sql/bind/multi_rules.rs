@@ -18,7 +18,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, CheckConstraint, Column, RowRules, StoredSql, Table, show_value},
+    catalog::{Catalog, CheckConstraint, Column, FIRST_USER_OID, RowRules, StoredSql, Table, show_value},
     error::{Error, Result},
     sql::{
         actor::Actor,
@@ -134,10 +134,17 @@ fn check_repeatable(
     session: &SessionFacts,
 ) -> Result<()> {
     let varies = |bound: Expr| any(&bound, &is_mutable) || needs_coordinator(&bound);
+    let is_changeable = |argument: &Expr| {
+        let is_built_in = matches!(argument, Expr::Literal { value: Value::Oid(oid), .. } if *oid < FIRST_USER_OID);
+        matches!(argument.data_type().kind, TypeKind::Regconfig | TypeKind::Regdictionary) && !is_built_in
+    };
+    let parses_text = |node: &Expr| matches!(node, Expr::Call { arguments, .. } if arguments.iter().any(is_changeable));
     let cause = if !sql.meanings().routines.is_empty() {
         "a user-defined function"
     } else if varies(bind(table, sql, to, session)?) {
         "a function or cast that is not immutable"
+    } else if any(&bind(table, sql, to, session)?, &parses_text) {
+        "a text search configuration that may not be built in"
     } else {
         return Ok(());
     };

@@ -39,7 +39,9 @@ impl CatalogEdit for CreateSearchObject {
         }
         let definition =
             if self.is_configuration { configuration(edit, &self.options)? } else { dictionary(&self.options)? };
-        require_free(edit, schema, &self.name.name, self.is_configuration)?;
+        // PostgreSQL finds it out in a unique index, and scripts catch that error.
+        require_free(edit, schema, &self.name.name, self.is_configuration)
+            .map_err(|error| Error::new(SqlState::UNIQUE_VIOLATION, error.message()))?;
         let oid = edit.catalog.next_oid();
         edit.catalog.put_search_object(SearchObject { oid, schema, name: self.name.name.clone(), definition });
         edit.adopt(Object::TextSearch(oid));
@@ -52,8 +54,7 @@ impl CatalogEdit for CreateSearchObject {
 pub(super) fn require_free(edit: &Editor<'_>, schema: SchemaId, name: &str, is_configuration: bool) -> Result<()> {
     let kind = if is_configuration { "configuration" } else { "dictionary" };
     match text_search::named(&edit.catalog, schema, name, is_configuration) {
-        // PostgreSQL finds it out in a unique index, and scripts catch that error.
-        Some(_) => Err(Error::new(SqlState::UNIQUE_VIOLATION, format!("text search {kind} \"{name}\" already exists"))),
+        Some(_) => Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("text search {kind} \"{name}\" already exists"))),
         None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 use super::{Finder, Names};
 use crate::{
     base::{
-        search::{configuration, language},
+        search::configuration::{built_in_name, built_in_oid},
         sqlstate::SqlState,
         types::TypeKind,
     },
@@ -11,15 +11,6 @@ use crate::{
     error::{Error, Result},
     sql::syntax::name::QualifiedName,
 };
-
-/// The oid of each built-in object, and its name in two parts.
-fn built_in(kind: TypeKind) -> impl Iterator<Item = (u32, &'static str, &'static str)> {
-    configuration::built_in().map(move |(oid, name, language)| match language {
-        _ if kind == TypeKind::Regconfig => (oid, name, ""),
-        Some(language) => (language.dictionary_oid(), name, "_stem"),
-        None => (language::SIMPLE_DICTIONARY, name, ""),
-    })
-}
 
 fn kind_name(kind: TypeKind) -> &'static str {
     if kind == TypeKind::Regconfig { "text search configuration" } else { "text search dictionary" }
@@ -30,11 +21,10 @@ fn lookup(names: Names<'_>, kind: TypeKind, schema: Option<&str>, name: &str) ->
         let schema = names.catalog.resolve_schema(names.database, schema)?;
         text_search::named(names.catalog, schema.id, name, kind == TypeKind::Regconfig)
     };
-    let built_in = || built_in(kind).find(|(_, stem, suffix)| name.strip_suffix(*suffix) == Some(*stem)).map(|it| it.0);
     match schema {
-        Some("pg_catalog") => built_in(),
+        Some("pg_catalog") => built_in_oid(kind, name),
         Some(schema) => own(schema),
-        None => built_in().or_else(|| names.search_path.iter().find_map(|schema| own(schema))),
+        None => built_in_oid(kind, name).or_else(|| names.search_path.iter().find_map(|schema| own(schema))),
     }
 }
 
@@ -68,7 +58,7 @@ pub fn find_changeable(finder: Finder<'_>, kind: TypeKind, name: &QualifiedName)
 /// Whether its name alone finds an object; `None` if there is none with this oid.
 pub fn is_visible(names: Names<'_>, kind: TypeKind, oid: u32) -> Option<bool> {
     if oid < FIRST_USER_OID {
-        return built_in(kind).any(|it| it.0 == oid).then_some(true);
+        return built_in_name(kind, oid).map(|_| true);
     }
     let (schema, name) = names.catalog.schema_and_name(oid)?;
     let is_of_kind = text_search::named(names.catalog, schema, name, kind == TypeKind::Regconfig) == Some(oid);
@@ -77,8 +67,8 @@ pub fn is_visible(names: Names<'_>, kind: TypeKind, oid: u32) -> Option<bool> {
 
 /// The name as SQL.
 pub fn name(names: Names<'_>, kind: TypeKind, oid: u32) -> Option<String> {
-    if let Some((_, stem, suffix)) = built_in(kind).find(|it| it.0 == oid) {
-        return Some(format!("{stem}{suffix}"));
+    if oid < FIRST_USER_OID {
+        return built_in_name(kind, oid);
     }
     let (schema, name) = names.catalog.schema_and_name(oid)?;
     Some(names.qualified(schema, name, is_visible(names, kind, oid)?))
