@@ -10,6 +10,8 @@
 //! [`node`] has a complete example. The manual is in the repository's `docs` directory: `library.md` covers embedding, and
 //! `architecture.md` the internal modules, which are hidden here.
 
+// The futures of simulated scenarios nest deeper than the compiler allows by default.
+#![cfg_attr(test, recursion_limit = "256")]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[doc(hidden)]
