@@ -123,7 +123,7 @@ fn leave_policies(edit: &mut Edit<'_>, roles: &[RoleId]) {
     let mut tables = Vec::from_iter(naming.map(|(table, _)| table));
     tables.dedup_by_key(|table| table.id);
     tables.retain(|table| catalog.ancestry(Object::Table(table.id)).any(|above| above == here));
-    for mut table in Vec::from_iter(tables.into_iter().map(Table::clone)) {
+    for mut table in Vec::from_iter(tables.into_iter().cloned()) {
         table.row_security.policies.retain_mut(|policy| {
             policy.roles.retain(|role| !roles.contains(role));
             !policy.roles.is_empty()

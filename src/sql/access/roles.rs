@@ -232,7 +232,7 @@ fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()
         let message = format!("role \"{}\" is a member of role \"{}\"", group.name, joining.name);
         return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
     }
-    if joining.member_of.iter().any(|old| *old == new) {
+    if joining.member_of.contains(&new) {
         let message = format!("role \"{}\" is already a member of role \"{}\"", joining.name, group.name);
         edit.notice(message);
         return Ok(());

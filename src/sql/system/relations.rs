@@ -106,8 +106,8 @@ fn has_indexes(table: &Table) -> bool {
 
 /// PostgreSQL enforces foreign keys with triggers, and its clients look for foreign keys only where there are triggers.
 fn has_triggers(table: &Table) -> bool {
-    !(table.triggers.is_empty() && table.foreign_keys.is_empty() && table.referenced_by.is_empty())
-        || !table.recorded.foreign_keys.is_empty()
+    let has_no_keys = table.foreign_keys.is_empty() && table.recorded.foreign_keys.is_empty();
+    !(has_no_keys && table.triggers.is_empty() && table.referenced_by.is_empty())
 }
 
 /// Pages of a table or of one of its indexes; 0 if it was never analyzed.
