@@ -3,7 +3,7 @@
 use super::{Edit, Scope, columns, denied, grants::find_object};
 use crate::{
     base::{fiber, ids::RoleId, sqlstate::SqlState},
-    catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security, Table},
+    catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security},
     error::{Error, Result},
     sql::{
         edit::drop_nodes,

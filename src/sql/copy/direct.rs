@@ -108,6 +108,11 @@ enum Kind {
     Other,
 }
 
+/// Whether the keys of an index are made of a line's fields, as they are.
+fn has_keys_of_fields(index: &crate::catalog::Index) -> bool {
+    index.expression.is_none() && index.is_plain() && !index.has_extended_entries() && index.collated.is_empty()
+}
+
 impl Direct {
     /// For a table whose rows come in `columns` (stored positions) with nothing to be filled in; `None` if that takes the
     /// long way.
@@ -147,12 +152,7 @@ impl Direct {
         let mut columns_of_rows = table.columns.iter().enumerate().map(column).collect::<Option<Vec<_>>>()?;
         let mut spans = 0;
         let indexes = table.indexes.iter().enumerate().map(|(number, index)| {
-            // The keys of an index on an expression are not made of the line's fields.
-            (index.expression.is_none()
-                && index.is_plain()
-                && !index.has_extended_entries()
-                && index.collated.is_empty())
-            .then_some(())?;
+            has_keys_of_fields(index).then_some(())?;
             let first = spans;
             for part in &index.columns {
                 let part_of = columns_of_rows.get_mut(usize::from(part.column.0))?;
