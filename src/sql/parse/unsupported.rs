@@ -14,7 +14,6 @@ const LEAVE_OUT: &str = "Leave it out.";
 const OBJECTS: &[(&str, &str)] = &[
     ("event trigger|rule", "Use a view, or a trigger on a table."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
-    ("collation", "Each index records the version of its collations, and REINDEX renews it."),
     ("extension|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
     ("text search parser|text search template|large object", NO_OBJECTS),
@@ -28,6 +27,7 @@ const STATEMENTS: &[(&str, &str)] = &[
     ("cluster|checkpoint|load", NOT_NEEDED),
     ("import foreign schema|security label|create default conversion", NO_OBJECTS),
     ("alter text search dictionary", "Create another dictionary, and change the mappings to it."),
+    ("alter collation", "Each index records the version of its collations, and REINDEX renews it."),
     ("alter database", "It takes RENAME TO, OWNER TO, SET and RESET."),
     ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),
 ];
