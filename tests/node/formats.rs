@@ -212,9 +212,9 @@ fn an_older_index_keeps_its_byte_order_until_it_is_rebuilt() {
     let uses_index = || rows(&nodes[0], &format!("EXPLAIN {first}")).concat().contains("by_t");
     rows(&nodes[0], "INSERT INTO word VALUES (0, 'A')");
     assert!(nodes[0].connect().batch_execute("INSERT INTO word VALUES (-1, 'B1')").is_err());
-    assert_eq!((uses_index(), rows(&nodes[0], first)), (false, vec!["A".into(), "a10".into()]));
+    assert_eq!((uses_index(), rows(&nodes[0], first)), (false, vec!["A".into(), "ä101".into()]));
     rows(&nodes[0], "REINDEX INDEX by_t");
-    assert_eq!((uses_index(), rows(&nodes[0], first)), (true, vec!["A".into(), "a10".into()]));
+    assert_eq!((uses_index(), rows(&nodes[0], first)), (true, vec!["A".into(), "ä101".into()]));
 }
 
 #[test]
