@@ -2,7 +2,7 @@
 //! All need the feature `recent_sql`.
 
 use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
-use crate::base::ids::{ColumnId, SchemaId};
+use crate::base::ids::{ColumnId, SchemaId, TableId};
 use serde::{Deserialize, Serialize};
 
 /// Those of one table.
@@ -69,6 +69,15 @@ impl Recorded {
         self.checks.retain(|it| it.oid != oid);
         self.foreign_keys.retain(|it| it.oid != oid);
         self.statistics.retain(|it| it.oid != oid);
+    }
+}
+
+impl Catalog {
+    /// The foreign keys that reference a table and are not enforced, each with its own table. [`Table::referenced_by`] lacks them.
+    pub fn unenforced_keys_to(&self, parent: TableId) -> Vec<(&Table, &ForeignKey)> {
+        let children = self.users_of(parent.0).filter_map(|user| self.table(TableId(user)));
+        let keys = children.flat_map(|child| child.recorded.foreign_keys.iter().map(move |key| (&**child, key)));
+        keys.filter(|(_, key)| key.parent == parent).collect()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         bind::{
-            foreign_key::resolve_foreign_key,
+            foreign_key::{resolve_foreign_key, resolve_unenforced_key},
             new_values::exclusion_index,
             stored::{Purpose, Row, store_expression},
         },
@@ -264,11 +264,12 @@ pub async fn add_foreign_key(
         deferral: written.deferral,
         validated: written.validate || rows == Rows::None,
     };
-    resolve_foreign_key(child, &parent, &mut key)?;
     if written.is_not_enforced {
+        resolve_unenforced_key(child, &parent, &mut key)?;
         key.validated = false;
         return change_table(execution, child.id, |table| table.recorded.foreign_keys.push(key)).map(drop);
     }
+    resolve_foreign_key(child, &parent, &mut key)?;
     let oid = key.oid;
     change_table(execution, child.id, |table| table.foreign_keys.push(key))?;
     change_table(execution, parent.id, |table| {
@@ -375,6 +376,10 @@ pub async fn validate(execution: &mut Execution<'_>, table: &Arc<Table>, name: &
 /// ALTER CONSTRAINT.
 pub async fn set_deferral(execution: &mut Execution<'_>, table: &Table, name: &str, deferral: Deferral) -> Result<()> {
     let oid = constraint_named(table, name)?;
+    if let Some(place) = table.recorded.foreign_keys.iter().position(|key| key.oid == oid) {
+        return change_table(execution, table.id, |table| table.recorded.foreign_keys[place].deferral = deferral)
+            .map(drop);
+    }
     let Some(place) = table.foreign_keys.iter().position(|key| key.oid == oid) else {
         return Err(wrong_kind(table, name, "a foreign key constraint"));
     };

@@ -227,6 +227,16 @@ pub async fn repoint_foreign_keys(
             })?;
         }
     }
+    let catalog = execution.connection.catalog();
+    for (child, key) in catalog.unenforced_keys_to(id) {
+        if key.parent_index == from {
+            execution.connection.lock_table(child.id).await?;
+            change_table(execution, child.id, |child| {
+                let keys = child.recorded.foreign_keys.iter_mut().filter(|it| it.oid == key.oid);
+                keys.for_each(|it| it.parent_index = to);
+            })?;
+        }
+    }
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use crate::{
         BindContext,
         bind::{
             ddl::operator_class::check_indexable,
-            foreign_key::resolve_foreign_key,
+            foreign_key::{resolve_foreign_key, resolve_unenforced_key},
             new_values::{
                 added_value, converted_value, generation_expression, index_sql, not_castable, require_immutable,
                 within_domain,
@@ -246,12 +246,30 @@ fn retype_sequences(execution: &mut Execution<'_>, table: &Table, changed: &BTre
     Ok(())
 }
 
+/// Fails if a key that is NOT ENFORCED no longer fits its columns: a dump could not declare it again.
+fn recheck_unenforced_keys(
+    execution: &Execution<'_>,
+    table: &Table,
+    changed: &BTreeMap<ColumnId, Impact>,
+) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    let is_changed = |columns: &[ColumnId]| columns.iter().any(|column| changed.contains_key(column));
+    let mut keys = catalog.unenforced_keys_to(table.id);
+    keys.retain(|(_, key)| is_changed(&key.parent_columns));
+    keys.extend(table.recorded.foreign_keys.iter().filter(|key| is_changed(&key.columns)).map(|key| (table, key)));
+    for (child, key) in keys {
+        resolve_unenforced_key(child, &*current_table(execution, key.parent)?, &mut key.clone())?;
+    }
+    Ok(())
+}
+
 /// Checks the types of the foreign keys on either side of a changed column, and their rows if its values have changed.
 async fn recheck_foreign_keys(
     execution: &mut Execution<'_>,
     table: &Table,
     changed: &BTreeMap<ColumnId, Impact>,
 ) -> Result<()> {
+    recheck_unenforced_keys(execution, table, changed)?;
     let children = table.referenced_by.iter().copied().filter(|child| *child != table.id);
     for id in children.chain([table.id]).collect::<Vec<TableId>>() {
         let child = current_table(execution, id)?;

@@ -16,9 +16,12 @@ use crate::{
 
 /// Finds the referenced key and checks columns, types and actions. Empty `parent_columns` mean the primary key.
 pub fn resolve_foreign_key(child: &Table, parent: &Table, key: &mut ForeignKey) -> Result<()> {
-    for table in [child, parent] {
-        check_table(table)?;
-    }
+    [child, parent].into_iter().try_for_each(check_table)?;
+    resolve_unenforced_key(child, parent, key)
+}
+
+/// The same for a key that is NOT ENFORCED. No writer looks at it, so it suits tables of every kind.
+pub fn resolve_unenforced_key(child: &Table, parent: &Table, key: &mut ForeignKey) -> Result<()> {
     (key.parent_index, key.parent_columns) = match key.parent_columns.is_empty() {
         true => primary_key(parent)?,
         false => (unique_key(parent, &key.parent_columns)?, key.parent_columns.clone()),
