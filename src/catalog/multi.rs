@@ -35,7 +35,7 @@ pub trait RowRules: Send + Sync {
     /// Sets the generated columns of a new row.
     fn generate(&self, values: &mut [Value]) -> Result<()>;
 
-    /// Fails with 23514 if a new row violates a constraint. The error's detail has the row.
+    /// Fails with 23514 or 23502 if a new row violates a constraint. The error's detail has the row.
     fn check_new(&self, values: &[Value]) -> Result<()>;
 
     /// Fails with 23514 if a stored row violates a validated constraint.

@@ -256,11 +256,20 @@ impl RowRules for BoundRules {
 
     fn check_new(&self, values: &[Value]) -> Result<()> {
         let Some(name) = self.violated(values, |_| true)? else { return Ok(()) };
-        let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", self.table.name);
+        let table = &self.table.name;
+        let error = match self.table.checks.iter().find(|check| check.is_not_null && check.name == name) {
+            Some(check) => {
+                let column = &self.table.columns[usize::from(check.columns[0].0)].name;
+                let message =
+                    format!("null value in column \"{column}\" of relation \"{table}\" violates not-null constraint");
+                Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&self.schema, table).with_column(column)
+            }
+            None => {
+                self.violation(name, format!("new row for relation \"{table}\" violates check constraint \"{name}\""))
+            }
+        };
         let shown = self.table.live_columns().map(|(position, column)| show_value(&values[position], column.data_type));
-        Err(self
-            .violation(name, message)
-            .with_detail(format!("Failing row contains ({}).", Vec::from_iter(shown).join(", "))))
+        Err(error.with_detail(format!("Failing row contains ({}).", Vec::from_iter(shown).join(", "))))
     }
 
     fn check_stored(&self, row: &[u8]) -> Result<()> {
