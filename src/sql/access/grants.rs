@@ -247,7 +247,9 @@ pub(super) fn change_defaults(
     let (database, kind) = (edit.scope.database, change.kind);
     for name in roles.iter().chain(roles.is_empty().then_some(&RoleName::CurrentUser)) {
         let mut role = edit.scope.role(&edit.catalog, name)?.clone();
-        edit.scope.require_member(&edit.catalog, role.id)?;
+        if !edit.catalog.roles().has_privileges_of(edit.scope.actor.role, role.id) {
+            edit.scope.require_member(&edit.catalog, role.id)?;
+        }
         if role.is_predefined() {
             return Err(Error::unsupported("ALTER DEFAULT PRIVILEGES for a predefined role"));
         }
