@@ -244,3 +244,13 @@ fn transaction_blocks_read_multi_leader_tables_and_do_not_write_them() {
     );
     assert!(done(dumped).contains("1\t2\n"));
 }
+
+#[test]
+fn template1_says_that_it_is_another_database() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let output = psql(&node, "\\connect template1\nSELECT current_database(); CREATE TABLE t (a int);");
+    assert_eq!(output.out.trim(), "postgres");
+    assert!(output.err.contains("this session uses \"postgres\""), "{}", output.err);
+    assert!(output.err.contains("read-only transaction"), "{}", output.err);
+}

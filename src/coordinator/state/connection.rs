@@ -99,12 +99,15 @@ pub struct Connection {
 
 impl Startup {
     /// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
-    /// refuses changes, which would be meant for all new databases.
-    fn replace_template(&mut self, catalog: &Catalog) {
-        if self.database == "template1" && catalog.database("template1").is_none() {
-            "postgres".clone_into(&mut self.database);
-            self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+    /// refuses changes, which would be meant for all new databases. Returns the warning for such a session.
+    fn replace_template(&mut self, catalog: &Catalog) -> Option<Error> {
+        if self.database != "template1" || catalog.database("template1").is_some() {
+            return None;
         }
+        "postgres".clone_into(&mut self.database);
+        self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+        let message = "there is no database \"template1\": this session uses \"postgres\", and is read-only";
+        Some(Error::new(SqlState::WARNING, message).with_hint("Connect to \"postgres\" to create databases and roles."))
     }
 }
 
@@ -115,7 +118,7 @@ impl Connection {
             (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
         }
         let catalog = core.shard.catalog();
-        startup.replace_template(&catalog);
+        let replaced = startup.replace_template(&catalog);
         let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let Some(database) = catalog.database(name) else {
             let message = format!("database \"{name}\" does not exist");
@@ -173,6 +176,9 @@ impl Connection {
             connection.core.access.borrow().enter(process_id, role)?;
         }
         connection.show_superuser();
+        if let Some(warning) = replaced {
+            connection.warning(warning);
+        }
         super::pg_dump::warn(&mut connection);
         Ok(connection)
     }
