@@ -254,3 +254,14 @@ fn template1_says_that_it_is_another_database() {
     assert!(output.err.contains("this session uses \"postgres\""), "{}", output.err);
     assert!(output.err.contains("read-only transaction"), "{}", output.err);
 }
+
+#[test]
+fn pg_dumpall_is_told_of_the_options_that_it_leaves_out() {
+    let folder = Folder::new();
+    let node = folder.start();
+    done(psql(&node, "CREATE ROLE owners; CREATE ROLE helper; GRANT owners TO helper"));
+    let warnings = || client("pg_dumpall", &node, &["--roles-only"], "").err;
+    assert_eq!(warnings(), "");
+    done(psql(&node, "GRANT owners TO helper WITH SET FALSE"));
+    assert!(warnings().contains("INHERIT and SET in the memberships of helper"));
+}

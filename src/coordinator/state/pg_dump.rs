@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Engine, SQL_KEYSPACE, TableKind},
+    catalog::{Engine, Role, SQL_KEYSPACE, TableKind},
     error::Error,
     sql::names::quote,
 };
@@ -37,4 +37,24 @@ pub fn warn(connection: &mut Connection) {
             .with_detail("Multi-leader tables lose their CRDT types and siblings, and are read outside the snapshot.");
     }
     connection.warning(warning);
+}
+
+/// Warns a new session of pg_dumpall if its GRANT statements would give members more, or less, than they have.
+pub fn warn_of_memberships(connection: &mut Connection) {
+    if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dumpall") {
+        return;
+    }
+    let catalog = connection.catalog();
+    let has_options = |role: &&Role| {
+        role.member_of.iter().any(|it| it.forbids_set || it.inherits.is_some_and(|inherits| inherits != role.inherits))
+    };
+    let mut names = Vec::from_iter(catalog.roles().iter().filter(has_options).map(|role| role.name.as_str()));
+    if names.is_empty() {
+        return;
+    }
+    let more = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+    names.truncate(NAMES_MAX);
+    let message = format!("pg_dumpall leaves out INHERIT and SET in the memberships of {}{more}", names.join(", "));
+    let hint = "Restored roles may have more privileges. Grant the options again, as pg_auth_members shows them.";
+    connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
 }
