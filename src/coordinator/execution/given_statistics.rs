@@ -24,6 +24,12 @@ use std::collections::BTreeMap;
 const VALUES_MAX: usize = 100;
 const VALUE_BYTES_MAX: usize = 256;
 
+/// The arguments that PostgreSQL knows, for a relation and for a column.
+const OF_RELATION: &str = "version schemaname relname relpages reltuples relallvisible relallfrozen";
+const OF_COLUMN: &str = "version schemaname relname attname attnum inherited null_frac avg_width n_distinct most_common_vals \
+    most_common_freqs histogram_bounds correlation most_common_elems most_common_elem_freqs elem_count_histogram \
+    range_length_histogram range_empty_frac range_bounds_histogram";
+
 /// The arguments by name, without those that are NULL.
 struct Given<'a>(BTreeMap<&'a str, &'a Value>);
 
@@ -40,6 +46,19 @@ impl<'a> Given<'a> {
             given.extend((!value.is_null()).then_some((&**name, value)));
         }
         Ok(Given(given))
+    }
+
+    /// Warnings for the arguments that are passed over by mistake.
+    fn mistakes(&self, known: &str) -> Vec<Error> {
+        let mistake = |name: &str| {
+            if !known.split(' ').any(|it| it == name) {
+                return Some(format!("unrecognized argument name: \"{name}\""));
+            }
+            let is_number = ["reltuples", "null_frac", "avg_width", "n_distinct"].contains(&name);
+            (is_number && self.number(name).is_none())
+                .then(|| format!("argument \"{name}\" must be a finite real or an integer"))
+        };
+        self.0.keys().filter_map(|name| mistake(name)).map(|message| Error::new(SqlState::WARNING, message)).collect()
     }
 
     fn text(&self, name: &str) -> Result<&'a str> {
@@ -121,11 +140,16 @@ pub async fn restore(execution: &mut Execution<'_>, pairs: Vec<Value>, is_of_col
     let table = table
         .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("table \"{schema}.{name}\" does not exist")))?;
     catalog.require_maintainer(execution.connection.actor(&catalog).role, table.id)?;
+    let mistakes = given.mistakes(if is_of_column { OF_COLUMN } else { OF_RELATION });
+    let is_complete = mistakes.is_empty();
+    mistakes.into_iter().for_each(|warning| execution.connection.warning(warning));
     let before = catalog.statistics(&table);
     let rows =
         if is_of_column { before.map(|it| it.rows) } else { given.number("reltuples").filter(|rows| *rows >= 0.0) };
     // An index has the figures of its table, and those of a column say nothing without the number of rows.
-    let (Some(Relation::Table(_)), Some(rows)) = (relation, rows) else { return Ok(Value::Bool(!is_of_column)) };
+    let (Some(Relation::Table(_)), Some(rows)) = (relation, rows) else {
+        return Ok(Value::Bool(is_complete && !is_of_column));
+    };
     let mut columns = BTreeMap::new();
     if is_of_column {
         let name = given.text("attname")?;
@@ -142,5 +166,5 @@ pub async fn restore(execution: &mut Execution<'_>, pairs: Vec<Value>, is_of_col
     }
     let now = execution.connection.core.shard.env().wall_micros();
     store_statistics(execution.connection.catalog_mut()?, TableSample::given(table, rows as u64, columns), now);
-    Ok(Value::Bool(true))
+    Ok(Value::Bool(is_complete))
 }
