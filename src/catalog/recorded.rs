@@ -1,8 +1,8 @@
 //! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
 //! All need the feature `recent_sql`.
 
-use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
-use crate::base::ids::{ColumnId, SchemaId, TableId};
+use super::{Catalog, CheckConstraint, Column, ForeignKey, Membership, Privileges, StoredSql, Table};
+use crate::base::ids::{ColumnId, RoleId, SchemaId, TableId};
 use serde::{Deserialize, Serialize};
 
 /// Those of one table.
@@ -73,6 +73,16 @@ impl Recorded {
 }
 
 impl Catalog {
+    /// Whether it has a table, membership or privilege that builds without the feature would lose or misread.
+    pub fn needs_recent_sql(&self) -> bool {
+        let is_recent = |it: &Membership| it.inherits.is_some() || it.forbids_set || it.role == RoleId::MAINTAIN;
+        let defaults = self.roles().iter().flat_map(|role| &role.default_privileges).map(|it| &it.acl);
+        let lists = self.secured_objects().flat_map(|security| security.lists()).chain(defaults);
+        self.tables().any(|table| table.needs_recent_sql())
+            || self.roles().iter().flat_map(|role| &role.member_of).any(is_recent)
+            || lists.flat_map(|acl| acl.grants()).any(|grant| grant.privileges.contains(Privileges::MAINTAIN))
+    }
+
     /// The foreign keys that reference a table and are not enforced, each with its own table. [`Table::referenced_by`] lacks them.
     pub fn unenforced_keys_to(&self, parent: TableId) -> Vec<(&Table, &ForeignKey)> {
         let children = self.users_of(parent.0).filter_map(|user| self.table(TableId(user)));
