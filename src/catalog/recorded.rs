@@ -72,23 +72,22 @@ impl Recorded {
     }
 }
 
-impl Catalog {
-    /// Whether it has a table, membership or privilege that builds without the feature would lose or misread.
-    pub fn needs_recent_sql(&self) -> bool {
-        let is_recent = |it: &Membership| it.inherits.is_some() || it.forbids_set || it.role == RoleId::MAINTAIN;
-        let defaults = self.roles().iter().flat_map(|role| &role.default_privileges).map(|it| &it.acl);
-        let lists = self.secured_objects().flat_map(|security| security.lists()).chain(defaults);
-        self.tables().any(|table| table.needs_recent_sql())
-            || self.roles().iter().flat_map(|role| &role.member_of).any(is_recent)
-            || lists.flat_map(|acl| acl.grants()).any(|grant| grant.privileges.contains(Privileges::MAINTAIN))
-    }
+/// Whether a catalog has a table, membership or privilege that builds without the feature would lose or misread.
+pub fn needs_recent_sql(catalog: &Catalog) -> bool {
+    let is_recent = |it: &Membership| it.inherits.is_some() || it.forbids_set || it.role == RoleId::MAINTAIN;
+    let defaults = catalog.roles().iter().flat_map(|role| &role.default_privileges).map(|it| &it.acl);
+    let lists = catalog.secured_objects().flat_map(|security| security.lists()).chain(defaults);
+    catalog.tables().any(|table| table.needs_recent_sql())
+        || catalog.roles().iter().flat_map(|role| &role.member_of).any(is_recent)
+        || lists.flat_map(|acl| acl.grants()).any(|grant| grant.privileges.contains(Privileges::MAINTAIN))
+}
 
-    /// The foreign keys that reference a table and are not enforced, each with its own table. [`Table::referenced_by`] lacks them.
-    pub fn unenforced_keys_to(&self, parent: TableId) -> Vec<(&Table, &ForeignKey)> {
-        let children = self.users_of(parent.0).filter_map(|user| self.table(TableId(user)));
-        let keys = children.flat_map(|child| child.recorded.foreign_keys.iter().map(move |key| (&**child, key)));
-        keys.filter(|(_, key)| key.parent == parent).collect()
-    }
+/// The foreign keys that reference a table and are not enforced, each with its own table.
+/// [`Table::referenced_by`] lacks them.
+pub fn unenforced_keys_to(catalog: &Catalog, parent: TableId) -> Vec<(&Table, &ForeignKey)> {
+    let children = catalog.users_of(parent.0).filter_map(|user| catalog.table(TableId(user)));
+    let keys = children.flat_map(|child| child.recorded.foreign_keys.iter().map(move |key| (&**child, key)));
+    keys.filter(|(_, key)| key.parent == parent).collect()
 }
 
 impl Column {

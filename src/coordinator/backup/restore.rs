@@ -131,7 +131,7 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if backup.keyspaces_to_restore().any(|keyspace| keyspace.replication.leader_zone.is_some()) {
         kv.router().require_feature(Feature::PlacementRules)?;
     }
-    if backup.needs_recent_sql() {
+    if catalog::recorded::needs_recent_sql(backup) {
         kv.router().require_feature(Feature::RecentSql)?;
     }
     if backup.needs_row_security() {

@@ -15,7 +15,7 @@ use crate::{
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Deferral, Index, IndexMethod, IndexState, Object, Table},
+    catalog::{Deferral, Index, IndexMethod, IndexState, Object, Table, recorded::unenforced_keys_to},
     coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
     error::{Error, Result},
     sql::{
@@ -228,7 +228,7 @@ pub async fn repoint_foreign_keys(
         }
     }
     let catalog = execution.connection.catalog();
-    for (child, key) in catalog.unenforced_keys_to(id) {
+    for (child, key) in unenforced_keys_to(&catalog, id) {
         if key.parent_index == from {
             execution.connection.lock_table(child.id).await?;
             change_table(execution, child.id, |child| {

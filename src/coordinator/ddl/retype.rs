@@ -15,7 +15,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
     },
-    catalog::{Address, Catalog, ForeignKey, Index, Node, Sequence, Table},
+    catalog::{Address, Catalog, ForeignKey, Index, Node, Sequence, Table, recorded::unenforced_keys_to},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
     sql::{
@@ -254,7 +254,7 @@ fn recheck_unenforced_keys(
 ) -> Result<()> {
     let catalog = execution.connection.catalog();
     let is_changed = |columns: &[ColumnId]| columns.iter().any(|column| changed.contains_key(column));
-    let mut keys = catalog.unenforced_keys_to(table.id);
+    let mut keys = unenforced_keys_to(&catalog, table.id);
     keys.retain(|(_, key)| is_changed(&key.parent_columns));
     keys.extend(table.recorded.foreign_keys.iter().filter(|key| is_changed(&key.columns)).map(|key| (table, key)));
     for (child, key) in keys {

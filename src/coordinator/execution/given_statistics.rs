@@ -26,9 +26,9 @@ const VALUE_BYTES_MAX: usize = 256;
 
 /// The arguments that PostgreSQL knows, for a relation and for a column.
 const OF_RELATION: &str = "version schemaname relname relpages reltuples relallvisible relallfrozen";
-const OF_COLUMN: &str = "version schemaname relname attname attnum inherited null_frac avg_width n_distinct most_common_vals \
-    most_common_freqs histogram_bounds correlation most_common_elems most_common_elem_freqs elem_count_histogram \
-    range_length_histogram range_empty_frac range_bounds_histogram";
+const OF_COLUMN: &str = "version schemaname relname attname attnum inherited null_frac avg_width n_distinct \
+    most_common_vals most_common_freqs histogram_bounds correlation most_common_elems most_common_elem_freqs \
+    elem_count_histogram range_length_histogram range_empty_frac range_bounds_histogram";
 
 /// The arguments by name, without those that are NULL.
 struct Given<'a>(BTreeMap<&'a str, &'a Value>);

@@ -97,20 +97,6 @@ pub struct Connection {
     pub(super) statement_storages: BTreeSet<StorageId>,
 }
 
-impl Startup {
-    /// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
-    /// refuses changes, which would be meant for all new databases. Returns the warning for such a session.
-    fn replace_template(&mut self, catalog: &Catalog) -> Option<Error> {
-        if self.database != "template1" || catalog.database("template1").is_some() {
-            return None;
-        }
-        "postgres".clone_into(&mut self.database);
-        self.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
-        let message = "there is no database \"template1\": this session uses \"postgres\", and is read-only";
-        Some(Error::new(SqlState::WARNING, message).with_hint("Connect to \"postgres\" to create databases and roles."))
-    }
-}
-
 impl Connection {
     /// Fails with 3D000 for an unknown database and with 22023 for a bad setting.
     pub fn open(core: Rc<Core>, principal: &Principal, mut startup: Startup) -> Result<Connection> {
@@ -118,7 +104,7 @@ impl Connection {
             (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
         }
         let catalog = core.shard.catalog();
-        let replaced = startup.replace_template(&catalog);
+        let replaced = super::pg_dump::replace_template(&mut startup, &catalog);
         let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let Some(database) = catalog.database(name) else {
             let message = format!("database \"{name}\" does not exist");

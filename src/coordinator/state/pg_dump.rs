@@ -1,9 +1,9 @@
 //! Tells the user of pg_dump what it will leave out. Without `--verbose` it prints only the warnings that come with the login.
 
-use super::connection::Connection;
+use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Engine, Role, SQL_KEYSPACE, TableKind},
+    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, TableKind},
     error::Error,
     sql::names::quote,
 };
@@ -57,4 +57,16 @@ pub fn warn_of_memberships(connection: &mut Connection) {
     let message = format!("pg_dumpall leaves out INHERIT and SET in the memberships of {}{more}", names.join(", "));
     let hint = "Restored roles may have more privileges. Grant the options again, as pg_auth_members shows them.";
     connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
+}
+
+/// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that
+/// refuses changes, which would be meant for all new databases. Returns the warning for such a session.
+pub fn replace_template(startup: &mut Startup, catalog: &Catalog) -> Option<Error> {
+    if startup.database != "template1" || catalog.database("template1").is_some() {
+        return None;
+    }
+    "postgres".clone_into(&mut startup.database);
+    startup.parameters.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+    let message = "there is no database \"template1\": this session uses \"postgres\", and is read-only";
+    Some(Error::new(SqlState::WARNING, message).with_hint("Connect to \"postgres\" to create databases and roles."))
 }

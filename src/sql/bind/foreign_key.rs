@@ -16,12 +16,13 @@ use crate::{
 
 /// Finds the referenced key and checks columns, types and actions. Empty `parent_columns` mean the primary key.
 pub fn resolve_foreign_key(child: &Table, parent: &Table, key: &mut ForeignKey) -> Result<()> {
-    [child, parent].into_iter().try_for_each(check_table)?;
+    [child, parent].into_iter().try_for_each(check_not_multi)?;
     resolve_unenforced_key(child, parent, key)
 }
 
-/// The same for a key that is NOT ENFORCED. No writer looks at it, so it suits tables of every kind.
+/// The same for a key that is NOT ENFORCED. No writer looks at it, so it also suits multi-leader tables.
 pub fn resolve_unenforced_key(child: &Table, parent: &Table, key: &mut ForeignKey) -> Result<()> {
+    [child, parent].into_iter().try_for_each(check_not_key_value)?;
     (key.parent_index, key.parent_columns) = match key.parent_columns.is_empty() {
         true => primary_key(parent)?,
         false => (unique_key(parent, &key.parent_columns)?, key.parent_columns.clone()),
@@ -58,12 +59,16 @@ fn column(table: &Table, id: ColumnId) -> Result<&Column> {
     table.columns.get(usize::from(id.0)).ok_or_else(|| Error::internal("a foreign key names a missing column"))
 }
 
-fn check_table(table: &Table) -> Result<()> {
+fn check_not_multi(table: &Table) -> Result<()> {
     if table.is_multi() {
         return Err(Error::unsupported(format_args!("a foreign key on multi-leader table \"{}\"", table.name))
             .with_detail("Its replicas accept writes without locks, so the key could not be enforced.")
             .with_hint("Use a table with Raft replication."));
     }
+    Ok(())
+}
+
+fn check_not_key_value(table: &Table) -> Result<()> {
     if table.has_record_limits() {
         return Err(Error::unsupported(format_args!("a foreign key on key-value table \"{}\"", table.name))
             .with_hint("The key-value calls do not check constraints. Use an ordinary table."));
