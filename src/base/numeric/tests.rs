@@ -52,7 +52,7 @@ fn text_bounds() {
     assert_eq!(shown(parse(" -.5 ")), "-0.5");
     assert_eq!(shown(parse("5.")), "5");
     assert_eq!(shown(parse("-0.00")), "0.00");
-    for wrong in ["", ".", "1e", "1e+", "--1", "1 2", "0x1", "infx", "+nan", "1_0"] {
+    for wrong in ["", ".", "1e", "1e+", "--1", "1 2", "0x", "infx", "+nan", "1__0"] {
         assert_eq!(shown(parse(wrong)), format!("invalid input syntax for type numeric: \"{wrong}\""));
     }
 }

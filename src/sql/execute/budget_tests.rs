@@ -285,8 +285,8 @@ fn long_steps_are_preempted() {
     let types = kinds(&[TypeKind::Int8, TypeKind::Int8]);
     let rows: Vec<Row> = (0..COUNT).map(|number| vec![Value::Int8(0), Value::Int8(number * 7919 % COUNT)]).collect();
     let count = call("count", None);
-    let counted =
-        WindowCall { data_type: count.data_type, computed: Computed::Aggregate(count), frame: Frame::default() };
+    let frame = Frame { end: FrameBound::Unbounded, ..Frame::default() };
+    let counted = WindowCall { data_type: count.data_type, computed: Computed::Aggregate(count), frame };
     let plans = [
         Node::Sort { input: Box::new(source(&types)), keys: vec![key(1, types[1], false, false)] },
         Node::Distinct { input: Box::new(source(&types)) },

@@ -129,7 +129,12 @@ fn name_of(function: F) -> &'static str {
     function.implementation().signature.name
 }
 
-/// Makes expressions and rows. The batch has two columns of each of [`KINDS`].
+/// Those of a batch. Only some kernels take jsonb, so it is not among [`KINDS`].
+fn column_kinds() -> impl Iterator<Item = K> {
+    KINDS.into_iter().chain(KINDS).chain([K::Jsonb])
+}
+
+/// Makes expressions and rows.
 struct Maker {
     random: Generator,
     calls: Vec<(F, Vec<DataType>, DataType)>,
@@ -145,7 +150,8 @@ impl Maker {
             Slot::Exact(data_type) if !data_type.array => Some(*data_type),
             _ => None,
         };
-        let is_made = |data_type: &DataType| KINDS.contains(&data_type.kind) || data_type.kind == K::Interval;
+        let is_made =
+            |data_type: &DataType| KINDS.contains(&data_type.kind) || matches!(data_type.kind, K::Interval | K::Jsonb);
         let mut calls = Vec::new();
         for signature in vectorized().chain(F::Concatenate.overloads()) {
             let arguments: Option<Vec<DataType>> = signature.arguments.iter().map(exact).collect();
@@ -164,6 +170,17 @@ impl Maker {
     }
 
     fn value(&mut self, kind: K) -> Value {
+        if kind == K::Jsonb {
+            return Value::text(self.one_of(&[
+                "1",
+                "[]",
+                "[1, 2]",
+                "[2]",
+                "{}",
+                r#"{"a": 1}"#,
+                r#"{"a": 1, "b": [2]}"#,
+            ]));
+        }
         if self.random.below(self.extreme) == 0 {
             return match (kind, self.random.below(4)) {
                 (K::Numeric, 1..) => Value::Numeric(any_decimal(&mut self.random).to_numeric()),
@@ -197,7 +214,7 @@ impl Maker {
 
     fn batch(&mut self, rows: usize) -> Batch {
         let mut columns = Vec::new();
-        for kind in KINDS.into_iter().chain(KINDS) {
+        for kind in column_kinds() {
             let (mut column, has_nulls) = (Column::new(DataType::of(kind)), self.random.below(2) == 0);
             self.scale = self.one_of(&[None, Some(0), Some(2), Some(3)]);
             for _ in 0..rows {
@@ -213,7 +230,8 @@ impl Maker {
     }
 
     fn leaf(&mut self, kind: K) -> Expr {
-        let positions: Vec<usize> = (0..2 * KINDS.len()).filter(|at| KINDS[at % KINDS.len()] == kind).collect();
+        let positions: Vec<usize> =
+            column_kinds().enumerate().filter(|(_, it)| *it == kind).map(|(at, _)| at).collect();
         if positions.is_empty() || self.random.below(4) == 0 {
             return self.literal(kind);
         }
