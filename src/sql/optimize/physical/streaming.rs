@@ -8,7 +8,10 @@ use super::{Placed, lookup, project, run_condition::RunCondition, sort, ties::ti
 use crate::{
     base::types::{DataType, TypeKind},
     sql::{
-        expr::{Aggregate, Expr, functions::locks::skips_locked},
+        expr::{
+            Aggregate, Expr,
+            functions::locks::{locks_or_notifies, skips_locked},
+        },
         optimize::{cost, descend, estimate::Rows},
         plan::{
             Node, SortKey,
@@ -98,7 +101,10 @@ impl<'a> Search<'a> {
         self.steps_left.set(self.steps_left.get().checked_sub(1)?);
         let (plan, expected) = source;
         // With a sort above it, a function with effects is called for all rows.
-        if !keys.is_empty() && plan.expressions().into_iter().any(|expr| effects(expr) > 0) {
+        // A condition that tries an advisory lock is how some queues take a job, so it must see only the first rows.
+        let tries_lock = |expr: &Expr| matches!(plan, Logical::Filter { .. }) && locks_or_notifies(expr);
+        let has_effects = |expr: &Expr| effects(expr) > usize::from(tries_lock(expr));
+        if !keys.is_empty() && plan.expressions().into_iter().any(has_effects) {
             return None;
         }
         match plan {
