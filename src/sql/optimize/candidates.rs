@@ -103,8 +103,15 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             _ => None,
         },
         Expr::Call { function: Function::Like, arguments, .. } => match arguments.as_slice() {
-            [operand, Expr::Literal { value: Value::Text(pattern), .. }] => {
-                let prefix = Some(beginning(pattern)).filter(|prefix| !prefix.is_empty());
+            [operand, Expr::Literal { value: Value::Text(pattern), .. }, rest @ ..] => {
+                let escape = match rest {
+                    [] => Some('\\'),
+                    [Expr::Literal { value: Value::Text(escape), .. }] if escape.chars().count() <= 1 => {
+                        escape.chars().next()
+                    }
+                    _ => return None,
+                };
+                let prefix = Some(beginning(pattern, escape)).filter(|prefix| !prefix.is_empty());
                 Some((super::selectivity::column_under_casts(operand)?, Kind::Begins(prefix?)))
             }
             _ => None,
@@ -290,13 +297,13 @@ fn text(text: &str) -> Expr {
 }
 
 /// What a LIKE pattern begins with before its first wildcard.
-fn beginning(pattern: &str) -> String {
+fn beginning(pattern: &str, escape: Option<char>) -> String {
     let mut prefix = String::new();
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {
+            _ if Some(character) == escape => prefix.extend(characters.next()),
             '%' | '_' => break,
-            '\\' => prefix.extend(characters.next()),
             other => prefix.push(other),
         }
     }

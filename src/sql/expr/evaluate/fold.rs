@@ -120,6 +120,10 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
         {
             *expr = Expr::Literal { value: Value::Null, data_type: *data_type };
         }
+        // `||` is stable only for operands of other types, and an index needs the pattern as a literal.
+        Expr::Call { function: Function::Like, arguments, .. } if arguments.get(1).is_some_and(joins_texts) => {
+            fiber::recurse(|| fold_below(&mut arguments[1], Volatility::Stable, context, depth + 1));
+        }
         Expr::InList { list, .. } if list.len() > UNSORTED_LIST_MAX => sort_list(expr),
         _ => {}
     }
@@ -141,6 +145,18 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
         }
         _ => false,
     }
+}
+
+/// Whether an expression is a text literal, or several that are joined by `||`.
+fn joins_texts(expr: &Expr) -> bool {
+    let operands = match expr {
+        Expr::Literal { value, .. } => return matches!(value, Value::Text(_)),
+        Expr::Call { function: Function::Concatenate, arguments, .. } => arguments,
+        Expr::Chain { operands, links } if links.iter().all(|link| link.0 == Function::Concatenate) => operands,
+        _ => return false,
+    };
+    fiber::charge(NODE_UNITS);
+    fiber::recurse(|| operands.iter().all(joins_texts))
 }
 
 /// How long the value of an expression may be that takes its place.
