@@ -16,7 +16,7 @@ use super::{
 use crate::{
     base::{fiber, ids::IndexId, limits::PLAN_COPIED_NODES_MAX, value::Value},
     sql::{
-        expr::{Expr, function::Function},
+        expr::{Comparison, Expr, function::Function},
         plan::{
             Bound, Targets,
             expressions::{conjunction, conjuncts, free_slot, is_volatile, size},
@@ -75,6 +75,8 @@ pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
 fn has_alternatives(condition: &Expr) -> bool {
     match condition {
         Expr::Let { body, .. } => matches!(**body, Expr::Or(_)),
+        // `(a, b) = (SELECT …)` is a list of one row.
+        Expr::Call { function: Function::QuantifiedRows { comparison: Comparison::Equal, all: false }, .. } => true,
         _ => matches!(condition, Expr::Or(_) | Expr::Call { function: Function::AmongRows { negated: false }, .. }),
     }
 }
