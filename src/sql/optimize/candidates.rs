@@ -126,6 +126,9 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         Expr::Column { position, data_type } if *data_type == BOOL => Some((*position, Kind::Is(true))),
         Expr::Not(operand) => match &**operand {
             Expr::Column { position, .. } => Some((*position, Kind::Is(false))),
+            Expr::IsNull { operand, negated: true } if !operand.data_type().kind.is_row() => {
+                Some((column_of(operand)?, Kind::Null))
+            }
             _ => None,
         },
         _ => None,
