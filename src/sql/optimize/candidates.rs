@@ -1,6 +1,9 @@
 //! Predicates that an index can serve, and the bounds that they become.
 
-use super::key_value::{column_of, is_constant, key_value};
+use super::{
+    key_value::{column_of, is_constant, key_value},
+    zoned_bounds,
+};
 use crate::{
     base::{
         types::{DataType, TextRules, TypeKind},
@@ -39,6 +42,8 @@ pub enum Kind<'f> {
     /// [`Kind::Less`] or [`Kind::Greater`] for the sort key of a text under a locale.
     Collated(TextRules, Box<Kind<'f>>),
     Null,
+    /// A local time that is compared so with a moment.
+    Zoned(Comparison, &'f Expr),
 }
 
 /// All predicates of a filter (over `columns`) that an index could serve.
@@ -62,6 +67,9 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
                 _ => Kind::Greater(value, operator == Comparison::GreaterOrEqual),
             };
             Some((column_of(text)?, Kind::Collated(order, Box::new(kind))))
+        }
+        Expr::Compare { .. } if let Some((column, operator, moment)) = zoned_bounds::sides(part) => {
+            Some((column, Kind::Zoned(operator, moment)))
         }
         Expr::Compare { operator, left, right } => {
             let (column, value, operator) = match (column_of(left), column_of(right)) {
@@ -246,6 +254,18 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
                 from.push(candidate.conjunct);
                 low = Some((text(prefix), true));
                 high = after(prefix).map(|after| (text(&after), false));
+                continue;
+            }
+            Kind::Zoned(operator, moment) => {
+                let sets_low = low.is_none() && !matches!(operator, Comparison::Less | Comparison::LessOrEqual);
+                let sets_high = high.is_none() && !matches!(operator, Comparison::Greater | Comparison::GreaterOrEqual);
+                if sets_low {
+                    low = Some((zoned_bounds::limit(moment, data_type, false), true));
+                }
+                if sets_high {
+                    high = Some((zoned_bounds::limit(moment, data_type, true), true));
+                }
+                from.extend((sets_low || sets_high).then_some(candidate.conjunct));
                 continue;
             }
             // What lies within limits is not NULL anyway.

@@ -62,6 +62,7 @@ mod unnest;
 mod unnest_lateral;
 mod unused_joins;
 mod work;
+mod zoned_bounds;
 
 use super::{
     expr::{Context, Expr},
