@@ -110,20 +110,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             [operand, array] if is_constant(array) => Some((column_of(operand)?, Kind::In(vec![array.clone()]))),
             _ => None,
         },
-        Expr::Call { function: Function::Like, arguments, .. } => match arguments.as_slice() {
-            [operand, Expr::Literal { value: Value::Text(pattern), .. }, rest @ ..] => {
-                let escape = match rest {
-                    [] => Some('\\'),
-                    [Expr::Literal { value: Value::Text(escape), .. }] if escape.chars().count() <= 1 => {
-                        escape.chars().next()
-                    }
-                    _ => return None,
-                };
-                let prefix = Some(beginning(pattern, escape)).filter(|prefix| !prefix.is_empty());
-                Some((super::selectivity::column_under_casts(operand)?, Kind::Begins(prefix?)))
-            }
-            _ => None,
-        },
+        Expr::Call { function: Function::Like, arguments, .. } => like_prefix(arguments),
         Expr::IsNull { operand, negated: true } => Some((column_of(operand)?, Kind::NotNull)),
         // A row whose fields are all NULL is NULL too, but has another key.
         Expr::IsNull { operand, negated: false } if !operand.data_type().kind.is_row() => {
@@ -141,6 +128,18 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         },
         _ => None,
     }
+}
+
+/// The column of a LIKE with these arguments, and what its constant pattern begins with.
+fn like_prefix(arguments: &[Expr]) -> Option<(usize, Kind<'_>)> {
+    let [operand, Expr::Literal { value: Value::Text(pattern), .. }, rest @ ..] = arguments else { return None };
+    let escape = match rest {
+        [] => Some('\\'),
+        [Expr::Literal { value: Value::Text(escape), .. }] if escape.chars().count() <= 1 => escape.chars().next(),
+        _ => return None,
+    };
+    let prefix = Some(beginning(pattern, escape)).filter(|prefix| !prefix.is_empty())?;
+    Some((super::selectivity::column_under_casts(operand)?, Kind::Begins(prefix)))
 }
 
 /// An ordering of a text and a constant by their sort keys: the text, its order, the operator with the text on its left, and the

@@ -150,7 +150,7 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
 /// Whether an expression is a text literal, or several that are joined by `||`.
 fn joins_texts(expr: &Expr) -> bool {
     let operands = match expr {
-        Expr::Literal { value, .. } => return matches!(value, Value::Text(_)),
+        Expr::Literal { value: Value::Text(_), data_type } => return data_type.kind.is_textual(),
         Expr::Call { function: Function::Concatenate, arguments, .. } => arguments,
         Expr::Chain { operands, links } if links.iter().all(|link| link.0 == Function::Concatenate) => operands,
         _ => return false,
