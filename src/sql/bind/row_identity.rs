@@ -3,6 +3,7 @@
 //! Rows have no physical place here, so the `tid` is [computed](crate::sql::expr::functions::row_identity) from the key. It has only
 //! 48 bits, and no index finds a hash. So a statement that only compares one `ctid` with another, as one that deletes duplicates
 //! does, is bound a second time with the key itself in its place: the primary key if that has one column, else the stored key as text.
+//! Earlier releases also let programs keep it in a text. A statement that compares it with one is bound with the `tid` as text.
 
 use super::{
     Binder, Bound, BoundStatement,
@@ -37,10 +38,14 @@ const TID: DataType = DataType::of(TypeKind::Tid);
 pub(super) struct RowIdentity {
     /// The key stands for it.
     is_key: bool,
+    /// Where that would be a string, the text of the `tid` stands for it.
+    is_text: bool,
     /// A `tid` is converted, or passed to a function.
     is_exposed: Cell<bool>,
     /// A literal is meant to be a `tid`.
     has_literal: Cell<bool>,
+    /// One that is compared with a `tid` is meant to be a key.
+    has_key_literal: Cell<bool>,
 }
 
 impl RowIdentity {
@@ -52,8 +57,10 @@ impl RowIdentity {
     }
 
     pub fn note_literal(&self, written: &str, to: DataType) {
-        if to.kind == TypeKind::Tid && written.contains('(') {
-            self.has_literal.set(true);
+        if to.kind == TypeKind::Tid {
+            let start = written.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '{' | '"'));
+            let found = if start.starts_with('(') { &self.has_literal } else { &self.has_key_literal };
+            found.set(true);
         }
     }
 }
@@ -62,15 +69,15 @@ impl RowIdentity {
 pub(super) fn bind_either_way(
     bind: impl Fn(RowIdentity) -> (Result<BoundStatement>, RowIdentity),
 ) -> Result<BoundStatement> {
-    let by_key = || bind(RowIdentity { is_key: true, ..RowIdentity::default() }).0;
+    let by_key = |is_text: bool| bind(RowIdentity { is_key: true, is_text, ..RowIdentity::default() }).0;
     match bind(RowIdentity::default()) {
         (Err(error), found) if found.has_literal.get() => Err(error),
-        (Err(error), _) => by_key().map_err(|_| error),
+        (Err(error), found) => by_key(!found.has_key_literal.get()).map_err(|_| error),
         (Ok(statement), found) if found.is_exposed.get() => Ok(statement),
         (Ok(statement), _) => {
             let types = |it: &BoundStatement| Some(Vec::from_iter(fields(&it.bound)?.iter().map(|it| it.data_type)));
             let shown = types(&statement);
-            Ok(by_key().ok().filter(|other| shown.is_some() && types(other) == shown).unwrap_or(statement))
+            Ok(by_key(false).ok().filter(|other| shown.is_some() && types(other) == shown).unwrap_or(statement))
         }
     }
 }
@@ -99,8 +106,11 @@ pub(super) fn with_row_identity(
     if !is_wanted || table.is_multi() {
         return Ok((plan, namespace));
     }
-    let is_key = binder.row_identity.is_key || binder.context.statistics.require_recent_sql().is_err();
-    let column = match key_column(table) {
+    let (key, has_tids) = (key_column(table), binder.context.statistics.require_recent_sql().is_ok());
+    let is_written = key.as_ref().is_none_or(|key| is_string(key.expression.data_type()));
+    let is_text = has_tids && binder.row_identity.is_text && is_written;
+    let is_key = !has_tids || binder.row_identity.is_key && !is_text;
+    let column = match key {
         Some(column) if is_key => column,
         Some(column) if is_integer(&column.expression) => {
             ScopeColumn { expression: call(TID_OF_INTEGER, column.expression, TID)?, ..column }
@@ -112,7 +122,13 @@ pub(super) fn with_row_identity(
                 if is_key { (ROW_IDENTITY, DataType::of(TypeKind::Text)) } else { (TID_OF_STORED_KEY, TID) };
             let mut expressions = columns(plan.types());
             let position = expressions.len();
-            expressions.push(call(name, expressions[position - 1].clone(), data_type)?);
+            let mut identity = call(name, expressions[position - 1].clone(), data_type)?;
+            if is_text {
+                identity =
+                    Expr::Cast { operand: Box::new(identity), to: DataType::of(TypeKind::Text), explicit: false };
+            }
+            let data_type = identity.data_type();
+            expressions.push(identity);
             plan = plan.projected(expressions);
             plain(SourceText::ROW_IDENTITY, position, data_type, None)
         }
@@ -121,6 +137,10 @@ pub(super) fn with_row_identity(
         own.hidden.push(column);
     }
     Ok((plan, namespace))
+}
+
+fn is_string(key: DataType) -> bool {
+    !key.array && (key.kind.is_collatable() || key.kind.is_citext())
 }
 
 fn is_integer(key: &Expr) -> bool {
