@@ -307,7 +307,7 @@ impl Binder<'_> {
         }
         self.require_extension(resolved.function, span)?;
         self.context.require_known(resolved.function.implementation())?;
-        self.row_identity.note_use(&types);
+        self.row_identity.note_call(name, &types);
         self.context.need_built_in(name, resolved.declared);
         self.reads_sizes |= resolved.function.reads_sizes();
         match (resolved.function, arguments.as_slice()) {

@@ -56,6 +56,13 @@ impl RowIdentity {
         }
     }
 
+    /// The same for a function. Keys serve some as well, where the hashes of many rows would collide.
+    pub fn note_call(&self, name: &str, types: &[DataType]) {
+        if !matches!(name, "unnest" | "array_length" | "cardinality") {
+            self.note_use(types);
+        }
+    }
+
     pub fn note_literal(&self, written: &str, to: DataType) {
         if to.kind == TypeKind::Tid {
             let start = written.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '{' | '"'));
