@@ -1,6 +1,6 @@
 //! Arguments of built-in functions and operators that are not a plain list: named ones, `VARIADIC array` and `ANY (array)`.
 
-use super::{Binder, compare::unnested, position::Start, scope::Scope};
+use super::{Binder, collation::pass_rules, compare::unnested, position::Start, scope::Scope};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -151,12 +151,14 @@ impl Binder<'_> {
         else {
             return wrong("requires operator to yield boolean");
         };
-        let arguments = vec![
-            literal(Value::text(symbol), TypeKind::Text),
-            literal(Value::Bool(all), TypeKind::Bool),
+        let mut operands = [
             self.argument(operand, left_type, left)?,
             self.implicit(array, DataType { array: true, ..element }, right.start())?,
         ];
+        pass_rules(self.context, &symbol, &mut operands);
+        let mut arguments =
+            vec![literal(Value::text(symbol), TypeKind::Text), literal(Value::Bool(all), TypeKind::Bool)];
+        arguments.extend(operands);
         Ok(Expr::Call { function: find_internal("quantified_operator")?, arguments, data_type: BOOL })
     }
 }
