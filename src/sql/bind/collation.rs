@@ -102,7 +102,7 @@ fn ordered_row(context: &BindContext<'_>, row: Expr) -> Result<Expr> {
 pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut [Expr]) {
     // Where there is a pattern it carries them, so that the optimizer still recognises the text as a column.
     let (position, is_for_order) = match name {
-        "min" | "max" | "greatest" | "least" => (0, true),
+        "min" | "max" | "greatest" | "least" | "array_sort" | "width_bucket" => (0, true),
         "lower" | "upper" | "initcap" | "casefold" => (0, false),
         "~~" | "!~~" if arguments.first().is_some_and(|text| text.data_type().kind.is_citext()) => (1, false),
         "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*" | "substring" => (1, false),
