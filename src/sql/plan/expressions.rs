@@ -95,16 +95,18 @@ pub(crate) fn effects(expr: &Expr) -> usize {
 /// How many different sequences, given by constants, some expressions draw values from. Such draws do not affect each other.
 pub(crate) fn sequences_drawn(expressions: &[Expr]) -> usize {
     let mut oids: Vec<u32> = Vec::new();
-    for expr in expressions {
-        walk(expr, &mut |part| {
-            if let Expr::Call { function, arguments, .. } = part
-                && let [Expr::Literal { value: Value::Oid(oid), .. }] = arguments.as_slice()
-                && draws_value(*function)
-                && !oids.contains(oid)
-            {
-                oids.push(*oid);
-            }
-        });
+    for mut expr in expressions {
+        // A draw that only some rows make would change which value is the session's last.
+        while let Expr::Cast { operand, .. } = expr {
+            expr = operand;
+        }
+        if let Expr::Call { function, arguments, .. } = expr
+            && let [Expr::Literal { value: Value::Oid(oid), .. }] = arguments.as_slice()
+            && draws_value(*function)
+            && !oids.contains(oid)
+        {
+            oids.push(*oid);
+        }
     }
     oids.len()
 }
