@@ -88,6 +88,23 @@ pub fn named(catalog: &Catalog, schema: SchemaId, name: &str, is_configuration: 
     })
 }
 
+/// Whether two configurations or dictionaries, each with its catalog, are known to make the same lexemes.
+pub fn is_alike(one: (&Catalog, u32), other: (&Catalog, u32)) -> bool {
+    let first = one.0.search_object(one.1).map(|it| &it.definition);
+    let second = other.0.search_object(other.1).map(|it| &it.definition);
+    match (first, second) {
+        (Some(SearchDefinition::Configuration(first)), Some(SearchDefinition::Configuration(second))) => {
+            first.iter().zip(second.iter()).all(|(left, right)| {
+                left.len() == right.len()
+                    && left.iter().zip(right).all(|(left, right)| is_alike((one.0, *left), (other.0, *right)))
+            })
+        }
+        (None, None) if one.1 < FIRST_USER_OID => one.1 == other.1,
+        (None, None) => unaccent(one.0, one.1).is_some() && unaccent(other.0, other.1).is_some(),
+        _ => first == second,
+    }
+}
+
 /// Whether a catalog has such an object, or a type of text search anywhere.
 pub fn is_used(catalog: &Catalog) -> bool {
     let of_tables = catalog.tables().flat_map(|table| {

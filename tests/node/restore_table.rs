@@ -123,3 +123,23 @@ fn an_index_on_a_column_that_replicas_compute_is_whole() {
         distdb(node, &["verify"]).unwrap();
     }
 }
+
+#[test]
+fn an_index_is_not_read_if_its_text_search_configuration_has_changed() {
+    const TABLE: &str = "
+        CREATE TEXT SEARCH CONFIGURATION own (COPY = simple);
+        CREATE TABLE notes (id int PRIMARY KEY, body text);
+        CREATE INDEX ON notes USING gin (to_tsvector('own', body));
+        INSERT INTO notes SELECT n, 'running' FROM generate_series(1, 50) n";
+    let folder = Folder::new();
+    let (node, files) = (folder.start(), folder.path().join("files"));
+    rows(&node, TABLE);
+    distdb(&node, &["backup", text(&files)]).unwrap();
+    let said = restore(&node, &files, &["notes", "--as", "same"]).unwrap();
+    assert!(!said.contains("REINDEX"), "{said}");
+
+    rows(&node, "ALTER TEXT SEARCH CONFIGURATION own ALTER MAPPING FOR asciiword WITH english_stem");
+    assert_says(&restore(&node, &files, &["notes", "--as", "older"]).unwrap(), &["until REINDEX"]);
+    assert_eq!(rows(&node, "SELECT count(*) FROM older WHERE to_tsvector('own', body) @@ 'run'"), ["50"]);
+    distdb(&node, &["verify"]).unwrap();
+}

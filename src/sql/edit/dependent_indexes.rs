@@ -6,7 +6,7 @@
 use super::Editor;
 use crate::{
     base::types::TypeKind,
-    catalog::{Catalog, Index, Meanings, Routine, StoredSql},
+    catalog::{Catalog, Index, Meanings, Routine},
     sql::bind::index_routines::{Callees, named_callees, routines_of},
 };
 
@@ -41,28 +41,38 @@ pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
 
 /// After a configuration got its name, or other mappings. A function or a column may name any configuration, so all that may use one count.
 pub(super) fn follow_configuration(edit: &mut Editor<'_>, oid: u32, has_other_mappings: bool) {
-    let parses_text = |text: &str| {
-        let text = text.to_ascii_lowercase();
-        ["to_tsvector", "to_tsquery", "ts_headline"].iter().any(|name| text.contains(name))
-    };
     let database_of = |catalog: &Catalog, index: &Index| {
         catalog.table_of_part(index.oid).and_then(|table| catalog.schema(table.schema)).map(|schema| schema.database)
     };
     let (database, mut callees) = (edit.session.database, Callees::new());
     note_indexes(edit, |catalog, index, path| {
-        let may_use = |sql: &StoredSql| {
-            let Meanings { uses, literals, .. } = sql.meanings();
-            let is_fixed = literals.iter().any(|literal| literal.type_oid == TypeKind::Regconfig.oid());
-            let columns = catalog.table_of_part(index.oid).into_iter().flat_map(|table| &table.columns);
-            let mut read = columns.filter(|column| sql.row_columns().any(|id| id == column.id));
-            uses.iter().any(|on| on.oid == oid)
-                || parses_text(sql.text()) && (!is_fixed || read.any(|column| column.data_type.kind.is_oid()))
-        };
-        let mut routines =
-            routines_of(catalog, index, path, &mut callees).into_iter().filter_map(|it| catalog.routine(it));
         database_of(catalog, index) == Some(database)
-            && (has_other_mappings && index.stored_sql().any(may_use) || routines.any(|it| parses_text(&it.body)))
+            && (has_other_mappings && may_use_search_object(catalog, index, oid)
+                || calls_text_parser(catalog, index, path, &mut callees))
     });
+}
+
+/// Whether the expressions of an index may use a configuration or a dictionary, other than through functions.
+pub fn may_use_search_object(catalog: &Catalog, index: &Index, oid: u32) -> bool {
+    index.stored_sql().any(|sql| {
+        let Meanings { uses, literals, .. } = sql.meanings();
+        let is_fixed = literals.iter().any(|literal| literal.type_oid == TypeKind::Regconfig.oid());
+        let columns = catalog.table_of_part(index.oid).into_iter().flat_map(|table| &table.columns);
+        let mut read = columns.filter(|column| sql.row_columns().any(|id| id == column.id));
+        uses.iter().any(|on| on.oid == oid)
+            || parses_text(sql.text()) && (!is_fixed || read.any(|column| column.data_type.kind.is_oid()))
+    })
+}
+
+/// Whether an index calls a function that may use any configuration.
+pub fn calls_text_parser(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> bool {
+    let called = routines_of(catalog, index, path, callees);
+    called.into_iter().filter_map(|oid| catalog.routine(oid)).any(|routine| parses_text(&routine.body))
+}
+
+fn parses_text(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    ["to_tsvector", "to_tsquery", "ts_headline"].iter().any(|name| text.contains(name))
 }
 
 /// `is_affected` gets the search path under which an index was built.

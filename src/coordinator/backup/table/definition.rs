@@ -12,10 +12,14 @@ use crate::{
     base::ids::{ColumnId, StorageId, TableId},
     catalog::{
         Catalog, ForeignKey, IndexState, OwnedBy, Relation, ReplicationMode, Sequence, StoredSql, Table, TableKind,
-        TableStatistics,
+        TableStatistics, text_search,
     },
     error::{Error, Result},
-    sql::{bind::foreign_key::resolve_foreign_key, names::quote},
+    sql::{
+        bind::{foreign_key::resolve_foreign_key, index_routines::Callees},
+        edit::dependent_indexes::{calls_text_parser, may_use_search_object},
+        names::quote,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -46,6 +50,7 @@ pub(super) fn publish(
     import.oids.insert(saved.id.0, id.0);
     let sequences = name_relations(import, saved, &mut table);
     translate_columns(import, &mut table)?;
+    follow_text_search(import, saved, &mut table);
     translate_indexes(import, &mut table)?;
     translate_checks_and_triggers(import, &mut table)?;
     translate_policies(import, &mut table)?;
@@ -109,6 +114,33 @@ fn translate_columns(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
 
 fn calls_changed_routine(import: &Importer<'_>, sql: &StoredSql) -> bool {
     sql.meanings().routines.iter().any(|routine| import.changed_routines.contains(&routine.oid))
+}
+
+/// Marks the indexes as stale whose entries may come from a text search configuration that is different in the target.
+fn follow_text_search(import: &Importer<'_>, saved: &Table, table: &mut Table) {
+    let (backup, target) = (import.backup, &*import.target);
+    let database = backup.schema(saved.schema).map(|schema| schema.database);
+    // Rows keep the oids that they hold.
+    let holds_oids = saved.columns.iter().any(|column| column.data_type.kind.is_oid());
+    let mut changed = Vec::new();
+    for old in backup.search_objects().filter(|it| backup.schema(it.schema).map(|it| it.database) == database) {
+        let is_alike = |oid: u32| text_search::is_alike((backup, old.oid), (target, oid));
+        let named = import
+            .schema(old.schema)
+            .and_then(|schema| text_search::named(target, schema, &old.name, old.is_configuration()));
+        if !named.is_some_and(is_alike) || holds_oids && !is_alike(old.oid) {
+            changed.push(old.oid);
+        }
+    }
+    let mut callees = Callees::new();
+    for (old, index) in saved.indexes.iter().zip(&mut table.indexes) {
+        let path = old.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
+        let is_affected = changed.iter().any(|oid| may_use_search_object(backup, old, *oid))
+            || !changed.is_empty() && calls_text_parser(backup, old, path, &mut callees);
+        if is_affected && old.is_maintained() && old.state.is_built() {
+            index.state = IndexState::Stale;
+        }
+    }
 }
 
 fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
