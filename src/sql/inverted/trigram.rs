@@ -10,6 +10,8 @@ pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// The only letter whose lower case is two characters, `i` and a dot above, or just `i` under simple case rules.
 const DOTTED_I: char = '\u{130}';
 const DOT_ABOVE: char = '\u{307}';
+/// Pairs of letters that a regular expression takes as equal without case, and that [`fold`] keeps apart.
+const UNFOLDED_PAIRS: [char; 6] = ['\u{390}', '\u{1fd3}', '\u{3b0}', '\u{1fe3}', '\u{fb05}', '\u{fb06}'];
 
 /// The trigrams of a text's words, in the order of the text. A word is padded with two spaces before it and one behind.
 pub fn trigrams(text: &str) -> impl Iterator<Item = [char; 3]> + '_ {
@@ -61,8 +63,9 @@ pub(super) fn each_item(text: &str, add: &mut dyn FnMut(&[u8]) -> Option<()>) ->
 /// The texts that may contain `literal` in any case. A space at either end stands for any end of a word.
 pub fn containing(literal: &str) -> Search {
     let mut items = BTreeSet::new();
-    // Case rules differ in how many characters these two stand for.
-    for piece in literal.split([DOTTED_I, DOT_ABOVE]) {
+    // Case rules differ in how many characters the first two stand for.
+    let is_uncertain = |it: char| matches!(it, DOTTED_I | DOT_ABOVE) || UNFOLDED_PAIRS.contains(&it);
+    for piece in literal.split(is_uncertain) {
         let (mut words, mut is_first) = (piece.split(is_separator).peekable(), true);
         while let Some(word) = words.next() {
             if !word.is_empty() {
