@@ -13,10 +13,13 @@ use super::{
 };
 use crate::{
     base::{datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
-    catalog::{Catalog, Index, Table, system_tablet},
+    catalog::{Catalog, Index, Table, key_text::name_path, system_tablet},
     error::{Error, Result},
     shard::Shard,
-    sql::bind::index_zones::{has_unknown_settings, mismatch, recorded_settings, reindex_statement},
+    sql::{
+        bind::index_zones::{has_unknown_settings, mismatch, recorded_settings, reindex_statement},
+        names::quote,
+    },
 };
 use std::{
     collections::BTreeMap,
@@ -127,7 +130,16 @@ pub(super) async fn execute(core: &Rc<Core>, database: String, statement: &str, 
     let mut parameters = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
     parameters.extend(recorded_settings(index));
     let startup = Startup { user: "distdb".into(), database, parameters, ..Startup::default() };
-    let mut session = Session::new(Connection::open(core.clone(), &Principal::trusted(), startup)?);
+    let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
+    if has_unknown_settings(index) {
+        // The application's search path was not recorded, and a function may call its neighbours by their bare names.
+        let catalog = core.shard.catalog();
+        let called = index.stored_sql().flat_map(|sql| &sql.meanings().routines);
+        let mut path = Vec::from_iter(connection.settings.search_path().iter().map(|schema| quote(schema)));
+        path.extend(called.filter_map(|it| name_path(&catalog, it.oid)).map(|[_, schema, _]| quote(schema)));
+        connection.set("search_path", Some(path.join(", ").as_str()), false, false)?;
+    }
+    let mut session = Session::new(connection);
     let running = async {
         if let Some(parsed) = session.parse_script(statement).await?.next()? {
             session.start_simple(&parsed, 1).await?;
