@@ -76,7 +76,7 @@ async fn edit_and_fill<T>(
         if after.roles().settings().any(|setting| FOR_TOOLS.iter().any(|it| it.name == setting.name)) {
             execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
         }
-        if after.roles().settings().any(|setting| setting.name == DEFAULT_CONFIGURATION) {
+        if sets_default_configuration(&after) {
             execution.connection.core.shard.router().require_feature(Feature::TextSearch)?;
         }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
@@ -118,6 +118,12 @@ async fn edit_and_fill<T>(
         return finish(execution, effects, parameters).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
+}
+
+/// Whether a role, a database or a function sets `default_text_search_config`.
+fn sets_default_configuration(catalog: &Catalog) -> bool {
+    catalog.roles().settings().any(|setting| setting.name == DEFAULT_CONFIGURATION)
+        || catalog.routines().any(|it| it.settings.iter().any(|(name, _)| name == DEFAULT_CONFIGURATION))
 }
 
 /// Whether an edit concerns temporary objects alone, or has skipped its work, as DROP TABLE IF EXISTS before CREATE TEMP TABLE does.
