@@ -1,6 +1,6 @@
 //! Checks values that get a domain outside any plan: parameters, and the variables and results of routines.
 
-use super::{Execution, plan::with_bind_context, stamp::CatalogStamp};
+use super::{Execution, held_rows::send_held_rows, plan::with_bind_context, stamp::CatalogStamp};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState, types::DeclaredType, value::Value},
     coordinator::state::connection::Connection,
@@ -9,6 +9,7 @@ use crate::{
         BindContext,
         bind::new_values::within_domain,
         expr::{self, Expr},
+        plan::expressions::needs_coordinator,
     },
 };
 use std::{cell::RefCell, rc::Rc};
@@ -33,6 +34,10 @@ impl DomainChecks {
             return Ok(());
         }
         let check = self.bound(execution.connection, declared).await?;
+        // The context fixes which writes a stable function sees, so its call would send them too late.
+        if execution.state.held_rows.is_some() && needs_coordinator(&check) {
+            send_held_rows(execution).await?;
+        }
         let context = execution.context(vec![value.clone()]);
         execution.evaluate(|| expr::constant(&check, &context)).await?;
         execution.apply_effects().await
