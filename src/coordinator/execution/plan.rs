@@ -24,6 +24,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         self,
+        expr::{Context, SessionFacts},
         parse::Parsed,
         plan::{
             Field, MultiUse, Statement,
@@ -376,6 +377,8 @@ struct Known<'a> {
     past: &'a PastCatalogs,
     cores: usize,
     newer: Newer,
+    /// Read once, so that all estimates of a statement agree.
+    clock: OnceCell<Context>,
 }
 
 impl Statistics for Known<'_> {
@@ -389,6 +392,15 @@ impl Statistics for Known<'_> {
 
     fn cores(&self) -> usize {
         self.cores
+    }
+
+    fn clock(&self) -> Option<&Context> {
+        Some(self.clock.get_or_init(|| {
+            let connection = self.connection;
+            let facts = SessionFacts { style: connection.settings.style().clone(), ..SessionFacts::default() };
+            let now = connection.core.shard.env().wall_micros();
+            Context { transaction_micros: now, statement_micros: now, ..Context::of(Arc::new(facts)) }
+        }))
     }
 
     fn parallelism(&self) -> Parallelism {
@@ -470,7 +482,8 @@ fn bind_once<T>(
     body: impl FnOnce(&sql::BindContext) -> Result<T>,
 ) -> Result<T> {
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
-    let statistics = Known { connection, catalog, live, past, cores, newer: connection.newer() };
+    let statistics =
+        Known { connection, catalog, live, past, cores, newer: connection.newer(), clock: OnceCell::new() };
     connection.with_scope(catalog, |scope| {
         let state = sql::bind::BindState::default();
         let settings = |name: &str| {

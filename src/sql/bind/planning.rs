@@ -4,7 +4,7 @@ use super::{BindContext, index_zones, new_values};
 use crate::{
     catalog::{Index, Table, TableStatistics},
     sql::{
-        expr::Expr,
+        expr::{Context, Expr},
         optimize,
         plan::{
             Node,
@@ -57,6 +57,10 @@ impl Statistics for WithCatalog<'_> {
 
     fn cores(&self) -> usize {
         self.bind.statistics.cores()
+    }
+
+    fn clock(&self) -> Option<&Context> {
+        self.bind.statistics.clock()
     }
 
     fn parallelism(&self) -> Parallelism {

@@ -354,7 +354,7 @@ fn left_of(all: f64, rows: f64, kept: f64) -> f64 {
 pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
     let not_null = table.columns.get(column)?.not_null || table.key_positions().any(|key| key == column);
     let found = statistics::column(known, table, column);
-    Some(Facts { found, distinct: statistics::distinct(known, table, column), not_null })
+    Some(Facts { found, distinct: statistics::distinct(known, table, column), not_null, source: known })
 }
 
 /// Part of a table's rows for which all conditions hold. `columns` are the positions that conditions name.

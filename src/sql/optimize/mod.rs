@@ -16,6 +16,7 @@ mod coordinator_calls;
 mod correlated;
 mod correlation;
 mod cost;
+mod current_time;
 mod date_bounds;
 mod dependent_groups;
 mod dependent_join;

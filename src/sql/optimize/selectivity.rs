@@ -4,8 +4,12 @@
 //! formula (LIKE, a regular expression, a computation) is tried on the column's most common values and on the bounds of
 //! its histogram, which are a sample of the others.
 
-use super::key_value::{is_constant, key_value};
-use crate::sql::plan::{expressions::needs_coordinator, search::is_search};
+use super::{
+    current_time,
+    key_value::{is_constant, key_value},
+    zoned_bounds,
+};
+use crate::sql::plan::{expressions::needs_coordinator, search::is_search, statistics::Statistics};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -48,6 +52,8 @@ pub struct Facts<'a> {
     /// Different values.
     pub distinct: f64,
     pub not_null: bool,
+    /// Tells the time, for a value that depends on it.
+    pub source: &'a dyn Statistics,
 }
 
 impl Facts<'_> {
@@ -114,8 +120,7 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
         let (present, found) = (known(column)?.present(), tried(part, known));
         return Some(End { column, upper, selectivity: found.unwrap_or(UNKNOWN), present, guessed: found.is_none() });
     }
-    let Expr::Compare { operator, left, right } = part else { return None };
-    let (column, value, operator) = sides(left, right, *operator)?;
+    let (column, value, operator) = sides(part)?;
     let (upper, inclusive) = match operator {
         Comparison::Less => (true, false),
         Comparison::LessOrEqual => (true, true),
@@ -125,7 +130,7 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
     };
     let facts = known(column)?;
     let below = facts.found.and_then(|found| {
-        let bytes = key_bytes(value, found)?;
+        let bytes = key_bytes(value, &facts)?;
         // Not above an excluded lower end are the values at it.
         Some(fraction_below(found, &bytes, if upper { inclusive } else { !inclusive }))
     });
@@ -139,11 +144,13 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
 }
 
 /// A column compared with a constant, the column on the left.
-fn sides<'e>(left: &'e Expr, right: &'e Expr, operator: Comparison) -> Option<(usize, &'e Expr, Comparison)> {
+fn sides(part: &Expr) -> Option<(usize, &Expr, Comparison)> {
+    let Expr::Compare { operator, left, right } = part else { return None };
+    let (left, right, operator) = (&**left, &**right, *operator);
     match (column_under_casts(left), column_under_casts(right)) {
         (Some(column), _) if is_constant(right) => Some((column, right, operator)),
         (_, Some(column)) if is_constant(left) => Some((column, left, super::candidates::mirrored(operator))),
-        _ => None,
+        _ => zoned_bounds::sides(part).map(|(column, operator, moment)| (column, moment, operator)),
     }
 }
 
@@ -227,7 +234,7 @@ fn truth(value: bool) -> Expr {
 }
 
 fn compared(part: &Expr, operator: Comparison, left: &Expr, right: &Expr, known: Known<'_, '_>) -> f64 {
-    let Some((column, value, operator)) = sides(left, right, operator) else {
+    let Some((column, value, operator)) = sides(part) else {
         let both = (column_under_casts(left).and_then(known), column_under_casts(right).and_then(known));
         return match (operator, both) {
             (Comparison::Equal, (Some(left), Some(right))) => 1.0 / left.distinct.max(right.distinct).max(1.0),
@@ -273,7 +280,7 @@ pub fn equal(facts: &Facts<'_>, value: &Expr) -> f64 {
         return 0.0;
     }
     let Some(found) = facts.found else { return 1.0 / facts.distinct.max(1.0) };
-    match key_bytes(value, found) {
+    match key_bytes(value, facts) {
         Some(bytes) => equal_bytes(found, facts.distinct, &bytes),
         // Some value that comes with the run: an average one.
         None => facts.present() / facts.distinct.max(1.0),
@@ -328,7 +335,10 @@ fn position_between(low: &[u8], high: &[u8], bytes: &[u8]) -> f64 {
 }
 
 /// A constant as key bytes of a column; `None` if it is not known yet or of another kind.
-fn key_bytes(value: &Expr, column: &ColumnStatistics) -> Option<Vec<u8>> {
+fn key_bytes(value: &Expr, facts: &Facts<'_>) -> Option<Vec<u8>> {
+    let column = facts.found?;
+    let estimated = current_time::estimated(value, column.data_type, facts.source);
+    let value = estimated.as_ref().unwrap_or(value);
     let known_later = |part: &Expr| {
         matches!(part, Expr::Parameter { .. } | Expr::Subplan { .. } | Expr::Call { .. } | Expr::Column { .. })
     };

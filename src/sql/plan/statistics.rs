@@ -4,6 +4,7 @@ use crate::{
     base::features::Feature,
     catalog::{ColumnStatistics, Index, Table, TableStatistics, past::PastCatalog},
     error::{Error, Result},
+    sql::expr::Context,
 };
 use std::sync::Arc;
 
@@ -16,6 +17,10 @@ pub trait Statistics {
     /// Cores that rows are spread over.
     fn cores(&self) -> usize {
         2
+    }
+    /// A context with the current time and the session's zone and formats, for estimates only.
+    fn clock(&self) -> Option<&Context> {
+        None
     }
     /// What exchanges may run on.
     fn parallelism(&self) -> Parallelism {
