@@ -17,7 +17,7 @@ use crate::{
         },
         plan::{
             Node, SortKey, Targets,
-            expressions::{add_columns, is_volatile, needs_coordinator, substitute},
+            expressions::{add_columns, columns_of, is_volatile, needs_coordinator, substitute},
             logical::Logical,
             statistics::Statistics,
         },
@@ -185,7 +185,8 @@ pub fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Stati
         Some(expressions) => expressions.iter().for_each(|expr| add_columns(expr, &mut read)),
         None => read.extend(0..columns.len() + usize::from(*with_key)),
     }
-    let with_key = read.contains(&columns.len());
+    let reads_key = |expr: &Expr| columns_of(expr).contains(&columns.len());
+    let with_key = read.contains(&columns.len()) || (*with_key && filter.iter().any(reads_key));
     let wanted = Wanted { read: (!with_key).then_some(&read), order: Some(Order { keys: &order, limit }) };
     let mut access = access(table, columns, filter.clone(), wanted, known);
     access.in_order?;
