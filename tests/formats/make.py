@@ -312,7 +312,9 @@ def fill_policies(node: Node) -> list[str]:
     return ["SELECT * FROM of_ann", "SELECT * FROM of_auditor ORDER BY id",
             "SELECT policyname, permissive, roles::text, cmd, qual, with_check FROM pg_policies ORDER BY 1",
             "SELECT relrowsecurity, relforcerowsecurity FROM pg_class WHERE relname = 'notes'",
-            "SELECT attname, attacl::text FROM pg_attribute WHERE attrelid = 'notes'::regclass AND attacl IS NOT NULL ORDER BY 1"]
+            # Without the grantor, which is shown as the session's user while no password is set.
+            "SELECT attname, replace(attacl::text, '/' || current_user, '') FROM pg_attribute"
+            + " WHERE attrelid = 'notes'::regclass AND attacl IS NOT NULL ORDER BY 1"]
 
 
 def fill_locks(node: Node) -> list[str]:
