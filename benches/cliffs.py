@@ -4,7 +4,8 @@
     benches/cliffs.py target/dist/distdb /usr/lib/postgresql/18/bin
 
 The larger size is four times the smaller. "Growth" is the factor between their times: 1 for a statement that reads few rows,
-and 4 for a linear one. It starts both servers, fails if an answer differs, and needs psycopg 3.
+and 4 for a linear one. distdb's time includes the polling of its cores between statements, up to 0.2 ms each.
+It starts both servers, fails if an answer differs, and needs psycopg 3.
 """
 
 import argparse
