@@ -37,13 +37,16 @@ CONTROLS = [
         A: SELECT n FROM t WHERE id = 1
         B: UPDATE t SET n = 1 + (SELECT n FROM t WHERE id = 2) WHERE id = 1
         A: UPDATE t SET n = 5 WHERE id = 2"""),
+    # Once the planner knows that a table is small, it scans the table instead of the index.
     ('a stale index entry', 'index', """
+        setup: INSERT INTO t SELECT g, 2000000 + g FROM generate_series(3, 3000) g
         setup: CREATE SCHEMA aside
         setup: CREATE FUNCTION aside.step(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 + 1'
         setup: CREATE FUNCTION step(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT nullif($1, 0)'
         setup: CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT step($1)'
         setup: DO $$ BEGIN PERFORM set_config('search_path', 'aside, ' || current_schema, true); CREATE INDEX ON t (shifted(n)); END $$
-        setup: DROP SCHEMA aside CASCADE"""),
+        setup: DROP SCHEMA aside CASCADE
+        setup: ANALYZE t"""),
     ('a child without a parent', 'constraint', """
         setup: CREATE TABLE child (id int REFERENCES t)
         setup: ALTER TABLE child DISABLE TRIGGER ALL
