@@ -4,8 +4,8 @@
 //! something that could show the difference: see [`before_effect`]. The AFTER triggers of a statement share the held rows.
 //!
 //! The writes are sent without waiting for locks. If that fails, they are undone and sent row by row, so that the waits and the error are
-//! those of the single statements. No handler may lie between an INSERT and the owner of its row, who returns that error in place of
-//! any later one.
+//! those of the single statements. No handler may lie between an INSERT and the routine or statement that holds its row, which returns
+//! that error in place of any later one.
 
 use super::{Execution, write::batch_for};
 use crate::{

@@ -116,7 +116,7 @@ fn find_column(catalog: &Catalog, object: Object, name: &str) -> Result<ColumnId
     })
 }
 
-/// It is an error only for an actor who has no privilege at all on the column.
+/// It is an error only for a role with no privilege at all on the column.
 fn warn_of_missing_options(
     edit: &mut Edit<'_>,
     change: &PrivilegeChange,

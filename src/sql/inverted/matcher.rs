@@ -56,7 +56,7 @@ pub enum Step<'m> {
     End,
 }
 
-/// See the module.
+/// Merges the posting lists of a search into the keys that match it, in ascending order.
 pub struct Matcher {
     root: Node,
     lists: Vec<List>,

@@ -2,7 +2,7 @@
 //!
 //! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates and lookup joins,
 //! to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
-//! limit of its own, because nobody knows how many rows it takes: it is only told how many are expected.
+//! limit of its own, because the planner cannot know how many rows the operators above will need: it gets only an estimate.
 
 use super::{Placed, lookup, project, run_condition::RunCondition, sort, ties::tied_rows};
 use crate::{
