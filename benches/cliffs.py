@@ -4,13 +4,15 @@
     benches/cliffs.py target/dist/distdb /usr/lib/postgresql/18/bin
 
 The larger size is four times the smaller. "Growth" is the factor between their times: 1 for a statement that reads few rows,
-and 4 for a linear one. distdb's time includes the polling of its cores between statements, up to 0.2 ms each.
+and 4 for a linear one. The client pauses between statements, so that both servers sleep. With `--pause 0` the cores of
+distdb poll while they wait for the client, and their CPU time for a short statement is mostly the client's delay.
 It starts both servers, fails if an answer differs, and needs psycopg 3.
 """
 
 import argparse
 import statistics
 import sys
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -147,28 +149,36 @@ def load(connection: Connection, rows: int) -> None:
         connection.execute(scaled(statement, rows))
 
 
-def answer(connection: Connection, case: Case, text: bytes) -> object:
+def wait(seconds: float) -> None:
+    if seconds:
+        time.sleep(seconds)
+
+
+def answer(connection: Connection, case: Case, text: bytes, pause: float = 0) -> object:
     if case.writes:
+        wait(pause)
         connection.execute("BEGIN")
+    wait(pause)
     cursor = connection.execute(text, case.parameters, prepare=True)
     result = sorted(cursor.fetchall()) if cursor.description else cursor.rowcount
     if case.writes:
+        wait(pause)
         # The driver would drop its prepared statements if it saw the ROLLBACK.
         connection.pgconn.exec_(b"ROLLBACK")
     return result
 
 
-def cpu_per_run(server: Server, connection: Connection, case: Case, text: bytes) -> float:
+def cpu_per_run(server: Server, connection: Connection, case: Case, text: bytes, pause: float) -> float:
     before, runs, used = server.cpu_seconds(connection), 0, 0.0
     while used < TURN_SECONDS:
         for _ in range(max(1, runs)):
-            answer(connection, case, text)
+            answer(connection, case, text, pause)
             runs += 1
         used = server.cpu_seconds(connection) - before
     return used / runs
 
 
-def measure(servers: list[Server], names: list[str], rows: int) -> dict[str, list[float]]:
+def measure(servers: list[Server], names: list[str], rows: int, pause: float) -> dict[str, list[float]]:
     """The median CPU seconds of each case on each server, which take turns."""
     print(f"loading {rows:,} rows…", file=sys.stderr)
     with servers[0].connect() as first, servers[1].connect() as second:
@@ -180,7 +190,7 @@ def measure(servers: list[Server], names: list[str], rows: int) -> dict[str, lis
             case, text = CASES[name], scaled(CASES[name].statement, rows)
             if (own := answer(first, case, text)) != (other := answer(second, case, text)):
                 sys.exit(f"{name}: distdb answers {own}, and PostgreSQL {other}")
-            turns = [[cpu_per_run(*session, case, text) for session in sessions] for _ in range(TURNS)]
+            turns = [[cpu_per_run(*session, case, text, pause) for session in sessions] for _ in range(TURNS)]
             times[name] = [statistics.median(each) for each in zip(*turns, strict=True)]
     return times
 
@@ -193,17 +203,19 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=1_000_000, help="of the largest table (default 1000000)")
     parser.add_argument("--memory", type=int, default=2048, help="MiB for each server (default 2048)")
     parser.add_argument("--port", type=int, default=15900, help="the first of 100 ports (default 15900)")
+    parser.add_argument("--pause", type=float, default=0.5, help="milliseconds between statements (default 0.5)")
     options = parser.parse_args()
     if unknown := [name for name in options.cases if name not in CASES]:
         parser.error(f"unknown cases: {', '.join(unknown)}")
     names = options.cases or list(CASES)
     launcher = Launcher(options.distdb.resolve(), options.postgres.resolve(), options.port, options.memory)
     with launcher.single() as distdb, launcher.postgresql() as postgres:
-        small, large = (measure([distdb, postgres], names, rows) for rows in (options.rows // GROWTH, options.rows))
+        sizes = options.rows // GROWTH, options.rows
+        small, large = (measure([distdb, postgres], names, rows, options.pause / 1000) for rows in sizes)
     print(f"{'CPU ms':20}{'distdb':>10}{'growth':>8}{'PostgreSQL':>12}{'growth':>8}{'ratio':>8}")
     for name in names:
         (own, other), (own_before, other_before) = large[name], small[name]
-        shown = f"{1000 * own:10.2f}{own / own_before:8.1f}{1000 * other:12.2f}{other / other_before:8.1f}"
+        shown = f"{1000 * own:10.3f}{own / own_before:8.1f}{1000 * other:12.3f}{other / other_before:8.1f}"
         print(f"{name:20}{shown}{own / other:8.1f}")
 
 
