@@ -339,10 +339,8 @@ impl Router {
         if seat.node == self.node() {
             return Ok(Location::Core(seat.core));
         }
-        let (body, time) = (search::encode(self, tablet, request)?, request.time_left.unwrap_or(Duration::MAX));
-        let answer =
-            self.require_network()?.transport.stream(seat.node, seat.core, Class::Fragments, body, time).await?;
-        super::Distant::open(self.env(), budget, answer).await.map(Location::Node)
+        let time = request.time_left.unwrap_or(Duration::MAX);
+        search::start_fragment(self, (tablet, request), |body| (seat.node, seat.core, body), time, budget).await
     }
 
     fn floor(&self) -> Timestamp {

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     base::{
         features::Feature,
-        ids::{ShardId, TabletId},
+        ids::{NodeId, ShardId, TabletId},
         protobuf::Encoding,
         sqlstate::SqlState,
         time::Timestamp,
@@ -20,9 +20,13 @@ use crate::{
     cluster::rebuild::lost_error,
     env::Env,
     error::{Effect, Error, Result},
-    rpc::{FragmentRequest, Network, Origin, Request, Response, Router, codec},
+    rpc::{
+        FragmentRequest, Network, Origin, Request, Response, Router,
+        codec::{self, CatalogForm},
+    },
     sql::execute::memory::Budget,
     transport::Class,
+    txn::Broken,
 };
 use bytes::Bytes;
 use std::{cell::RefCell, sync::Arc, time::Duration};
@@ -100,7 +104,7 @@ pub(super) async fn call(
         return Err(super::multi::no_replica(tablet));
     }
     let catalog = router.catalog();
-    let body = encode_with(router, tablet, &request, &catalog, router.is_enabled(Feature::ObjectLocks))?;
+    let body = encode_with(router, tablet, &request, &catalog, usual_form(router))?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
     let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
     let search_time = if request.awaits_election() { SEARCH_MAX } else { Duration::ZERO };
@@ -116,15 +120,15 @@ pub(super) async fn call(
                 // Boxed, or every call to another node would pay for its size.
                 return Box::pin(router.send_to_core(core, tablet, request)).await;
             }
-            let mut may_have_delta = true;
+            let mut is_first = true;
             loop {
                 let (node, core, addressed) = route.address(body.clone());
                 let answer = network.transport.call(node, core, Class::Operations, addressed, time).await;
                 match answer.and_then(|answer| codec::decode::<Result<Response>>(&answer, None)?) {
-                    Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
+                    Err(error) if is_first && needs_whole_catalog(router, &error) => is_first = false,
                     outcome => return outcome,
                 }
-                body = encode_with(router, tablet, &decode(&body, &catalog)?, &catalog, false)?;
+                body = encode_with(router, tablet, &decode(&body, &catalog)?, &catalog, CatalogForm::Whole)?;
             }
         }
     };
@@ -140,32 +144,51 @@ pub(super) async fn fragment(
     budget: &Budget,
 ) -> Result<Location> {
     let env = router.env();
-    let body = encode_with(router, tablet, request, &router.catalog(), router.is_enabled(Feature::ObjectLocks))?;
     let deadline = env.now().saturating_add(request.time_left.unwrap_or(Duration::MAX));
     let attempt = |route: Route| {
-        let (mut body, time) = (body.clone(), deadline.saturating_sub(env.now()));
+        let time = deadline.saturating_sub(env.now());
         async move {
             if let Some(core) = route.core_on(network.own()) {
                 return router.check_leader(core, tablet).await.map(|()| Location::Core(core));
             }
-            let mut may_have_delta = true;
-            loop {
-                let (node, core, addressed) = route.address(body);
-                let answer = network.transport.stream(node, core, Class::Fragments, addressed, time).await?;
-                match Distant::open(env, budget, answer).await {
-                    Err(error) if may_have_delta && codec::is_base_missing(&error) => may_have_delta = false,
-                    outcome => return outcome.map(Location::Node),
-                }
-                body = encode(router, tablet, request)?;
-            }
+            start_fragment(router, (tablet, request), |body| route.address(body), time, budget).await
         }
     };
     search(env, network, (tablet, origin), (request.modify.is_some(), SEARCH_MAX), attempt).await
 }
 
+/// Starts a fragment on another node. `address` gives the receiver of the encoded request, and the bytes for it.
+pub(super) async fn start_fragment(
+    router: &Router,
+    (tablet, request): (TabletId, &FragmentRequest),
+    address: impl Fn(Bytes) -> (NodeId, ShardId, Bytes),
+    time: Duration,
+    budget: &Budget,
+) -> Result<Location> {
+    let (network, mut form) = (router.require_network()?, usual_form(router));
+    loop {
+        let (node, core, body) = address(encode_with(router, tablet, request, &router.catalog(), form)?);
+        let answer = network.transport.stream(node, core, Class::Fragments, body, time).await?;
+        match Distant::open(router.env(), budget, answer).await {
+            Err(error) if form != CatalogForm::Whole && needs_whole_catalog(router, &error) => {
+                form = CatalogForm::Whole
+            }
+            outcome => return outcome.map(Location::Node),
+        }
+    }
+}
+
+fn usual_form(router: &Router) -> CatalogForm {
+    if router.is_enabled(Feature::ObjectLocks) { CatalogForm::VersionOrDelta } else { CatalogForm::Version }
+}
+
+fn needs_whole_catalog(router: &Router, error: &Error) -> bool {
+    codec::lacks_catalog(error) && !router.tablets().own().is_broken(Broken::KeepsCatalogBack)
+}
+
 /// A request as it travels between nodes, in the encoding that all of them read.
 pub(super) fn encode(router: &Router, tablet: TabletId, request: &impl codec::Message) -> Result<Bytes> {
-    encode_with(router, tablet, request, &router.catalog(), false)
+    encode_with(router, tablet, request, &router.catalog(), CatalogForm::Version)
 }
 
 fn encode_with(
@@ -173,10 +196,10 @@ fn encode_with(
     tablet: TabletId,
     request: &impl codec::Message,
     catalog: &Arc<Catalog>,
-    allows_delta: bool,
+    form: CatalogForm,
 ) -> Result<Bytes> {
     let encoding = Encoding::protobuf_if(router.is_enabled(Feature::ProtobufCalls));
-    codec::encode_request(encoding, tablet, request, Some(catalog), allows_delta)
+    codec::encode_request(encoding, tablet, request, Some(catalog), form)
 }
 
 /// Reads a call that this core has encoded.

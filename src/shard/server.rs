@@ -195,7 +195,14 @@ async fn stream(shard: &Shard, request: transport::Request, mut chunks: Chunks) 
 async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -> Result<Box<Summary>> {
     check_member(shard, &request.from)?;
     let (Address { tablet, is_forwarded }, rest) = codec::split_address(&request.body)?;
-    let fragment: FragmentRequest = read(shard, rest)?;
+    let fragment: FragmentRequest = match read(shard, rest) {
+        // The sender may have received a schema change first, and would use up its attempts before it arrives here.
+        Err(error) if error.is_stale_catalog() => {
+            Box::pin(shard.control().try_refresh_catalog()).await;
+            read(shard, rest)?
+        }
+        outcome => outcome?,
+    };
     shard.sequencer().shared().saw(fragment.time());
     let context = fragment.context.clone();
     let mut stream = match is_forwarded {

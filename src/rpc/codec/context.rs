@@ -176,32 +176,47 @@ const OVERLAID: u8 = 3;
 /// One that nobody else has, as a delta from the sender's. Needs the feature `object_locks`.
 const DELTA: u8 = 4;
 
-/// The message with which a receiver refuses a delta. Senders recognize it, so it is part of the protocol.
+/// The messages with which a receiver refuses a delta or a version. Senders recognize them, so they are part of the protocol.
 const BASE_MISSING: &str = "the node does not have the base of a catalog delta";
+const OTHER_VERSION: &str = "the catalog has another version on another node";
 
 record!(Delta { base, version, rows });
 
-/// Whether a request was refused unread because of its catalog delta, and should be sent again without one.
-pub(crate) fn is_base_missing(error: &Error) -> bool {
-    error.state() == SqlState::SERIALIZATION_FAILURE && error.is_stale_catalog() && error.message() == BASE_MISSING
+/// How a request may name the catalog that its expressions read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CatalogForm {
+    /// By its version if it is the sender's own, and otherwise with all its rows.
+    Version,
+    /// By its version if it is the sender's own, and otherwise as a delta from that.
+    VersionOrDelta,
+    /// With all its rows, which any receiver can read.
+    Whole,
+}
+
+/// Whether a request was refused unread because the receiver has another catalog than the one that it refers to. Any schema change
+/// causes that until it has reached all nodes. The request should be sent again with [`CatalogForm::Whole`].
+pub(crate) fn lacks_catalog(error: &Error) -> bool {
+    error.state() == SqlState::SERIALIZATION_FAILURE
+        && error.is_stale_catalog()
+        && [BASE_MISSING, OTHER_VERSION].contains(&error.message())
 }
 
 fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
     if !to.needs().catalog {
         return to.byte(ANY);
     }
-    let known = to.catalog().is_some_and(|known| Arc::ptr_eq(known, catalog) || known == catalog);
-    if known {
+    let base = to.catalog().filter(|_| to.catalog_form != CatalogForm::Whole);
+    if base.is_some_and(|known| Arc::ptr_eq(known, catalog) || known == catalog) {
         to.byte(VERSION);
         return catalog.version().write(to);
     }
     let is_overlaid = |known: &Arc<Catalog>| matches!(catalog.has_only_temporary_changes(known), Ok(Some(true)));
-    if catalog.has_temporary_schema() && to.catalog().is_some_and(is_overlaid) {
+    if catalog.has_temporary_schema() && base.is_some_and(is_overlaid) {
         to.byte(OVERLAID);
         catalog.version().write(to);
         return Arc::new(Catalog::default().with_overlay_of(catalog)).write(to);
     }
-    if let Some(known) = to.catalog().filter(|_| to.allows_delta) {
+    if let Some(known) = base.filter(|_| to.catalog_form == CatalogForm::VersionOrDelta) {
         to.byte(DELTA);
         return match Delta::between(known, catalog) {
             Ok(delta) => delta.write(to),
@@ -217,7 +232,7 @@ fn read_catalog(from: &mut Reader<'_>) -> Result<Arc<Catalog>> {
     match from.byte()? {
         ANY => Ok(known.clone()),
         tag @ (VERSION | OVERLAID) => match u64::read(from)? {
-            version if version != known.version() => Err(other_version("the catalog", version, known.version())),
+            version if version != known.version() => Err(other_version(OTHER_VERSION, version, known.version())),
             _ if tag == VERSION => Ok(known.clone()),
             _ => Arc::<Catalog>::read(from).map(|overlay| Arc::new(known.with_overlay_of(&overlay))),
         },

@@ -52,7 +52,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(super) use context::is_base_missing;
+pub(crate) use context::{CatalogForm, lacks_catalog};
 pub(crate) use envelope::{Place, Refused, decode_answer, decode_ask, encode_answer, encode_ask};
 pub(super) use form::Form;
 pub(super) use reader::Reader;
@@ -129,20 +129,19 @@ pub fn encode_as<T: Message>(
     write_message(encoding, None, message, Writer::new(out, catalog))
 }
 
-/// A call or a fragment for another node. With `allows_delta` it may have the catalog of an open schema change as a delta, and
-/// the caller handles [`is_base_missing`].
+/// A call or a fragment for another node. If its expressions may read the catalog, the caller handles [`lacks_catalog`].
 pub(crate) fn encode_request<T: Message>(
     encoding: Encoding,
     tablet: TabletId,
     request: &T,
     catalog: Option<&Arc<Catalog>>,
-    allows_delta: bool,
+    catalog_form: CatalogForm,
 ) -> Result<Bytes> {
     /// Enough for most that are about one row.
     const USUAL_BYTES: usize = 384;
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let mut writer = Writer::new(&mut body, catalog);
-    writer.allows_delta = allows_delta;
+    writer.catalog_form = catalog_form;
     write_message(encoding, Some(tablet), request, writer)?;
     Ok(body.into())
 }

@@ -37,10 +37,12 @@ impl Form for Arc<Table> {
                 match from.catalog()?.table(id) {
                     Some(table) if table.version == version => Ok(table.clone()),
                     Some(table) => {
-                        let name = format!("table \"{}\"", table.name);
-                        Err(other_version(&name, u64::from(version), u64::from(table.version)))
+                        let message = format!("table \"{}\" has another version on another node", table.name);
+                        Err(other_version(&message, u64::from(version), u64::from(table.version)))
                     }
-                    None => Err(other_version(&format!("table {id}"), u64::from(version), 0)),
+                    None => {
+                        Err(other_version(&format!("table {id} is unknown on another node"), u64::from(version), 0))
+                    }
                 }
             }
             WHOLE => from.shared_with(|from| {
@@ -64,8 +66,8 @@ fn is_sound(table: &Table) -> bool {
 }
 
 /// Sender and receiver do not have the same yet: soon they will.
-pub(super) fn other_version(what: &str, sent: u64, here: u64) -> Error {
-    Error::new(SqlState::SERIALIZATION_FAILURE, format!("{what} has another version on another node"))
+pub(super) fn other_version(message: &str, sent: u64, here: u64) -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, message.to_owned())
         .with_detail(format!("The plan was made for version {sent}; here it is version {here} (0: it does not exist)."))
         .with_hint("The definition is being changed. Run the transaction again.")
         .with_stale_catalog()

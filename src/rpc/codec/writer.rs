@@ -1,6 +1,6 @@
 //! Putting the forms of values into a buffer.
 
-use super::form::Form;
+use super::{context::CatalogForm, form::Form};
 use crate::{
     base::limits,
     catalog::Catalog,
@@ -16,8 +16,7 @@ pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
     /// The catalog of the core that sends: what the receiver is expected to have as well.
     catalog: Option<&'a Arc<Catalog>>,
-    /// Whether another catalog may be written as a delta from that one.
-    pub(super) allows_delta: bool,
+    pub(super) catalog_form: CatalogForm,
     shared: Vec<Shared>,
     /// Bytes that the references so far stand for.
     repeated: usize,
@@ -45,7 +44,7 @@ impl<'a> Writer<'a> {
         Writer {
             out,
             catalog,
-            allows_delta: false,
+            catalog_form: CatalogForm::Version,
             shared: Vec::new(),
             repeated: 0,
             needs: Needs::default(),

@@ -78,3 +78,50 @@ fn a_cursor_from_before_a_schema_change_reads_on() {
         assert_eq!(ask(reader, "FETCH c").await.unwrap(), "Int8(20)\nFETCH 1");
     });
 }
+
+/// The errors of statements on one table whose fragments read the catalog, while another node changes other tables.
+async fn errors_beside_schema_changes(Scenario { env, machines, .. }: &Scenario) -> Vec<String> {
+    env.sleep(BALANCED).await;
+    let setup = "CREATE TYPE mood AS ENUM ('low', 'high'); CREATE TABLE moods (id INT PRIMARY KEY, m mood); \
+                 INSERT INTO moods SELECT g, 'low' FROM generate_series(1, 20) g; \
+                 CREATE FUNCTION having_mood(mood) RETURNS bigint STABLE RETURN (SELECT count(*) FROM moods WHERE m = $1)";
+    ask(&mut session(&machines.all[0]), setup).await.unwrap();
+    let (is_done, mut errors) = (std::cell::Cell::new(false), Vec::new());
+    for (changer, reader) in [(0, 1), (1, 1), (2, 0), (2, 2)] {
+        let (changer, reader) = (&mut session(&machines.all[changer]), &mut session(&machines.all[reader]));
+        let changes = async {
+            for _ in 0..10 {
+                ask(changer, "CREATE SCHEMA other").await.unwrap();
+                ask(changer, "DROP SCHEMA other").await.unwrap();
+            }
+            is_done.set(true);
+        };
+        let reads = async {
+            while !is_done.take() {
+                // A cursor cannot start over, so no retry hides an error.
+                let fetch = "BEGIN; DECLARE c CURSOR FOR SELECT having_mood('low'); FETCH c";
+                match ask(reader, fetch).await {
+                    Ok(answer) => assert_eq!(answer, "Int8(20)\nFETCH 1"),
+                    Err(error) => errors.push(error.message().to_owned()),
+                }
+                ask(reader, "ROLLBACK").await.unwrap();
+            }
+        };
+        futures_lite::future::zip(changes, reads).await;
+    }
+    errors
+}
+
+#[test]
+fn a_schema_change_fails_no_query_of_other_tables() {
+    with_table(|scenario| async move { assert_eq!(errors_beside_schema_changes(&scenario).await, [""; 0]) });
+}
+
+#[test]
+fn a_sender_that_keeps_its_catalog_back_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::KeepsCatalogBack);
+    with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
+        let errors = errors_beside_schema_changes(&scenario).await;
+        assert!(errors.iter().any(|error| error == "the catalog has another version on another node"), "{errors:?}");
+    });
+}

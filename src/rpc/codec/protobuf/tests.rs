@@ -137,7 +137,12 @@ fn a_read_and_its_reply_keep_their_bytes() {
             "0d6464623132090a070a050a030a0176",
         ),
     ] {
-        assert_eq!(hexadecimal(&codec::encode_request(encoding, TabletId(7), &request, None, false).unwrap()), sent);
+        assert_eq!(
+            hexadecimal(
+                &codec::encode_request(encoding, TabletId(7), &request, None, codec::CatalogForm::Version).unwrap()
+            ),
+            sent
+        );
         assert_eq!(hexadecimal(&encoded(encoding, &reply)), answered);
     }
 }
@@ -146,7 +151,7 @@ fn a_read_and_its_reply_keep_their_bytes() {
 fn a_request_keeps_its_address_and_encoding_when_it_is_forwarded() {
     let (tablet, request) = (TabletId(70_000), Request::of(calls::Flush));
     for encoding in Encoding::ALL {
-        let direct = codec::encode_request(encoding, tablet, &request, None, false).unwrap();
+        let direct = codec::encode_request(encoding, tablet, &request, None, codec::CatalogForm::Version).unwrap();
         for (bytes, is_forwarded) in [(codec::forwarded(&direct), true), (direct, false)] {
             let (address, rest) = codec::split_address(&bytes).unwrap();
             assert_eq!((Encoding::of(&bytes), address), (encoding, Address { tablet, is_forwarded }));
