@@ -51,17 +51,12 @@ pub async fn insert_row(
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
     let table = &*program.table;
-    let row = match program.plain_row(context) {
-        Some(row) => row,
-        None => Box::pin(computed_row(execution, program, context)).await?,
-    };
+    let row = new_row(execution, program, context).await?;
     let parents = parents_of(execution, program, &row, &context.session.catalog);
     let (Some(returned), Some(parents)) = (program.results(&row, context), parents) else {
         return Box::pin(insert_by_plan(execution, (statement, table), row, context)).await;
     };
-    let (tablet, writes) = writes_of(execution, &context.session.catalog, table, &row)
-        .map_err(|error| with_schema(execution, table, error))?;
-    count_row(execution, &context.session.catalog, table, &writes);
+    let (tablet, writes) = counted_writes(execution, &context.session.catalog, table, &row)?;
     if !parents.is_empty() {
         Box::pin(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
         return Ok(changed_one(statement, returned));
@@ -82,8 +77,25 @@ pub async fn insert_row(
     Ok(changed_one(statement, returned))
 }
 
-async fn computed_row(execution: &mut Execution<'_>, program: &InsertProgram, context: &Context) -> Result<Vec<Value>> {
-    execution.evaluate(|| program.values.iter().map(|value| constant(value, context)).collect()).await
+async fn new_row(execution: &mut Execution<'_>, program: &InsertProgram, context: &Context) -> Result<Vec<Value>> {
+    match program.plain_row(context) {
+        Some(row) => Ok(row),
+        None => Box::pin(execution.evaluate(|| program.values.iter().map(|it| constant(it, context)).collect())).await,
+    }
+}
+
+/// [`writes_of`] a row that is going to be inserted.
+#[inline]
+fn counted_writes(
+    execution: &Execution<'_>,
+    catalog: &Catalog,
+    table: &Table,
+    row: &[Value],
+) -> Result<(Option<TabletId>, Vec<Write>)> {
+    let (tablet, writes) =
+        writes_of(execution, catalog, table, row).map_err(|error| with_schema(execution, table, error))?;
+    count_row(execution, catalog, table, &writes);
+    Ok((tablet, writes))
 }
 
 /// Runs a program of a routine up to its writes, which the caller holds. `None` if the general plan has inserted the row instead.
@@ -92,11 +104,8 @@ pub async fn writes_to_hold(
     (statement, program): (&Statement, &InsertProgram),
     context: &Arc<Context>,
 ) -> Result<Option<Vec<Write>>> {
-    let (table, catalog) = (&*program.table, &context.session.catalog);
-    let row = match program.plain_row(context) {
-        Some(row) => row,
-        None => Box::pin(computed_row(execution, program, context)).await?,
-    };
+    let table = &*program.table;
+    let row = new_row(execution, program, context).await?;
     if program.results(&row, context).is_none() {
         before_effect(execution).await?;
         let (made, planned_with) =
@@ -105,10 +114,7 @@ pub async fn writes_to_hold(
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         return Box::pin(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
     }
-    let (_, writes) =
-        writes_of(execution, catalog, table, &row).map_err(|error| with_schema(execution, table, error))?;
-    count_row(execution, catalog, table, &writes);
-    Ok(Some(writes))
+    counted_writes(execution, &context.session.catalog, table, &row).map(|(_, writes)| Some(writes))
 }
 
 /// The writes of a row, and their tablet if all have the same. Those of a temporary table get none.

@@ -72,6 +72,11 @@ impl Row {
         self.old.is_empty() || self.new.is_empty() || !positions.iter().all(is_same)
     }
 
+    /// A copy for which no trigger has fired.
+    fn as_given(&self) -> Row {
+        Row { key: self.key.clone(), old: self.old.clone(), new: self.new.clone(), fired: Fired::NotYet, ..*self }
+    }
+
     fn located(&self, error: Error) -> Error {
         if self.line > 0 && error.context().is_none() { error.with_row(self.line) } else { error }
     }
@@ -138,37 +143,25 @@ impl Stage {
         rows: Vec<Row>,
         origin: Option<Origin>,
     ) -> Result<Vec<Row>> {
-        if self.triggers.has_before() && rows.len() > 1 && self.calls != RoutineCalls::Volatile && !self.rules.is_view {
-            return Box::pin(self.apply_with_triggers(execution, pipeline, rows, origin)).await;
-        }
+        // Consecutive rows whose BEFORE triggers only compute go together.
+        let fires_ahead =
+            self.triggers.has_before() && rows.len() > 1 && self.calls != RoutineCalls::Volatile && !self.rules.is_view;
         let at_once = if self.takes_single_rows() { 1 } else { rows.len() };
-        let (mut rows, mut changed) = (rows.into_iter().peekable(), Vec::new());
-        while rows.peek().is_some() {
-            let part = self.prepare(execution, pipeline, rows.by_ref().take(at_once).collect(), origin).await?;
-            self.store(execution, pipeline, &part).await?;
-            changed.extend(part);
-        }
-        Ok(changed)
-    }
-
-    /// The same for several rows with BEFORE triggers. Consecutive rows whose triggers only compute go together.
-    async fn apply_with_triggers(
-        &self,
-        execution: &mut Execution<'_>,
-        pipeline: &mut Pipeline,
-        rows: Vec<Row>,
-        origin: Option<Origin>,
-    ) -> Result<Vec<Row>> {
         let (mut rows, mut changed, mut backoff) = (rows.into_iter(), Vec::new(), Backoff::default());
         while !rows.as_slice().is_empty() {
-            let rules = &*self.rules;
-            let fired = self.triggers.fire_ahead(execution, (pipeline, rules), rows.as_mut_slice(), &mut backoff).await;
-            let keys = Vec::from_iter(rows.as_slice()[..fired].iter().map(|row| row.key.clone()));
-            let part = match self.prepare(execution, pipeline, rows.by_ref().take(fired.max(1)).collect(), origin).await
-            {
-                // Their writes would have locked them, and found out if another transaction has changed one.
-                Err(error) if may_come_from_old_values(&error) || error.state() == SqlState::INSUFFICIENT_PRIVILEGE => {
-                    return self.triggers.lock_rows(execution, (pipeline, rules), &keys).await.and(Err(error));
+            let mut fired = 0;
+            if fires_ahead {
+                let within = (&mut *pipeline, &*self.rules);
+                fired = Box::pin(self.triggers.fire_ahead(execution, within, rows.as_mut_slice(), &mut backoff)).await;
+            }
+            let given = Vec::from_iter(rows.as_slice()[..fired].iter().map(Row::as_given));
+            let part = rows.by_ref().take(fired.max(at_once)).collect();
+            let part = match self.prepare(execution, pipeline, part, origin).await {
+                Err(error) if fired > 0 && depends_on_turns(&error) => {
+                    for row in given {
+                        Box::pin(self.apply(execution, pipeline, vec![row], origin)).await?;
+                    }
+                    return Err(error);
                 }
                 part => part?,
             };
@@ -272,6 +265,12 @@ impl Stage {
         }
         Ok(())
     }
+}
+
+/// Whether rows that have failed together might fail otherwise one by one: an earlier row may break a constraint that is checked
+/// later, and its lock may show that another transaction has changed it.
+fn depends_on_turns(error: &Error) -> bool {
+    may_come_from_old_values(error) || error.state() == SqlState::INSUFFICIENT_PRIVILEGE
 }
 
 /// Tells the transaction's cursors if a row has left its key.

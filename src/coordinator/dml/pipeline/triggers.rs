@@ -189,7 +189,7 @@ impl RowTriggers {
     }
 
     /// Locks old rows as for their BEFORE triggers.
-    pub async fn lock_rows(
+    async fn lock_rows(
         &self,
         execution: &mut Execution<'_>,
         (pipeline, rules): (&mut Pipeline, &TableRules),
