@@ -178,10 +178,11 @@ async fn buffer(
     }
     let call =
         BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected: Expected::Nothing };
-    {
+    let buffered = {
         let buffering = std::pin::pin!(execution.connection.core.shard.router().call(tablet, call));
-        execution.connection.cancel.race(buffering).await?;
-    }
+        execution.connection.cancel.race(buffering).await
+    };
+    buffered.inspect_err(|_| execution.transaction().note_only_call_failed(tablet))?;
     execution.transaction().add_participants([tablet]);
     Ok(())
 }

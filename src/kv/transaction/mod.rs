@@ -106,6 +106,8 @@ pub struct Transaction {
     statement: u32,
     /// Earlier attempts at that statement, by their numbers: rolled back but for their locks (`refresh.rs`).
     earlier_attempts: Option<RangeInclusive<u32>>,
+    /// A statement that has failed in its only call, and the tablet of that call.
+    failed_call: Option<(u32, TabletId)>,
     savepoints: Vec<Savepoint>,
     catalog_change: Option<CatalogCopy>,
     /// Holds the layout lock and the id slot of that change (`catalog_locks.rs`).
@@ -166,6 +168,7 @@ impl Transaction {
             contacted: BTreeSet::new(),
             statement: 0,
             earlier_attempts: None,
+            failed_call: None,
             savepoints: Vec::new(),
             catalog_change: None,
             layout_holder: None,
@@ -349,11 +352,21 @@ impl Transaction {
         self.participants.union(&self.contacted).copied().collect()
     }
 
+    /// Ends the running statement, which has called only this tablet. Undoing it then takes no call of the others.
+    pub(crate) fn note_only_call_failed(&mut self, tablet: TabletId) {
+        self.failed_call = Some((self.statement, tablet));
+    }
+
     /// Discards the writes of some statements, and their locks unless these are to be kept.
     async fn undo_statements(&self, statements: RangeInclusive<u32>, keep_locks: bool) -> Result<()> {
         self.deferred.borrow_mut().take_if(|row| statements.contains(&row.statement));
         let call = || calls::Rollback { transaction: self.id, statements: statements.clone(), keep_locks };
-        all(self.known_at().into_iter().map(|tablet| self.kv.router().call(tablet, call())).collect()).await.map(drop)
+        let tablets = match self.failed_call {
+            _ if statements.is_empty() => Vec::new(),
+            Some((statement, tablet)) if statements == (statement..=statement) => vec![tablet],
+            _ => self.known_at(),
+        };
+        all(tablets.into_iter().map(|tablet| self.kv.router().call(tablet, call())).collect()).await.map(drop)
     }
 
     /// Waits until no other transaction that has written to the table is open; writers then wait until this one ends. The wait

@@ -93,6 +93,24 @@ fn a_caught_error_undoes_only_its_own_writes() {
     }
 }
 
+#[test]
+fn a_caught_error_calls_only_the_tablets_that_it_concerns() {
+    const ROUNDS: usize = 50;
+    for shape in SHAPES {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&["CREATE TABLE t (id int PRIMARY KEY)"]).await;
+            let mut calls = Vec::new();
+            for body in ["NULL;", "n := i / 0;", "INSERT INTO t VALUES (i);", "INSERT INTO t VALUES (i), (i + 1);"] {
+                let guarded = loop_of("", ROUNDS, &format!("BEGIN {body} EXCEPTION WHEN OTHERS THEN NULL; END;"));
+                let script = format!("BEGIN; INSERT INTO t SELECT generate_series(1, 100); {guarded}; ROLLBACK");
+                calls.push(cost_of(&meter, &script).await.1);
+            }
+            let rounds = Vec::from_iter(calls.iter().map(|all| (all + ROUNDS / 2 - calls[0]) / ROUNDS));
+            assert!(rounds[1] == 0 && rounds[2] == 2 && rounds[3] > 2, "{shape:?}: {calls:?}");
+        });
+    }
+}
+
 const ROWS: usize = 600;
 const TRIGGERS: [&str; 5] = [
     "CREATE TABLE t (id int PRIMARY KEY, v int, at timestamptz)",
