@@ -9,6 +9,7 @@ use super::numeric::{self, Numeric};
 use super::sqlstate::SqlState;
 use super::text::shorten;
 use crate::error::{Error, Result};
+use num_traits::ToPrimitive;
 
 /// A JSON value.
 #[derive(Clone, Debug)]
@@ -54,7 +55,9 @@ fn broken(detail: String) -> Error {
 
 impl Reader<'_> {
     fn skip_space(&mut self) {
-        self.rest = self.rest.trim_start_matches([' ', '\t', '\n', '\r']);
+        while let [b' ' | b'\t' | b'\n' | b'\r', ..] = self.rest.as_bytes() {
+            self.rest = &self.rest[1..];
+        }
     }
 
     fn error(&self, expected: &str) -> Error {
@@ -92,6 +95,7 @@ impl Reader<'_> {
         Ok(())
     }
 
+    #[inline]
     fn take(&mut self, text: &str) -> bool {
         match self.rest.strip_prefix(text) {
             Some(rest) => {
@@ -273,6 +277,9 @@ impl Reader<'_> {
 /// `-? (0 | [1-9][0-9]*) (. [0-9]+)? ([eE] [+-]? [0-9]+)?`
 fn is_number(text: &str) -> bool {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
+    if unsigned.bytes().all(|byte| byte.is_ascii_digit()) {
+        return matches!(unsigned.as_bytes(), [b'0'] | [b'1'..=b'9', ..]);
+    }
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.strip_prefix(['+', '-']).unwrap_or(exponent)),
         None => (unsigned, "0"),
@@ -338,7 +345,10 @@ impl Json {
         match self {
             Json::Null => out.push_str("null"),
             Json::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
-            Json::Number(number) => out.push_str(&number.to_string()),
+            Json::Number(number) => match number.parts().filter(|(_, scale)| *scale == 0).and_then(|(digits, _)| digits.to_i64()) {
+                Some(whole) => out.push_str(itoa::Buffer::new().format(whole)),
+                None => out.push_str(&number.to_string()),
+            },
             Json::String(text) => write_string(text, out),
             Json::Array(values) => {
                 out.push('[');

@@ -10,6 +10,9 @@ use std::fmt;
 
 /// Reads digits with an optional point and exponent, NaN, or an infinity.
 pub fn parse(text: &str) -> Result<Numeric> {
+    if let Ok(whole) = text.parse::<i64>() {
+        return Ok(Numeric::from(whole));
+    }
     let trimmed = text.trim_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
     match word(trimmed) {
         Some(number) => Ok(number),

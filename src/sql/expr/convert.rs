@@ -141,7 +141,10 @@ fn from_jsonb(text: &str, to: DataType) -> Result<Value> {
         (Some(b'['), _) => "array",
         (Some(b'{'), _) => "object",
         (_, true) => "numeric",
-        (_, false) => return number(&Value::Numeric(numeric::parse(text)?), to.kind),
+        (_, false) => {
+            let whole = text.parse().ok().filter(|_| to.kind.is_integer()).map(Value::Int8);
+            return number(&whole.map_or_else(|| numeric::parse(text).map(Value::Numeric), Ok)?, to.kind);
+        }
     };
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot cast jsonb {kind} to type {}", type_name(to))))
 }

@@ -130,6 +130,9 @@ fn scalar_text(value: &Value, data_type: DataType, context: &Context) -> String 
 
 fn to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([value, options @ ..], [data_type, ..]) = (arguments, call.types) else { return Ok(Value::Null) };
+    if let Some(whole) = value.as_integer().filter(|_| data_type.kind.is_integer()) {
+        return Ok(Value::text(itoa::Buffer::new().format(whole)));
+    }
     let mut writer = Writer::new(call.context);
     writer.value(value, *data_type, if matches!(options, [Value::Bool(true)]) { ",\n " } else { "," })?;
     finish(&writer.out, call.result)
