@@ -345,10 +345,12 @@ impl Json {
         match self {
             Json::Null => out.push_str("null"),
             Json::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
-            Json::Number(number) => match number.parts().filter(|(_, scale)| *scale == 0).and_then(|(digits, _)| digits.to_i64()) {
-                Some(whole) => out.push_str(itoa::Buffer::new().format(whole)),
-                None => out.push_str(&number.to_string()),
-            },
+            Json::Number(number) => {
+                match number.parts().filter(|(_, scale)| *scale == 0).and_then(|(digits, _)| digits.to_i64()) {
+                    Some(whole) => out.push_str(itoa::Buffer::new().format(whole)),
+                    None => out.push_str(&number.to_string()),
+                }
+            }
             Json::String(text) => write_string(text, out),
             Json::Array(values) => {
                 out.push('[');

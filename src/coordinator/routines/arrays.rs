@@ -28,8 +28,9 @@ const OPERANDS_MAX: usize = 32;
 /// An expression that appends to an array or a text in a parameter: `$1 || a || b`, also with `array_append` and `array_cat`.
 pub struct Append {
     pub parameter: usize,
-    /// In the order in which they are appended.
-    pub operands: Vec<Option<Simple>>,
+    pub data_type: DataType,
+    /// In the order in which they are appended, each with the function that does it.
+    pub operands: Vec<(Function, Option<Simple>)>,
     /// One of them reads the parameter too.
     pub reads_variable: bool,
 }
@@ -45,10 +46,11 @@ fn sides(expr: &Expr) -> Option<(Function, &Expr, &Expr)> {
 }
 
 impl Append {
-    pub fn of(mut expr: &Expr) -> Option<Append> {
-        let mut operands = Vec::new();
-        while let Some((_, left, right)) = sides(expr).filter(|_| operands.len() < OPERANDS_MAX) {
-            operands.insert(0, right);
+    /// `slots` has the variable of each parameter.
+    pub fn of(whole: &Expr, slots: &[usize]) -> Option<Append> {
+        let (mut expr, mut operands) = (whole, Vec::new());
+        while let Some((function, left, right)) = sides(expr).filter(|_| operands.len() < OPERANDS_MAX) {
+            operands.insert(0, (function, right));
             expr = left;
         }
         if let Expr::Cast { operand, to, .. } = expr
@@ -60,15 +62,16 @@ impl Append {
         let is_variable = |part: &Expr| matches!(part, Expr::Parameter { number, .. } if *number == parameter);
         (!operands.is_empty()).then(|| Append {
             parameter,
-            reads_variable: operands.iter().any(|operand| any(operand, &is_variable)),
-            operands: operands.iter().map(|operand| Simple::of(operand)).collect(),
+            data_type: whole.data_type(),
+            reads_variable: operands.iter().any(|(_, operand)| any(operand, &is_variable)),
+            operands: operands.iter().map(|(function, operand)| (*function, Simple::of(operand, slots))).collect(),
         })
     }
 
-    /// One of the operands in its expression, with the function that appends it.
-    pub fn operand<'e>(&self, whole: &'e Expr, number: usize) -> Result<(Function, &'e Expr)> {
+    /// One of the operands in its expression.
+    pub fn operand<'e>(&self, whole: &'e Expr, number: usize) -> Result<&'e Expr> {
         let mut appends = std::iter::successors(sides(whole), |&(_, left, _)| sides(left));
-        let found = appends.nth(self.operands.len() - 1 - number).map(|(function, _, operand)| (function, operand));
+        let found = appends.nth(self.operands.len() - 1 - number).map(|(.., operand)| operand);
         found.ok_or_else(|| Error::internal("an append lacks an operand"))
     }
 }
@@ -115,12 +118,19 @@ impl<'a> Splice<'a> {
         (bytes <= NESTED_VALUE_BYTES_MAX).then_some(bytes)
     }
 
+    /// How many elements it writes or moves.
+    pub fn moved(&self, array: &Array) -> usize {
+        self.elements.len() + self.after + if self.before > 0 { self.before + array.values.len() } else { 0 }
+    }
+
     pub fn apply(self, array: &mut Array) {
         if let [(length, low)] = &mut array.dimensions[..] {
             *length += (self.before + self.after) as u32;
             *low -= self.before as i32;
             array.values.resize(*length as usize, Value::Null);
-            array.values.rotate_right(self.before);
+            if self.before > 0 {
+                array.values.rotate_right(self.before);
+            }
         }
         array.values[self.position..self.position + self.elements.len()].clone_from_slice(self.elements);
     }
@@ -147,6 +157,12 @@ pub fn set_element(frame: &mut Frame<'_>, slot: usize, path: &[Typed], element: 
 /// Appends elements and arrays, each with its function. Returns false, with nothing changed, if the caller has to do it.
 pub fn append(frame: &mut Frame<'_>, slot: usize, operands: &[(Function, Typed)]) -> Result<bool> {
     let (own_type, mut elements) = (frame.type_of(slot), Vec::new());
+    if let [(function, only)] = operands
+        && function.is(&ARRAY_APPEND)
+    {
+        let element = frame.converted(only.clone(), own_type.element())?;
+        return frame.set_elements(slot, None, &[element]);
+    }
     for (function, operand) in operands {
         if function.is(&ARRAY_APPEND) {
             elements.push(frame.converted(operand.clone(), own_type.element())?);

@@ -18,6 +18,33 @@ use crate::{
     },
 };
 
+/// `target[subscripts] := value`, if that takes no wait. After false nothing has changed, and [`run`] has to do it.
+#[inline]
+pub fn run_at_once(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], value: &Sql) -> Result<bool> {
+    let Some(analysis) = frame.is_plain(target).then(|| expressions::known(frame, value)).flatten() else {
+        return Ok(false);
+    };
+    match (subscripts, &analysis.append) {
+        ([], Some(append)) if appends_in_place(frame, target, &value.slots, append) => {
+            let [(function, Some(simple))] = &append.operands[..] else { return Ok(false) };
+            join_operands(frame, &value.slots, append);
+            let Some(operand) = frame.simple_value(&value.slots, simple) else { return Ok(false) };
+            let operand = Typed { value: operand, data_type: simple.data_type() };
+            append_values(frame, target.slot, append, &[(*function, operand)])
+        }
+        ([], _) => match analysis.value(frame, value) {
+            Some(typed) => frame.assign_plain(target.slot, typed).map(|()| true),
+            None => Ok(false),
+        },
+        ([only], _) if frame.type_of(target.slot).array && frame.may_change_in_place(target) => {
+            let Some(element) = analysis.value(frame, value) else { return Ok(false) };
+            let Some(subscript) = expressions::at_once(frame, only) else { return Ok(false) };
+            arrays::set_element(frame, target.slot, &[subscript], &element)
+        }
+        _ => Ok(false),
+    }
+}
+
 /// `target[subscripts] := value`
 pub async fn run(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], value: &Sql) -> Result<()> {
     let may_change = frame.may_change_in_place(target);
@@ -25,8 +52,7 @@ pub async fn run(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], val
         && subscripts.is_empty()
         && let Some(Planned { statement, analysis }) = expressions::planned(frame, value).await?
         && let (Some(append), Some(whole)) = (&analysis.append, only_expression(&statement))
-        && value.slots.get(append.parameter) == Some(&target.slot)
-        && (is_same(whole.data_type(), frame.type_of(target.slot)) || !whole.data_type().array)
+        && appends_in_place(frame, target, &value.slots, append)
     {
         return run_append(frame, target, &value.slots, (whole, append)).await;
     }
@@ -60,6 +86,30 @@ async fn set_element(
     Box::pin(frame.change(target, from, |whole, context| whole.with_element(path.to_vec(), element, context))).await
 }
 
+/// Whether an assignment appends to its own variable, and may do so in place.
+fn appends_in_place(frame: &Frame<'_>, target: &Target, slots: &[usize], append: &Append) -> bool {
+    frame.may_change_in_place(target)
+        && slots.get(append.parameter) == Some(&target.slot)
+        && (is_same(append.data_type, frame.type_of(target.slot)) || !append.data_type.array)
+}
+
+/// The pieces of the text that is appended to stay apart, unless an operand reads it.
+fn join_operands(frame: &mut Frame<'_>, slots: &[usize], append: &Append) {
+    for (number, slot) in slots.iter().enumerate() {
+        if number != append.parameter || append.reads_variable {
+            frame.join_texts(&[*slot]);
+        }
+    }
+}
+
+/// Returns false, with nothing changed, for a case that is left to [`append_copy`].
+fn append_values(frame: &mut Frame<'_>, slot: usize, append: &Append, operands: &[(Function, Typed)]) -> Result<bool> {
+    match append.data_type.array {
+        true => arrays::append(frame, slot, operands),
+        false => frame.append_text(slot, operands.iter().map(|(_, operand)| operand.value.as_text())),
+    }
+}
+
 /// `v := v || a || b`. Nothing changes until all operands are computed.
 async fn run_append(
     frame: &mut Frame<'_>,
@@ -67,22 +117,14 @@ async fn run_append(
     slots: &[usize],
     (whole, append): (&Expr, &Append),
 ) -> Result<()> {
-    // The pieces of a text stay apart unless an operand reads it.
-    for (number, slot) in slots.iter().enumerate() {
-        if number != append.parameter || append.reads_variable {
-            frame.join_texts(&[*slot]);
-        }
-    }
+    join_operands(frame, slots, append);
     let mut operands = Vec::with_capacity(append.operands.len());
-    for (number, simple) in append.operands.iter().enumerate() {
-        let (function, operand) = append.operand(whole, number)?;
+    for (number, (function, simple)) in append.operands.iter().enumerate() {
+        let operand = append.operand(whole, number)?;
         let value = expressions::value_of(frame, slots, operand, simple.as_ref()).await?;
-        operands.push((function, Typed { value, data_type: operand.data_type() }));
+        operands.push((*function, Typed { value, data_type: operand.data_type() }));
     }
-    let is_done = match whole.data_type().array {
-        true => arrays::append(frame, target.slot, &operands)?,
-        false => frame.append_text(target.slot, operands.iter().map(|(_, operand)| operand.value.as_text()))?,
-    };
+    let is_done = append_values(frame, target.slot, append, &operands)?;
     if is_done { Ok(()) } else { Box::pin(append_copy(frame, target, whole, operands)).await }
 }
 

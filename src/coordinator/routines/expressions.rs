@@ -1,7 +1,7 @@
 //! Evaluates the expressions of a PL/pgSQL body.
 //!
 //! Most only compute with variables. Once such an expression is planned it is evaluated on the spot, in a context that the whole call
-//! shares. That takes no lookup of its plan, and for numbers no allocation.
+//! shares. That takes no future and no lookup of its plan, and for numbers no allocation.
 
 use super::{
     arrays::Append,
@@ -14,6 +14,7 @@ use crate::{
     coordinator::execution::{held_rows::before_effect, nested::ALL_ROWS, pinned, plan::CachedPlan, visibility},
     error::{Error, Result},
     sql::{
+        execute::memory::Held,
         expr::{self, Expr, SessionFacts},
         plan::Statement,
         program::Simple,
@@ -34,8 +35,39 @@ pub struct Analysis {
     facts: RefCell<Weak<SessionFacts>>,
     /// Of its variables.
     types: Vec<DataType>,
+    data_type: DataType,
     simple: Option<Simple>,
     pub append: Option<Append>,
+    /// That of its copies of the expression.
+    _memory: Option<Held>,
+}
+
+impl Analysis {
+    fn new(frame: &Frame<'_>, sql: &Sql, statement: &Arc<Statement>, expression: &Expr) -> Analysis {
+        let (simple, append) = (Simple::of(expression, &sql.slots), Append::of(expression, &sql.slots));
+        let operands = append.iter().flat_map(|append| &append.operands).map(|(_, simple)| simple);
+        let bytes: usize = operands.chain([&simple]).flatten().map(Simple::bytes).sum();
+        let memory = &frame.execution.connection.core.session_memory;
+        // An oversized copy would stay in the statement memory.
+        let held = (!memory.is_oversized(bytes)).then(|| memory.reserve(bytes).ok()).flatten();
+        Analysis {
+            statement: Arc::downgrade(statement),
+            facts: RefCell::default(),
+            types: sql.slots.iter().map(|slot| frame.type_of(*slot)).collect(),
+            data_type: statement.fields[0].data_type,
+            simple: simple.filter(|_| held.is_some()),
+            append: append.filter(|_| held.is_some()),
+            _memory: held,
+        }
+    }
+
+    /// The value of its expression, if that takes no wait. It must just have been [`known`].
+    #[inline]
+    pub fn value(&self, frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
+        let simple = self.simple.as_ref()?;
+        frame.join_texts(&sql.slots);
+        Some(Typed { value: frame.simple_value(&sql.slots, simple)?, data_type: self.data_type })
+    }
 }
 
 /// A valid plan of an expression that reads no table.
@@ -44,14 +76,26 @@ pub struct Planned {
     pub analysis: Rc<Analysis>,
 }
 
-/// The plan of an expression that has been evaluated before, if that still holds.
+/// The analysis of an expression that has been evaluated before, if that still holds.
 #[inline]
-fn known(frame: &Frame<'_>, sql: &Sql) -> Option<Planned> {
-    let (analysis, facts) = (frame.code.analysis_of(sql)?, frame.execution.connection.current_facts()?);
-    let is_valid = std::ptr::eq(analysis.facts.borrow().as_ptr(), Arc::as_ptr(facts))
+pub fn known(frame: &mut Frame<'_>, sql: &Sql) -> Option<Rc<Analysis>> {
+    let analysis = frame.code.analysis_of(sql)?;
+    let is_valid = std::ptr::eq(Arc::as_ptr(frame.refresh()), analysis.facts.borrow().as_ptr())
         && pinned::outdated(frame.execution.connection).is_none()
         && sql.slots.iter().zip(&analysis.types).all(|(slot, data_type)| frame.type_of(*slot) == *data_type);
-    Some(Planned { statement: analysis.statement.upgrade().filter(|_| is_valid)?, analysis })
+    is_valid.then_some(analysis)
+}
+
+/// The same with its plan, unless that was evicted.
+fn known_plan(frame: &mut Frame<'_>, sql: &Sql) -> Option<Planned> {
+    let analysis = known(frame, sql)?;
+    Some(Planned { statement: analysis.statement.upgrade()?, analysis })
+}
+
+/// The value of an expression that has been evaluated before, if that takes no wait.
+#[inline]
+pub fn at_once(frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
+    known(frame, sql)?.value(frame, sql)
 }
 
 /// The plan of any expression.
@@ -75,15 +119,8 @@ async fn plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Form> {
         return Ok(Form::Query(plan, values));
     };
     let is_same = |analysis: &Rc<Analysis>| std::ptr::eq(analysis.statement.as_ptr(), Arc::as_ptr(&statement));
-    let analysis = frame.code.analysis_of(sql).filter(is_same).unwrap_or_else(|| {
-        Rc::new(Analysis {
-            statement: Arc::downgrade(&statement),
-            facts: RefCell::default(),
-            types: sql.slots.iter().map(|slot| frame.type_of(*slot)).collect(),
-            simple: Simple::of(expression),
-            append: Append::of(expression),
-        })
-    });
+    let analysis = frame.code.analysis_of(sql).filter(is_same);
+    let analysis = analysis.unwrap_or_else(|| Rc::new(Analysis::new(frame, sql, &statement, expression)));
     analysis.facts.replace(facts);
     frame.code.keep_analysis(sql, analysis.clone());
     Ok(Form::Expression(Planned { statement, analysis }))
@@ -91,7 +128,7 @@ async fn plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Form> {
 
 /// The plan of an expression, unless it needs operators.
 pub async fn planned(frame: &mut Frame<'_>, sql: &Sql) -> Result<Option<Planned>> {
-    match known(frame, sql) {
+    match known_plan(frame, sql) {
         None => Ok(match Box::pin(plan(frame, sql)).await? {
             Form::Expression(planned) => Some(planned),
             Form::Query(..) => None,
@@ -102,17 +139,29 @@ pub async fn planned(frame: &mut Frame<'_>, sql: &Sql) -> Result<Option<Planned>
 
 /// The value of an expression.
 pub async fn evaluate(frame: &mut Frame<'_>, sql: &Sql) -> Result<Typed> {
-    let Planned { statement, analysis } = match known(frame, sql) {
-        Some(known) => known,
+    match at_once(frame, sql) {
+        Some(typed) => Ok(typed),
+        None => Box::pin(evaluate_by_plan(frame, sql)).await,
+    }
+}
+
+async fn evaluate_by_plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Typed> {
+    frame.effort.add_unknown();
+    let (Planned { statement, analysis }, is_new) = match known_plan(frame, sql) {
+        Some(known) => (known, false),
         None => match Box::pin(plan(frame, sql)).await? {
-            Form::Expression(planned) => planned,
+            Form::Expression(planned) => (planned, true),
             Form::Query(query, values) => return Box::pin(only_value(frame, &query, values)).await,
         },
     };
     let expression = only_expression(&statement).ok_or_else(|| Error::internal("an expression has become a query"))?;
     frame.join_texts(&sql.slots);
-    let value = value_of(frame, &sql.slots, expression, analysis.simple.as_ref()).await?;
-    Ok(Typed { value, data_type: statement.fields[0].data_type })
+    let simple = analysis.simple.as_ref();
+    let value = match is_new {
+        true => value_of(frame, &sql.slots, expression, simple).await?,
+        false => compute(frame, &sql.slots, expression, simple).await?,
+    };
+    Ok(Typed { value, data_type: analysis.data_type })
 }
 
 /// The value of a bound expression whose parameters are the variables in `slots`.
@@ -122,22 +171,22 @@ pub async fn value_of(
     expression: &Expr,
     simple: Option<&Simple>,
 ) -> Result<Value> {
-    let simple = simple.filter(|simple| !simple.is_random || !frame.execution.state.is_tentative);
-    if let Some(simple) = simple
-        && let Some(value) =
-            frame.with_parameters(slots, simple.reads_clock, |context| simple.value(expression, context))
-    {
-        return Ok(value);
+    if let Some(simple) = simple {
+        frame.refresh();
+        if let Some(value) = frame.simple_value(slots, simple) {
+            return Ok(value);
+        }
     }
-    Box::pin(compute(frame, slots, expression, simple.is_some())).await
+    Box::pin(compute(frame, slots, expression, simple)).await
 }
 
 /// The same by the general evaluator, which can wait and call routines.
-async fn compute(frame: &mut Frame<'_>, slots: &[usize], expression: &Expr, is_simple: bool) -> Result<Value> {
+async fn compute(frame: &mut Frame<'_>, slots: &[usize], expression: &Expr, simple: Option<&Simple>) -> Result<Value> {
     steps::count(1);
+    frame.effort.add_unknown();
     let values = frame.parameters(slots).collect();
     let execution = &mut frame.execution;
-    if !is_simple {
+    if simple.is_none_or(|simple| simple.is_random && execution.state.is_tentative) {
         before_effect(execution).await?;
     }
     visibility::next_statement(execution);

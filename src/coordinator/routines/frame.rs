@@ -8,6 +8,7 @@ use super::{
     code::{Code, check_parameters, split},
     conversion::{as_record, check_converted, check_domain, checked_oid},
     expressions,
+    loops::Effort,
     rows::RowReader,
     steps::{Flow, run_block},
     values::{Typed, is_row, is_shapeless},
@@ -24,9 +25,10 @@ use crate::{
     fragment::scratch::RowStore,
     sql::{
         execute::memory::Held,
-        expr::{Context, Expr, functions::check_length},
+        expr::{Context, Expr, SessionFacts, functions::check_length},
         parse::{Script, names_in},
         plan::{Body, Node, Statement},
+        program::Simple,
         syntax::{
             program::{Declared, Program, Rows, Sql, Target},
             variables::Variables,
@@ -35,9 +37,9 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc};
 
-/// A variable while its function runs.
+/// A variable while its function runs, but for its value.
 struct Slot {
-    typed: Typed,
+    data_type: DataType,
     domain: Option<u32>,
     /// It takes the type of each value, as a `record` does.
     is_open: bool,
@@ -54,6 +56,8 @@ pub struct Frame<'a> {
     pub code: &'a Code,
     pub program: &'a Program,
     slots: Vec<Slot>,
+    /// By slot. Simple expressions read them where they are.
+    values: Vec<Value>,
     /// The transition tables of its trigger, by name.
     tables: Vec<(String, Typed)>,
     held: Held,
@@ -71,19 +75,21 @@ pub struct Frame<'a> {
     pub guarded_blocks: u32,
     /// How many of its SQL statements without INTO have run.
     pub statements: u32,
+    pub effort: Effort,
     /// For conversions and simple expressions.
     context: Option<Arc<Context>>,
 }
 
 impl Slot {
-    fn new(typed: Typed) -> Slot {
-        let is_open = is_shapeless(typed.data_type);
-        Slot { is_open, typed: typed.resolved(), domain: None, tail: String::new(), bytes: 0 }
+    /// A variable with its first value.
+    fn new(typed: Typed) -> (Slot, Value) {
+        let (is_open, Typed { value, data_type }) = (is_shapeless(typed.data_type), typed.resolved());
+        (Slot { data_type, is_open, domain: None, tail: String::new(), bytes: 0 }, value)
     }
 
-    /// A copy of its value.
-    fn value(&self) -> Value {
-        match &self.typed.value {
+    /// A copy of its value, with what has been appended.
+    fn completed(&self, value: &Value) -> Value {
+        match value {
             Value::Text(start) if !self.tail.is_empty() => {
                 steps::count(start.len() + self.tail.len());
                 Value::text([&**start, self.tail.as_str()].concat())
@@ -101,12 +107,13 @@ impl<'a> Frame<'a> {
         parameters: Vec<Typed>,
         result: DataType,
     ) -> Frame<'a> {
-        let mut slots: Vec<Slot> = parameters.into_iter().map(Slot::new).collect();
+        let unset = std::iter::repeat_with(|| Typed::null(DataType::of(TypeKind::Record)));
+        let (mut slots, mut values): (Vec<Slot>, Vec<Value>) =
+            parameters.into_iter().chain(unset).take(program.variables.len()).map(Slot::new).unzip();
         for (slot, parameter) in slots.iter_mut().zip(&code.routine.parameters) {
             slot.domain = parameter.declared.domain;
         }
-        slots.resize_with(program.variables.len(), || Slot::new(Typed::null(DataType::of(TypeKind::Record))));
-        slots[program.found] = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
+        (slots[program.found], values[program.found]) = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
         let (held, rows) =
             (execution.connection.core.shard.scratch().budget().hold(0), row_store(execution.connection));
         Frame {
@@ -115,6 +122,7 @@ impl<'a> Frame<'a> {
             code,
             program,
             slots,
+            values,
             tables: Vec::new(),
             held,
             result,
@@ -124,6 +132,7 @@ impl<'a> Frame<'a> {
             caught: None,
             guarded_blocks: 0,
             statements: 0,
+            effort: Effort::default(),
             context: None,
         }
     }
@@ -166,13 +175,16 @@ impl<'a> Frame<'a> {
 
     /// The values of its OUT parameters, as its result.
     pub fn outputs(&mut self) -> Value {
-        let routine = &self.code.routine;
-        let outputs = routine.parameters.iter().zip(&self.slots).filter(|(parameter, _)| parameter.mode.is_output());
-        let mut value = |slot: &Slot| match slot.is_open {
-            true => as_record(self.execution.connection, &slot.typed),
-            false => slot.value(),
+        let routine = &*self.code.routine;
+        let outputs = routine.parameters.iter().enumerate().filter(|(_, parameter)| parameter.mode.is_output());
+        let mut value = |slot: usize| match self.slots[slot].is_open {
+            true => {
+                let typed = self.typed(slot);
+                as_record(self.execution.connection, &typed)
+            }
+            false => self.value_of(slot),
         };
-        let mut values: Vec<Value> = outputs.map(|(_, slot)| value(slot)).collect();
+        let mut values: Vec<Value> = outputs.map(|(slot, _)| value(slot)).collect();
         if values.len() == 1 && !routine.is_procedure { values.remove(0) } else { Value::Record(values.into()) }
     }
 
@@ -195,69 +207,91 @@ impl<'a> Frame<'a> {
     }
 
     /// A value in another type.
+    #[inline]
     pub fn converted(&mut self, typed: Typed, to: DataType) -> Result<Value> {
         if typed.fits(to) {
             return Ok(typed.value);
         }
+        self.effort.add(typed.value.heap_bytes());
         typed.into_type(to, current_context(&mut self.context, &mut self.execution))
     }
 
-    /// Lends the context with some variables as its parameters. See [`Frame::parameters`].
+    /// Brings the context up to date, and gives its facts.
     #[inline]
-    pub fn with_parameters<T>(&mut self, slots: &[usize], reads_clock: bool, work: impl FnOnce(&Context) -> T) -> T {
-        let context = Arc::make_mut(current_context(&mut self.context, &mut self.execution));
-        if reads_clock {
+    pub fn refresh(&mut self) -> &Arc<SessionFacts> {
+        &current_context(&mut self.context, &mut self.execution).session
+    }
+
+    /// The value of an expression that reads some variables, unless that is left to the general evaluator. It follows
+    /// [`Frame::refresh`] and [`Frame::join_texts`], with no wait in between.
+    #[inline]
+    pub fn simple_value(&mut self, slots: &[usize], simple: &Simple) -> Option<Value> {
+        let context = self.context.as_mut().filter(|_| !simple.is_random || !self.execution.state.is_tentative)?;
+        if !simple.is_bounded {
+            self.effort.add_unknown();
+        }
+        if !simple.reads_clock && !simple.reads_parameters {
+            return simple.value(&self.values, context);
+        }
+        let context = Arc::make_mut(context);
+        if simple.reads_clock {
             context.clock_micros = self.execution.connection.core.shard.env().wall_micros();
         }
-        context.parameters.extend(slots.iter().map(|slot| self.slots[*slot].typed.value.clone()));
-        let result = work(context);
+        context.parameters.extend(slots.iter().map(|slot| self.values[*slot].clone()));
+        let value = simple.value(&self.values, context);
         // An array that stayed here would be copied by its next change.
         context.parameters.clear();
-        result
+        value
     }
 
     /// The values of some variables. A text is complete only after [`Frame::join_texts`].
     pub fn parameters(&self, slots: &[usize]) -> impl Iterator<Item = Value> {
-        slots.iter().map(|slot| self.slots[*slot].typed.value.clone())
+        slots.iter().map(|slot| self.values[*slot].clone())
     }
 
     /// Precedes a read of some variables: joins what has been appended to their texts.
     #[inline]
     pub fn join_texts(&mut self, slots: &[usize]) {
-        for slot in slots {
-            let slot = &mut self.slots[*slot];
-            if !slot.tail.is_empty() {
-                slot.typed.value = slot.value();
-                slot.tail = String::new();
+        for &slot in slots {
+            if !self.slots[slot].tail.is_empty() {
+                self.values[slot] = self.value_of(slot);
+                self.slots[slot].tail = String::new();
+                self.effort.add(self.slots[slot].bytes);
             }
         }
     }
 
     #[inline]
     pub fn type_of(&self, slot: usize) -> DataType {
-        self.slots[slot].typed.data_type
+        self.slots[slot].data_type
     }
 
     pub fn value_of(&self, slot: usize) -> Value {
-        self.slots[slot].value()
+        self.slots[slot].completed(&self.values[slot])
+    }
+
+    fn typed(&self, slot: usize) -> Typed {
+        Typed { value: self.value_of(slot), data_type: self.type_of(slot) }
     }
 
     /// Sets a variable that the language provides.
+    #[inline]
     pub fn provide(&mut self, slot: usize, typed: Typed) {
+        self.values[slot] = typed.value;
         let slot = &mut self.slots[slot];
-        (slot.typed, slot.is_open) = (typed, false);
+        (slot.data_type, slot.is_open) = (typed.data_type, false);
         slot.tail.clear();
     }
 
     pub fn set_found(&mut self, found: bool) {
-        self.slots[self.program.found].typed.value = Value::Bool(found);
+        self.values[self.program.found] = Value::Bool(found);
     }
 
     /// Gives a variable its type and its default.
     pub async fn declare(&mut self, slot: usize) -> Result<()> {
         let (variable, declared) = (&self.program.variables[slot], self.declared_type(slot)?);
-        let bytes = self.slots[slot].bytes;
-        self.slots[slot] = Slot { domain: declared.domain, bytes, ..Slot::new(Typed::null(declared.data_type)) };
+        let (bytes, (empty, null)) = (self.slots[slot].bytes, Slot::new(Typed::null(declared.data_type)));
+        (self.slots[slot], self.values[slot]) = (Slot { domain: declared.domain, bytes, ..empty }, null);
         let initial = match &variable.default {
             Some(default) => self.evaluate(default).await?,
             None if variable.cursor.is_some() => Typed::text(&variable.name),
@@ -283,10 +317,27 @@ impl<'a> Frame<'a> {
             .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" of {row} does not exist")))
     }
 
+    /// Whether a target is a whole variable that takes a value by a mere cast.
+    #[inline]
+    pub fn is_plain(&self, target: &Target) -> bool {
+        let Slot { data_type, domain, is_open, .. } = &self.slots[target.slot];
+        target.fields.is_empty() && domain.is_none() && !is_open && !data_type.kind.is_row()
+    }
+
+    /// Stores a value in such a variable.
+    #[inline]
+    pub fn assign_plain(&mut self, slot: usize, typed: Typed) -> Result<()> {
+        let data_type = self.type_of(slot);
+        let value =
+            if typed.data_type == data_type { typed.value } else { self.converted(typed.resolved(), data_type)? };
+        self.check_not_null(slot, &value)?;
+        self.put(slot, Typed { value, data_type })
+    }
+
     /// Stores a value in a variable or a field, in its type.
     pub async fn assign(&mut self, target: &Target, typed: Typed) -> Result<()> {
         let (slot, typed) = (&self.slots[target.slot], typed.resolved());
-        let own_type = slot.typed.data_type;
+        let own_type = slot.data_type;
         if !target.fields.is_empty() || !slot.is_open && !typed.fits(own_type) {
             let value = match target.fields.is_empty() && !own_type.kind.is_row() {
                 true => Some(self.converted(typed.clone(), own_type)?),
@@ -316,8 +367,8 @@ impl<'a> Frame<'a> {
         from: DataType,
         change: impl FnOnce(Typed, &Context) -> Result<Typed>,
     ) -> Result<()> {
-        let (context, old) =
-            (self.context(), Typed { value: self.value_of(target.slot), data_type: self.type_of(target.slot) });
+        self.effort.add_unknown();
+        let (context, old) = (self.context(), self.typed(target.slot));
         let (name, data_type) = (self.program.variables[target.slot].name.as_str(), old.data_type);
         let value = old.with_field((name, &target.fields), &context, |field| change(field, &context))?;
         let typed = Typed { value, data_type };
@@ -333,7 +384,7 @@ impl<'a> Frame<'a> {
     /// be checked first.
     #[inline]
     pub fn may_change_in_place(&self, target: &Target) -> bool {
-        let Slot { typed: Typed { data_type, .. }, domain, is_open, bytes, .. } = &self.slots[target.slot];
+        let Slot { data_type, domain, is_open, bytes, .. } = &self.slots[target.slot];
         let is_text = || matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar) && data_type.length().is_none();
         *bytes > 0 && target.fields.is_empty() && domain.is_none() && !is_open && (data_type.array || is_text())
     }
@@ -344,9 +395,10 @@ impl<'a> Frame<'a> {
         slot: usize,
         pieces: impl Iterator<Item = Option<&'t str>> + Clone,
     ) -> Result<bool> {
-        let (slot, added) =
-            (&mut self.slots[slot], pieces.clone().map(|piece| piece.map(str::len)).sum::<Option<usize>>());
-        let (Value::Text(start), Some(added)) = (&slot.typed.value, added) else { return Ok(false) };
+        let added = pieces.clone().map(|piece| piece.map(str::len)).sum::<Option<usize>>();
+        let (Value::Text(start), Some(added)) = (&self.values[slot], added) else { return Ok(false) };
+        let slot = &mut self.slots[slot];
+        self.effort.add(added);
         let bytes = start.len() + slot.tail.len() + added;
         check_length(bytes)?;
         recharge(&mut self.held, slot.bytes, bytes)?;
@@ -358,29 +410,43 @@ impl<'a> Frame<'a> {
     /// Stores consecutive elements in such an array, from these subscripts on or else at its end. Returns false, and changes
     /// nothing, for a case that is left to the array functions.
     pub fn set_elements(&mut self, slot: usize, subscripts: Option<&[i64]>, elements: &[Value]) -> Result<bool> {
+        let Value::Array(array) = &mut self.values[slot] else { return Ok(false) };
         let slot = &mut self.slots[slot];
-        let Value::Array(array) = &mut slot.typed.value else { return Ok(false) };
         let Some(splice) = Splice::new(array, subscripts, elements) else { return Ok(false) };
         let Some(bytes) = splice.bytes_after(array, slot.bytes) else { return Ok(false) };
         recharge(&mut self.held, slot.bytes, bytes)?;
         // This copies the array if another variable or a running statement still has it.
-        steps::count(if Arc::strong_count(array) > 1 { array.values.len() } else { 0 });
+        let copied = if Arc::strong_count(array) > 1 { array.values.len() } else { 0 };
+        steps::count(copied);
+        self.effort.add(size_of::<Value>() * (copied + splice.moved(array)));
         splice.apply(Arc::make_mut(array));
         slot.bytes = bytes;
         Ok(true)
     }
 
     async fn store(&mut self, slot: usize, typed: Typed) -> Result<()> {
+        self.check_not_null(slot, &typed.value)?;
+        check_domain(self.routines, &mut self.execution, &typed, self.slots[slot].domain).await?;
+        self.put(slot, typed)
+    }
+
+    #[inline]
+    fn check_not_null(&self, slot: usize, value: &Value) -> Result<()> {
         let variable = &self.program.variables[slot];
-        if variable.is_not_null && typed.value.is_null() {
+        if variable.is_not_null && value.is_null() {
             let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
-        check_domain(self.routines, &mut self.execution, &typed, self.slots[slot].domain).await?;
-        let bytes = typed.value.heap_bytes();
-        let slot = &mut self.slots[slot];
+        Ok(())
+    }
+
+    #[inline]
+    fn put(&mut self, number: usize, typed: Typed) -> Result<()> {
+        let (slot, bytes) = (&mut self.slots[number], typed.value.heap_bytes());
         recharge(&mut self.held, slot.bytes, bytes)?;
-        (slot.typed, slot.tail, slot.bytes) = (typed, String::new(), bytes);
+        self.effort.add(bytes);
+        (slot.data_type, slot.tail, slot.bytes) = (typed.data_type, String::new(), bytes);
+        self.values[number] = typed.value;
         Ok(())
     }
 
@@ -403,7 +469,7 @@ impl<'a> Frame<'a> {
     pub async fn prepare(&mut self, sql: &Sql) -> Result<(Rc<CachedPlan>, Vec<Value>)> {
         let (names, tables) = self.tables_in(&sql.text).await?;
         self.join_texts(&sql.slots);
-        let (types, values) = split(sql.slots.iter().map(|slot| self.slots[*slot].typed.clone()).chain(tables));
+        let (types, values) = split(sql.slots.iter().map(|slot| self.typed(*slot)).chain(tables));
         Ok((self.code.plan_of(&self.execution, sql, &types, &names).await?, values))
     }
 
@@ -487,6 +553,7 @@ fn current_context<'c>(context: &'c mut Option<Arc<Context>>, execution: &mut Ex
 }
 
 /// Replaces the charge of one variable. After 53200, which a handler may catch, the old charge stays.
+#[inline]
 fn recharge(held: &mut Held, old: usize, new: usize) -> Result<()> {
     if new == old {
         return Ok(());

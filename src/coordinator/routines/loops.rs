@@ -22,6 +22,40 @@ use std::sync::Arc;
 /// A loop may end only by the error of a row that is held, so these are sent after so many rounds.
 const HELD_ROUNDS_MAX: u64 = 4096;
 
+/// The work of a call since it last offered other tasks a turn, in about nanoseconds. That offer reads the clock, which takes as long
+/// as a short round.
+#[derive(Default)]
+pub struct Effort(usize);
+
+impl Effort {
+    const STEP: usize = 30;
+    const MAX: usize = 4000;
+
+    /// Adds the bytes that were copied or read.
+    #[inline]
+    pub fn add(&mut self, bytes: usize) {
+        self.0 = self.0.saturating_add(bytes);
+    }
+
+    #[inline]
+    pub fn add_step(&mut self) {
+        self.add(Effort::STEP);
+    }
+
+    /// Adds work of any length.
+    #[inline]
+    pub fn add_unknown(&mut self) {
+        self.0 = Effort::MAX;
+    }
+
+    /// Adds a round of a loop. If the next offer is due, it begins anew.
+    fn is_turn_due(&mut self) -> bool {
+        let is_due = self.0 >= Effort::MAX;
+        self.0 = Effort::STEP + if is_due { 0 } else { self.0 };
+        is_due
+    }
+}
+
 /// What decides whether a loop goes on, and sets its variables.
 enum Source<'p> {
     While(Option<&'p Sql>),
@@ -40,7 +74,9 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
     }
     let flow = loop {
         // A body may never have to wait.
-        frame.execution.connection.core.shard.env().yield_if_needed().await;
+        if frame.effort.is_turn_due() {
+            frame.execution.connection.core.shard.env().yield_if_needed().await;
+        }
         frame.execution.connection.cancel.check()?;
         frame.place = place;
         if !source.advance(frame).await? {

@@ -49,17 +49,33 @@ pub async fn run_block(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     })
 }
 
-pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
+pub async fn run_steps(frame: &mut Frame<'_>, mut steps: &[Step]) -> Result<Flow> {
     let around = frame.place;
-    for step in steps {
+    while let [step, rest @ ..] = run_at_once(frame, steps)? {
         frame.place = Some((step.line, step.action.name()));
+        frame.effort.add_step();
         match run_action(frame, &step.action).await? {
-            Flow::Next => {}
+            Flow::Next => steps = rest,
             flow => return Ok(flow),
         }
     }
     frame.place = around;
     Ok(Flow::Next)
+}
+
+/// Runs the first statements for as long as they are assignments that take no wait, and gives the others.
+fn run_at_once<'s>(frame: &mut Frame<'_>, mut steps: &'s [Step]) -> Result<&'s [Step]> {
+    let around = frame.place;
+    while let [Step { line, action: action @ Action::Assign { target, subscripts, value } }, rest @ ..] = steps {
+        frame.place = Some((*line, action.name()));
+        if !assignments::run_at_once(frame, target, subscripts, value)? {
+            break;
+        }
+        frame.effort.add_step();
+        steps = rest;
+    }
+    frame.place = around;
+    Ok(steps)
 }
 
 /// The statements that loops mostly consist of allocate no future.
@@ -72,8 +88,9 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
                 frame.provide(*slot, typed);
             }
             let chosen = first_that_holds(frame, branches).await?.or(otherwise.as_deref()).ok_or_else(no_case)?;
-            if !chosen.is_empty() {
-                return with_stack(Box::pin(run_steps(frame, chosen))).await;
+            let rest = run_at_once(frame, chosen)?;
+            if !rest.is_empty() {
+                return with_stack(Box::pin(run_steps(frame, rest))).await;
             }
         }
         Action::Leave { continues, label, condition } => {
@@ -100,6 +117,7 @@ fn has_own_effect(action: &Action) -> bool {
 
 /// The largest futures are boxed once more.
 async fn run_rare_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
+    frame.effort.add_unknown();
     if has_own_effect(action) {
         before_effect(&mut frame.execution).await?;
     }

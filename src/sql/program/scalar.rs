@@ -76,6 +76,9 @@ impl Scope<'_> {
             Expr::Call { function, arguments, data_type } => match &arguments[..] {
                 [left, right] => {
                     let values = [self.value(left)?, self.value(right)?];
+                    if let Some(number) = whole_values(*function, &values[0], &values[1]) {
+                        return number.ok();
+                    }
                     self.call(*function, &values, &[left.data_type(), right.data_type()], *data_type)
                 }
                 _ => {
@@ -123,11 +126,6 @@ impl Scope<'_> {
     }
 
     fn call(&self, function: Function, values: &[Value], types: &[DataType], result: DataType) -> Option<Value> {
-        if let [left, right] = values
-            && let Some(number) = whole_values(function, left, right)
-        {
-            return number.ok();
-        }
         if is_strict(function) && values.iter().any(Value::is_null) {
             return Some(Value::Null);
         }

@@ -16,28 +16,39 @@ use crate::{
 };
 use std::cell::Cell;
 
-/// After an expression has failed or proved long, so many evaluations are left to the general evaluator.
-const PAUSED_EVALUATIONS: u8 = 64;
+/// After an expression has failed or proved long, so many attempts give up at once.
+const PAUSED_ATTEMPTS: u8 = 128;
 
 /// Functions that look at one element or only at the dimensions, however large the array is.
 const OF_DIMENSIONS: &[&str] = &["array_length", "array_lower", "array_upper", "array_ndims", "cardinality"];
 
-/// What is known of an expression that has no side effects and reads nothing but its parameters.
+/// A copy of an expression that has no side effects and reads nothing but variables. It outlasts its plan.
 #[derive(Debug)]
 pub struct Simple {
+    /// Its columns are the variables.
+    expr: Expr,
+    /// It reads the variables from the parameters of the context instead, since the general evaluator computes a part of it.
+    pub reads_parameters: bool,
     pub reads_clock: bool,
     /// If its value were discarded, a random condition would get a second chance.
     pub is_random: bool,
     is_supported: bool,
     /// Its work does not depend on the sizes of its values, so it needs no fiber.
-    is_bounded: bool,
+    pub is_bounded: bool,
     pause: Cell<u8>,
 }
 
 impl Simple {
-    /// `None` for an expression that is large or may have effects.
-    pub fn of(expr: &Expr) -> Option<Simple> {
-        is_repeatable(expr).then(|| Simple {
+    /// `slots` has the variable of each parameter. `None` for an expression that is large or may have effects.
+    pub fn of(expr: &Expr, slots: &[usize]) -> Option<Simple> {
+        let mut copy = is_repeatable(expr).then(|| expr.clone())?;
+        let reads_parameters = any(expr, &|part| matches!(part, Expr::Array { .. } | Expr::Chain { .. }));
+        if !reads_parameters {
+            name_variables(&mut copy, slots)?;
+        }
+        Some(Simple {
+            expr: copy,
+            reads_parameters,
             reads_clock: any(expr, &reads_clock),
             is_random: any(expr, &|part| calls(part, &["random"])),
             is_supported: !any(expr, &|part| !is_supported(part) && !is_field(part)),
@@ -46,10 +57,19 @@ impl Simple {
         })
     }
 
-    /// The value of that expression. After `None` the general evaluator has to compute it, and reports any error or warning.
+    pub fn data_type(&self) -> DataType {
+        self.expr.data_type()
+    }
+
+    /// About how much memory it keeps.
+    pub fn bytes(&self) -> usize {
+        bytes_of(&self.expr)
+    }
+
+    /// Its value. After `None` the general evaluator has to compute it, and reports any error or warning.
     #[inline]
-    pub fn value(&self, expr: &Expr, context: &Context) -> Option<Value> {
-        let scope = Scope { row: &[], arguments: &[], context };
+    pub fn value(&self, variables: &[Value], context: &Context) -> Option<Value> {
+        let (scope, expr) = (Scope { row: variables, arguments: &[], context }, &self.expr);
         if !self.is_supported {
             return None;
         } else if self.is_bounded {
@@ -59,9 +79,25 @@ impl Simple {
         }
         let value = in_one_slice(|| scope.value(expr));
         let value = context.take_warnings().is_empty().then_some(value).flatten();
-        self.pause.set(if value.is_none() { PAUSED_EVALUATIONS } else { 0 });
+        self.pause.set(if value.is_none() { PAUSED_ATTEMPTS } else { 0 });
         value
     }
+}
+
+fn name_variables(expr: &mut Expr, slots: &[usize]) -> Option<()> {
+    if let Expr::Parameter { number, data_type } = *expr {
+        *expr = Expr::Column { position: *slots.get(number)?, data_type };
+    }
+    expr.children_mut().into_iter().try_for_each(|part| name_variables(part, slots))
+}
+
+fn bytes_of(expr: &Expr) -> usize {
+    let own = match expr {
+        Expr::Literal { value, .. } => value.heap_bytes(),
+        Expr::InSorted { members, .. } => members.iter().map(|it| size_of::<Value>() + it.heap_bytes()).sum(),
+        _ => 0,
+    };
+    size_of::<Expr>() + own + expr.children().into_iter().map(bytes_of).sum::<usize>()
 }
 
 fn is_field(part: &Expr) -> bool {

@@ -160,8 +160,17 @@ pub(crate) fn float_underflow() -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow")
 }
 
-/// `+ - * / %` on two single integers of one width.
+/// `+ - * / %` on two single integers of one width, or on an `integer` and a `bigint`.
 pub(crate) fn whole_values(function: Function, left: &Value, right: &Value) -> Option<Result<Value>> {
+    match (left, right) {
+        (Value::Int8(_), Value::Int4(b)) => of_one_width(function, left, &Value::Int8(i64::from(*b))),
+        (Value::Int4(a), Value::Int8(_)) => of_one_width(function, &Value::Int8(i64::from(*a)), right),
+        _ => of_one_width(function, left, right),
+    }
+}
+
+#[inline]
+fn of_one_width(function: Function, left: &Value, right: &Value) -> Option<Result<Value>> {
     macro_rules! attempt {
         ($($variant:ident),*) => {
             match (left, right) {
