@@ -362,7 +362,7 @@ impl Transaction {
         self.deferred.borrow_mut().take_if(|row| statements.contains(&row.statement));
         let call = || calls::Rollback { transaction: self.id, statements: statements.clone(), keep_locks };
         let tablets = match self.failed_call {
-            _ if statements.is_empty() => Vec::new(),
+            _ if statements.is_empty() && !keep_locks => Vec::new(),
             Some((statement, tablet)) if statements == (statement..=statement) => vec![tablet],
             _ => self.known_at(),
         };
