@@ -8,9 +8,37 @@
 
 use crate::base::steps;
 use std::{
+    borrow::Borrow,
     collections::BTreeMap,
     ops::{Bound, RangeInclusive},
 };
+
+/// A key, ordered as its bytes are. Its first bytes are there again as numbers, which decide most comparisons of an insertion.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// Padded with zeros.
+    head: (u64, u64, u64),
+    bytes: Vec<u8>,
+}
+
+impl Key {
+    fn new(bytes: Vec<u8>) -> Key {
+        let word = |start: usize| {
+            let rest = bytes.get(start..).unwrap_or_default();
+            match rest.first_chunk() {
+                Some(whole) => u64::from_be_bytes(*whole),
+                None => rest.iter().enumerate().map(|(place, byte)| u64::from(*byte) << (56 - 8 * place)).sum(),
+            }
+        };
+        Key { head: (word(0), word(8), word(16)), bytes }
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 /// What one statement did to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +69,7 @@ pub enum Own<'a> {
 /// Buffered writes in key order.
 #[derive(Clone, Debug, Default)]
 pub struct Buffer {
-    entries: BTreeMap<Vec<u8>, Entry>,
+    entries: BTreeMap<Key, Entry>,
     bytes: usize,
 }
 
@@ -79,9 +107,9 @@ impl Buffer {
     pub fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>, insert: bool, statement: u32) {
         let version = Version { statement, value };
         self.bytes += cost(&version);
-        match self.entries.entry(key) {
+        match self.entries.entry(Key::new(key)) {
             std::collections::btree_map::Entry::Vacant(vacant) => {
-                self.bytes += vacant.key().len() + ENTRY_BYTES;
+                self.bytes += vacant.key().bytes.len() + ENTRY_BYTES;
                 vacant.insert(Entry { inserted: insert, newest: version, older: Vec::new() });
             }
             std::collections::btree_map::Entry::Occupied(mut occupied) => {
@@ -124,7 +152,7 @@ impl Buffer {
             let (key, entry) = if reverse { entries.next_back()? } else { entries.next()? };
             match entry.seen_by(statement) {
                 Own::Nothing => {}
-                seen => return Some((key, seen)),
+                seen => return Some((&key.bytes, seen)),
             }
         }
     }
@@ -132,7 +160,7 @@ impl Buffer {
     /// Forgets the writes of some statements.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
         steps::count(self.entries.len());
-        self.entries.retain(|key, entry| entry.rollback(key, statements, &mut self.bytes));
+        self.entries.retain(|key, entry| entry.rollback(&key.bytes, statements, &mut self.bytes));
     }
 
     /// The same for one key.
@@ -152,13 +180,14 @@ impl Buffer {
     pub fn versions(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>, bool, u32)> {
         self.entries.iter().flat_map(|(key, entry)| {
             let versions = entry.older.iter().chain([&entry.newest]);
-            versions.map(move |version| (key.as_slice(), version.value.as_deref(), entry.inserted, version.statement))
+            versions
+                .map(move |version| (key.bytes.as_slice(), version.value.as_deref(), entry.inserted, version.statement))
         })
     }
 
     /// All keys.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.entries.keys().map(Vec::as_slice)
+        self.entries.keys().map(|key| key.bytes.as_slice())
     }
 
     /// Whether the transaction's first write of a key was an insert.
@@ -169,13 +198,13 @@ impl Buffer {
     /// The writes to commit, in key order. A key that was inserted and deleted again never was and is left out.
     pub fn into_writes(self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let kept = self.entries.into_iter().filter(|(_, entry)| !(entry.inserted && entry.newest.value.is_none()));
-        kept.map(|(key, entry)| (key, entry.newest.value)).collect()
+        kept.map(|(key, entry)| (key.bytes, entry.newest.value)).collect()
     }
 
     /// Everything, by statement: what is spilled as one set of versions per statement, so that it can be taken back.
     pub fn into_statements(self) -> BTreeMap<u32, Vec<(Vec<u8>, Option<Vec<u8>>)>> {
         let mut statements: BTreeMap<u32, Vec<_>> = BTreeMap::new();
-        for (key, entry) in self.entries {
+        for (Key { bytes: key, .. }, entry) in self.entries {
             for version in entry.older {
                 statements.entry(version.statement).or_default().push((key.clone(), version.value));
             }
@@ -245,6 +274,21 @@ mod tests {
         assert_eq!(buffer.get(b"a", 5), Own::Deleted);
         assert_eq!(buffer.newest(b"a"), Own::Deleted);
         assert_eq!(buffer.get(b"b", 5), Own::Nothing);
+    }
+
+    #[test]
+    fn keys_are_ordered_as_their_bytes() {
+        let mut keys = Vec::new();
+        for length in [0, 1, 7, 8, 9, 15, 16, 17, 23, 24, 25] {
+            for (filler, last) in [(0, 0), (0, 1), (0, 255), (255, 0), (255, 255)] {
+                keys.push([vec![filler; length], vec![last]].concat());
+            }
+        }
+        for one in &keys {
+            for other in &keys {
+                assert_eq!(Key::new(one.clone()).cmp(&Key::new(other.clone())), one.cmp(other), "{one:?} {other:?}");
+            }
+        }
     }
 
     #[test]

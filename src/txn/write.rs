@@ -280,17 +280,18 @@ impl Transactions {
             let mut state = self.0.state.borrow_mut();
             let open = writer.open(&mut state)?;
             open.locked.are_wanted |= matches!(write.kind, WriteKind::Lock);
-            let is_new = open.buffer.newest(&write.key) == Own::Nothing;
+            let (mode, claims) = (mode_of(write), open.claims.len());
+            let is_strongest = mode == LockMode::AccessExclusive;
+            let needs_lock = is_strongest || open.buffer.newest(&write.key) == Own::Nothing;
             // An insert also needs to know whether the version that it sees is live.
             let may_skip = !open.own.is_empty() && !matches!(write.kind, WriteKind::Insert(_));
             let spilled = may_skip.then(|| View { snapshot: open.snapshot, own: open.own.clone() });
-            let mode = mode_of(write);
-            if (is_new || mode == LockMode::AccessExclusive)
-                && let Some(obstacle) = take_lock(&mut state, writer, &write.key, mode)?
-            {
+            if needs_lock && let Some(obstacle) = take_lock(&mut state, writer, &write.key, mode)? {
                 return Ok(Tried::Wait(obstacle));
             }
-            (is_new, spilled)
+            // It holds the locks of all keys in its buffer, so a new lock saves a search there.
+            let is_new = |open: &mut Open| open.claims.len() > claims || open.buffer.newest(&write.key) == Own::Nothing;
+            (if is_strongest { is_new(writer.open(&mut state)?) } else { needs_lock }, spilled)
         };
         if spilled.is_some_and(|view| self.0.lsm.rules_out_conflict(&view, &write.key)) {
             return self.check_and_buffer(writer, write, Newest::Absent, is_new);

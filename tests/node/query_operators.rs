@@ -48,6 +48,21 @@ fn lookups_count_as_reads(first: &mut Client, second: &mut Client) {
     }
 }
 
+/// Each transaction adds a row at the end of the path that the other one has followed through an index.
+fn recursions_count_as_reads(first: &mut Client, second: &mut Client) {
+    let term = "SELECT c.id FROM r JOIN child c ON c.parent = r.id";
+    let read = |id: u32| format!("WITH RECURSIVE r (id) AS (SELECT {id} UNION {term}) SELECT count(*) FROM r");
+    for (parents, is_refused) in [([4012, 4011], true), ([4013, 4014], false)] {
+        first.batch_execute(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}", read(11))).unwrap();
+        second.batch_execute(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}", read(12))).unwrap();
+        first.batch_execute(&format!("INSERT INTO child VALUES (9001, {}, 0); COMMIT", parents[0])).unwrap();
+        let outcome = second.batch_execute(&format!("INSERT INTO child VALUES (9002, {}, 0); COMMIT", parents[1]));
+        let code = outcome.err().map(|error| error.code().unwrap().code().to_owned());
+        assert_eq!(code.as_deref(), is_refused.then_some("40001"), "{parents:?}");
+        second.batch_execute("ROLLBACK; DELETE FROM child WHERE id > 9000").unwrap();
+    }
+}
+
 fn endless_work_is_stopped(client: &mut Client) {
     client.batch_execute("SET statement_timeout = 100").unwrap();
     for query in [
@@ -129,6 +144,7 @@ fn operators_of_the_coordinator() {
     lookups_read_few_rows(&mut client);
     ordered_sides_are_merged(&mut client);
     lookups_count_as_reads(&mut client, &mut other);
+    recursions_count_as_reads(&mut client, &mut other);
     endless_work_is_stopped(&mut client);
     memory_is_bounded(&mut client);
     changed_rows_are_spilled(&mut client);

@@ -365,7 +365,9 @@ impl Query {
                 if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {
                     inner.add_work_table(rows, &mut parent);
                 }
-                inner.next(asked, &parent, core).await
+                let rows = inner.next(asked, &parent, core).await;
+                inner.expanded.take().into_iter().for_each(|expanded| self.executor.end_iterations(source, expanded));
+                rows
             }
             (Feed::Subquery(subquery), Some(asked)) => subquery.values(asked, &parent, core).await.map(Some),
             _ => Err(Error::internal("a subquery was not asked anything")),

@@ -5,7 +5,7 @@ use super::{
     batched::may_be_spurious,
     followers::Followers,
     gather::{Place, Query},
-    program::term,
+    program::term::{self, Iterations},
 };
 use crate::{
     base::{batch::Batch, value::Value},
@@ -59,7 +59,8 @@ impl Parent {
     }
 }
 
-fn with_slots(context: &Context, values: &[(usize, Value)]) -> Arc<Context> {
+/// A copy of a context, with values in some slots.
+pub(super) fn with_slots(context: &Context, values: &[(usize, Value)]) -> Arc<Context> {
     let mut context = context.clone();
     for (slot, value) in values {
         // The optimizer takes any number that the plan does not use, also that of a subquery elsewhere in the statement.
@@ -96,6 +97,8 @@ pub struct InnerPlan {
     has_run: bool,
     /// The row program of a recursive term, from the first run until it fails.
     term: Option<Term>,
+    /// Set when that has given all rows of a run: see [`Iterations::expanded`].
+    pub expanded: Option<usize>,
     /// What its runs did, if they are watched, and what their subqueries did.
     measured: Measurements,
     subplans: SubplanMeasurements,
@@ -104,7 +107,17 @@ pub struct InnerPlan {
 impl InnerPlan {
     pub fn new(plan: Arc<Node>, slots: Vec<usize>) -> InnerPlan {
         let (measured, subplans) = (Measurements::default(), SubplanMeasurements::new());
-        InnerPlan { plan, slots, is_tentative: false, running: None, has_run: false, term: None, measured, subplans }
+        InnerPlan {
+            plan,
+            slots,
+            is_tentative: false,
+            running: None,
+            has_run: false,
+            term: None,
+            expanded: None,
+            measured,
+            subplans,
+        }
     }
 
     /// See [`Source::Inner`](crate::sql::execute::Source::Inner).
@@ -139,8 +152,8 @@ impl InnerPlan {
 
     async fn next_rows(&mut self, asked: Option<Batch>, parent: &Parent, core: &Rc<Core>) -> Result<Option<Batch>> {
         if let Some(values) = asked.map(|asked| asked.row(0)) {
-            if let Some(rows) = self.run_program(&values, parent, core).await {
-                self.running = None;
+            if let Some(Iterations { rows, expanded }) = self.run_program(&values, parent, core).await {
+                (self.running, self.expanded) = (None, Some(expanded));
                 return Ok(Some(rows).filter(|rows| rows.rows > 0));
             }
             self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(values), core)?);
@@ -156,14 +169,15 @@ impl InnerPlan {
     }
 
     /// All rows of a run, if it is an iteration of a recursive query that a row program can do.
-    async fn run_program(&mut self, values: &[Value], parent: &Parent, core: &Core) -> Option<Batch> {
+    async fn run_program(&mut self, values: &[Value], parent: &Parent, core: &Core) -> Option<Iterations> {
         let is_first = !std::mem::replace(&mut self.has_run, true);
-        let ([slot], [records]) = (&self.slots[..], values) else { return None };
+        let ([slot], [records, Value::Int8(count)]) = (&self.slots[..], values) else { return None };
         if is_first {
             self.term = term::compile(&self.plan, *slot, parent, &core.shard);
         }
         let program = self.term.as_ref().filter(|_| parent.context.spilled_rows_of(*slot).is_none())?;
-        let rows = term::iterate(program, term::few_rows(program, records)?, parent, &core.shard).await;
+        let work_table = term::few_rows(program, records, &core.shard)?;
+        let rows = Box::pin(term::iterate(program, (work_table, *count as usize), parent, &core.shard)).await;
         if rows.is_none() {
             self.term = None;
         }

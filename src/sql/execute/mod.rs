@@ -113,6 +113,7 @@ pub enum Source {
         types: Vec<DataType>,
     },
     /// A plan that is run anew whenever a row of values for its slots is [asked](Executor::asked) for. Each run is fed to its end.
+    /// For a recursive term one more value follows: how many iterations the run may do ([`Executor::end_iterations`]).
     Inner {
         plan: Arc<Node>,
         slots: Vec<usize>,
@@ -233,6 +234,14 @@ impl Executor {
         Ok(())
     }
 
+    /// Tells that the batch that is fed next is the whole run of a recursive term, and that the term has been run on so many of its
+    /// first rows too.
+    pub fn end_iterations(&mut self, source: usize, expanded: usize) {
+        if let Some(input) = self.environment.inputs.get_mut(source) {
+            (input.expanded, input.ended) = (expanded, true);
+        }
+    }
+
     /// Tells whether the scan's filter has been applied to the batch that is fed next.
     pub fn set_filtered(&mut self, source: usize, is_filtered: bool) {
         if let Some(input) = self.environment.inputs.get_mut(source) {
@@ -287,4 +296,6 @@ pub(crate) struct Input {
     pub is_filtered: bool,
     /// Of a subquery or an inner plan.
     pub asked: Option<Batch>,
+    /// See [`Executor::end_iterations`].
+    pub expanded: usize,
 }

@@ -2,6 +2,9 @@
 //!
 //! The recursive term runs once for each iteration and reads the rows of the previous one, its work table. The first of them are in
 //! its slot. Those that do not fit in memory go to a file that the driver hands to the run.
+//!
+//! A driver whose term maps each row by itself may run several iterations at once. Their number doubles from run to run, so a LIMIT
+//! wastes no more iterations than it has used. With UNION the driver may then expand a duplicate, but only into further duplicates.
 
 use super::{
     Step,
@@ -15,6 +18,7 @@ use crate::{
         batch::{Batch, Column, ColumnData, value_bytes},
         fiber,
         limits::BATCH_ROWS,
+        types::{DataType, TypeKind},
         value::Value,
     },
     error::Result,
@@ -22,6 +26,8 @@ use crate::{
 
 /// The rows that one run reads, those that it makes and the operators of the term share what an operator may hold.
 const WORK_TABLE_SHARE: usize = 4;
+/// The most iterations of one run.
+const ITERATIONS_MAX: i64 = 256;
 
 pub(crate) struct RecursiveUnion {
     /// `None` once it has ended.
@@ -37,6 +43,9 @@ pub(crate) struct RecursiveUnion {
     working_bytes: usize,
     /// The initial plan or the latest run has not ended.
     is_running: bool,
+    /// How many iterations the next run may do, and the most that this grows to.
+    iterations: i64,
+    iterations_max: i64,
     held: usize,
     usage: Usage,
 }
@@ -59,7 +68,10 @@ impl Records {
 
 impl RecursiveUnion {
     pub fn new(initial: Box<Operator>, inner: Inner, is_distinct: bool) -> RecursiveUnion {
+        let may_run_ahead = !is_distinct || inner.types.iter().all(has_one_spelling);
         RecursiveUnion {
+            iterations: 1,
+            iterations_max: if may_run_ahead { ITERATIONS_MAX } else { 1 },
             initial: Some(initial),
             seen: is_distinct.then(|| SeenRows::new(inner.types.clone())),
             inner,
@@ -85,7 +97,7 @@ impl RecursiveUnion {
                 let is_full = seen.is_full(environment);
                 if seen.has_candidates() && (is_full || !self.is_running || seen.is_checking()) {
                     return match seen.check(environment)? {
-                        Step::Batch(batch) => self.keep(batch, environment),
+                        Step::Batch(batch) => self.keep((batch, 0), environment),
                         step => Ok(step),
                     };
                 }
@@ -107,8 +119,9 @@ impl RecursiveUnion {
             };
             match step {
                 Step::Batch(batch) if batch.rows > 0 => {
-                    let new = self.seen.as_mut().map(|seen| seen.add(&batch));
-                    return self.keep(new.unwrap_or(batch), environment);
+                    let expanded = std::mem::take(&mut environment.inputs[self.inner.source].expanded);
+                    let new = self.new_rows(batch, expanded);
+                    return self.keep(new, environment);
                 }
                 Step::Done => (self.initial, self.is_running, self.working_bytes) = (None, false, 0),
                 other => return Ok(other),
@@ -127,14 +140,34 @@ impl RecursiveUnion {
             return Ok((!environment.spill.has_work()).then_some(Step::Done));
         }
         (self.working_bytes, self.is_running) = (records.bytes, true);
-        self.inner.start(vec![Value::array(records.values)], environment);
+        self.inner.start(vec![Value::array(records.values), Value::Int8(self.iterations)], environment);
+        self.iterations = self.iterations_max.min(2 * self.iterations);
         Ok(None)
     }
 
-    /// Keeps new rows for the next iteration, and gives them.
-    fn keep(&mut self, batch: Batch, environment: &mut Environment) -> Result<Step> {
+    /// Drops the duplicates from a batch whose first rows are expanded, and tells how many of those are left.
+    fn new_rows(&mut self, batch: Batch, expanded: usize) -> (Batch, usize) {
+        let Some(seen) = &mut self.seen else { return (batch, expanded) };
+        let (new, expanded) = if expanded == 0 {
+            (seen.add(&batch), 0)
+        } else {
+            let mut new = seen.add(&batch.slice(0, expanded));
+            let left = new.rows;
+            if expanded < batch.rows {
+                new.append(&seen.add(&batch.slice(expanded, batch.rows)));
+            }
+            (new, left)
+        };
+        if new.rows < batch.rows {
+            self.iterations = 1;
+        }
+        (new, expanded)
+    }
+
+    /// Gives new rows, and keeps those after the expanded ones for the next iteration.
+    fn keep(&mut self, (batch, expanded): (Batch, usize), environment: &mut Environment) -> Result<Step> {
         let block_bytes = block_bytes(environment.memory.operator_bytes());
-        for row in 0..batch.rows {
+        for row in expanded..batch.rows {
             let Some(overflow) = &mut self.overflow else {
                 self.produced.add(&batch, row);
                 let is_full = environment.memory.is_tight(WORK_TABLE_SHARE * self.produced.bytes);
@@ -163,4 +196,12 @@ impl RecursiveUnion {
         self.usage.note_memory(held);
         environment.memory.change(&mut self.held, held)
     }
+}
+
+/// Whether no expression can tell equal values of a type apart, as it can 1.0 and 1.00.
+fn has_one_spelling(data_type: &DataType) -> bool {
+    use TypeKind as K;
+    let is_text = matches!(data_type.kind, K::Text | K::Varchar) && data_type.modifier == -1;
+    let is_time = matches!(data_type.kind, K::Date | K::Timestamp | K::Timestamptz);
+    is_text || is_time || data_type.kind.is_integer() || matches!(data_type.kind, K::Bool | K::Uuid)
 }

@@ -4,9 +4,11 @@
 
 mod compile;
 pub(crate) mod covered;
+mod one_row;
 mod range;
 
 pub(crate) use compile::{NODES_MAX, plain_query, term};
+pub(crate) use one_row::OneRow;
 pub(crate) use range::{KeyBounds, RangeRead, Route};
 
 use super::{KeyFormat, Operand};
@@ -14,7 +16,7 @@ use crate::{
     base::{
         batch::{Batch, Column},
         ids::{IndexId, TabletId},
-        row,
+        row::{self, RowReader},
         types::DataType,
         value::Value,
     },
@@ -67,6 +69,10 @@ pub(crate) struct Term {
     /// Of the work table.
     pub types: Vec<DataType>,
     pub steps: Vec<Step>,
+    /// Present if a single row can take the steps without a batch.
+    pub one_row: Option<OneRow>,
+    /// One of its joins has an [`index_slot`](Join::index_slot).
+    pub reads_index: bool,
 }
 
 /// The index that is read, and how its entries become rows.
@@ -138,13 +144,16 @@ pub(crate) struct Limit {
     offset: Option<Operand>,
 }
 
-/// A join that finds one partner at most for each row.
+/// A join that finds few partners for each row: one at most, unless it has an `index_slot`.
 #[derive(Debug)]
 pub(crate) struct Join {
     pub right: Chain,
     pub right_types: Vec<DataType>,
     /// The key that `right` reads, over the left row. Without one, there is one left row at most.
     pub lookup: Option<Expr>,
+    /// Only in a recursive term: `right` is no read by primary key. It is read for one key at a time, and its scan has that key in
+    /// this slot.
+    pub index_slot: Option<usize>,
     /// Inner, left, semi or anti.
     pub kind: JoinKind,
     pub keys: Vec<(Expr, Expr)>,
@@ -208,6 +217,16 @@ impl Source {
     pub fn push(&self, row: &[u8], batch: &mut Batch) -> Result<()> {
         batch.rows += 1;
         row::decode_columns(row, &self.positions, &self.stored, &mut batch.columns)
+    }
+
+    /// Replaces `values` by those of a stored row.
+    pub fn decode(&self, row: &[u8], values: &mut Vec<Value>) -> Result<()> {
+        let reader = RowReader::new(row)?;
+        values.clear();
+        for (position, (data_type, missing)) in self.positions.iter().zip(&self.stored) {
+            values.push(reader.get(*position, *data_type)?.unwrap_or_else(|| missing.clone()));
+        }
+        Ok(())
     }
 }
 

@@ -104,7 +104,7 @@ fn is_field(part: &Expr) -> bool {
     matches!(part, Expr::Call { function, .. } if function.entry().is_some_and(|it| it.signature.name == "row_field"))
 }
 
-fn is_bounded(part: &Expr) -> bool {
+pub(super) fn is_bounded(part: &Expr) -> bool {
     let has_fixed_sizes = || part.children().into_iter().chain([part]).all(|it| has_fixed_size(it.data_type()));
     match part {
         Expr::Literal { .. }

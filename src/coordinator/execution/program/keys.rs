@@ -63,7 +63,7 @@ pub(super) async fn row_of_entry<'a>(
 }
 
 /// Gives the value of a key to `read`, if it has one. Returns whether the transaction has written the key.
-async fn get(
+pub(super) async fn get(
     run: &mut Run<'_>,
     table: &Table,
     (tablet, key): (TabletId, &[u8]),

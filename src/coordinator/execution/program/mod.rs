@@ -9,7 +9,7 @@ mod range;
 mod steps;
 pub(super) mod term;
 
-use super::{followers::Followers, key_batches::KeyBatches};
+use super::{followers::Followers, inner_plan::with_slots, key_batches::KeyBatches};
 use crate::{
     base::{batch::Batch, ids::TabletId, limits::BATCH_BYTES, value::Value},
     catalog::{Catalog, Keyspace, Table},
@@ -99,6 +99,8 @@ enum Read {
     /// One of the rows that a range is joined to.
     Partner(Vec<u8>),
     Scan,
+    /// A scan with this key in this slot.
+    Lookup(Box<(usize, Value)>),
 }
 
 impl<'a> Run<'a> {
@@ -138,7 +140,7 @@ impl Reads<'_> {
     pub fn rows(&self) -> impl Iterator<Item = (&Table, &[u8])> {
         self.0.iter().filter_map(|(source, _, read)| match read {
             Read::Row { key, .. } => Some((&*source.table, &key[..])),
-            Read::Partner(_) | Read::Scan => None,
+            Read::Partner(_) | Read::Scan | Read::Lookup(_) => None,
         })
     }
 
@@ -148,10 +150,15 @@ impl Reads<'_> {
             match (read, source.reread.as_ref().zip(context)) {
                 (Read::Row { is_own: true, .. }, _) => {}
                 (Read::Row { key, .. } | Read::Partner(key), None) => add(tablet, Reread::Key(key)),
+                (Read::Lookup(lookup), Some((plan, context))) => {
+                    let (slot, key) = *lookup;
+                    let context = with_slots(context, &[(slot, Value::array(vec![key]))]);
+                    add(tablet, Reread::Scans { plan: plan.clone(), context });
+                }
                 (_, Some((plan, context))) => {
                     add(tablet, Reread::Scans { plan: plan.clone(), context: context.clone() });
                 }
-                (Read::Scan, None) => return false,
+                (Read::Scan | Read::Lookup(_), None) => return false,
             }
         }
         true

@@ -1,10 +1,11 @@
 //! The steps of a program, each over all rows so far.
 
-use super::{Flow, Run, Stop, keys, range};
+use super::{Flow, Read, Run, Stop, keys, range};
 use crate::{
     base::{
         batch::{Batch, Column},
         ids::IndexId,
+        limits::{BATCH_BYTES, BATCH_ROWS},
         value::Value,
     },
     error::Result,
@@ -16,6 +17,9 @@ use crate::{
     },
 };
 use std::{borrow::Cow, cmp::Ordering};
+
+/// The most keys that a join looks up in an index, one after the other.
+const INDEX_KEYS_MAX: usize = 32;
 
 /// The rows between two steps.
 #[derive(Default)]
@@ -66,6 +70,29 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
         },
     };
     if chain.steps.is_empty() { Ok(rows) } else { apply(run, &chain.steps, rows).await }
+}
+
+/// The rows of a chain for each key of the enclosing join. Its scan has the key in `slot`.
+async fn of_each_key<'a>(run: &mut Run<'a>, (right, slot): (&'a Chain, usize), joined: &[Value]) -> Flow<Rows> {
+    if joined.len() > INDEX_KEYS_MAX {
+        return Err(Stop::TooLong);
+    }
+    let mut all = Rows::default();
+    for (origin, key) in (0_u32..).zip(joined).filter(|(_, key)| !key.is_null()) {
+        let earlier = run.reads.0.len();
+        let found = chain(run, right, std::slice::from_ref(key)).await;
+        // Also after a failure, which leaves them among the reads of earlier iterations.
+        run.reads.0[earlier..].iter_mut().for_each(|(.., read)| *read = Read::Lookup(Box::new((slot, key.clone()))));
+        let found = found?.batch;
+        if found.rows > 0 {
+            all.batch.append(&found);
+            all.origins.resize(all.batch.rows, origin);
+        }
+        if all.batch.rows > BATCH_ROWS / 2 || all.batch.bytes() > BATCH_BYTES {
+            return Err(Stop::TooLong);
+        }
+    }
+    Ok(all)
 }
 
 /// What some steps make of rows.
@@ -135,7 +162,10 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
         Some(key) => column(run, key, &left.batch).await?.values().collect(),
         None => Vec::new(),
     };
-    let mut right = chain(run, &join.right, &joined).await?;
+    let mut right = match join.index_slot {
+        Some(slot) => Box::pin(of_each_key(run, (&join.right, slot), &joined)).await?,
+        None => chain(run, &join.right, &joined).await?,
+    };
     for (of_left, of_right) in &join.keys {
         if right.batch.rows > 0 {
             let (ones, others) = (column(run, of_left, &left.batch).await?, column(run, of_right, &right.batch).await?);
@@ -148,13 +178,21 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
             right.keep(&equal);
         }
     }
+    // A left row is there once for each of its partners.
+    if join.index_slot.is_some() && right.batch.rows * left.batch.bytes() > left.batch.rows * BATCH_BYTES {
+        return Err(Stop::TooLong);
+    }
     let origins = |right: &Rows| Vec::from_iter((0..right.batch.rows as u32).map(|row| right.origin(row)));
     if let Some(condition) = join.residual.as_ref().filter(|_| right.batch.rows > 0) {
         let mut pairs = left.batch.take(&origins(&right));
         pairs.columns.extend(right.batch.columns.iter().cloned());
         right.keep(&run.evaluate(|context| select_at_once(condition, &pairs, context)).await?);
     }
-    let (matched, all) = (origins(&right), 0..left.batch.rows as u32);
+    let mut matched = origins(&right);
+    if join.index_slot.is_some() {
+        repeat_left_rows(join.kind, &mut left.batch, &mut matched);
+    }
+    let all = 0..left.batch.rows as u32;
     match join.kind {
         JoinKind::Anti => left.keep(&Vec::from_iter(all.filter(|row| matched.binary_search(row).is_err()))),
         JoinKind::Semi => left.keep(&matched),
@@ -170,4 +208,25 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
         }
     }
     Ok(())
+}
+
+/// Gives each left row one partner at most. `matched` has the left row of each partner, in ascending order.
+fn repeat_left_rows(kind: JoinKind, left: &mut Batch, matched: &mut Vec<u32>) {
+    if matches!(kind, JoinKind::Semi | JoinKind::Anti) {
+        return matched.dedup();
+    }
+    let (mut repeated, mut partners) = (Vec::new(), matched.iter_mut().peekable());
+    for row in 0..left.rows as u32 {
+        let before = repeated.len();
+        while let Some(origin) = partners.next_if(|origin| **origin == row) {
+            *origin = repeated.len() as u32;
+            repeated.push(row);
+        }
+        if repeated.len() == before {
+            repeated.push(row);
+        }
+    }
+    if repeated.len() > left.rows {
+        *left = left.take(&repeated);
+    }
 }

@@ -1,12 +1,12 @@
 //! From a physical plan to a program. Where an operator would run makes no difference for a few rows, so gathers are left out.
 
 use super::{
-    Access, Chain, Input, Join, KeyRead, Limit, RangeRead, ReadProgram, Route, Source, Step, Term,
+    Access, Chain, Input, Join, KeyRead, Limit, OneRow, RangeRead, ReadProgram, Route, Source, Step, Term,
     covered::Covered,
     range::{End, PartitionKey},
 };
 use crate::{
-    base::{batch::value_bytes, ids::IndexId, value::Value},
+    base::{batch::value_bytes, ids::IndexId, types::DataType, value::Value},
     catalog::{Catalog, Index, Privileges},
     sql::{
         actor::Need,
@@ -80,10 +80,14 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
     })
 }
 
-/// The program of the recursive term that reads this slot, if it has no side effects and finds its rows by primary key.
+/// The program of the recursive term that reads this slot, if it has no side effects and finds its rows by key or index.
 pub(crate) fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> {
-    let mut compiler = Compiler::new(catalog);
-    compiler.term(plan, slot).filter(|_| compiler.is_plain && !compiler.locks)
+    let mut compiler = Compiler { is_term: true, ..Compiler::new(catalog) };
+    let (types, steps) = compiler.term(plan, slot)?;
+    // Its rows are the next work table as they are.
+    let is_fit = compiler.is_plain && !compiler.locks && output_types(plan).len() == types.len();
+    let reads_index = steps.iter().any(|step| matches!(step, Step::Join(join) if join.index_slot.is_some()));
+    is_fit.then(|| Term { types, one_row: OneRow::of(&steps), steps, reads_index })
 }
 
 struct Compiler<'a> {
@@ -93,6 +97,29 @@ struct Compiler<'a> {
     has_scans: bool,
     is_plain: bool,
     locks: bool,
+    /// A join may look its keys up in any index.
+    is_term: bool,
+}
+
+/// Gives each bound of a scan that reads the keys of a lookup its part of one key.
+#[derive(Clone, Copy)]
+struct JoinedKey {
+    slot: Option<usize>,
+    /// The next field, if the key is a record with one for each of several columns.
+    field: Option<usize>,
+}
+
+impl JoinedKey {
+    fn new(scan: &Scan, slot: Option<usize>) -> JoinedKey {
+        let is_several = scan.bounds.iter().filter(|bound| matches!(bound, Bound::In(_))).count() > 1;
+        JoinedKey { slot, field: is_several.then_some(0) }
+    }
+
+    fn input(&mut self, list: &[Expr]) -> Option<Input> {
+        let field = self.field;
+        self.field = field.map(|field| field + 1);
+        matches!(list, [Expr::Subplan { number, .. }] if Some(*number) == self.slot).then_some(Input::Joined(field))
+    }
 }
 
 /// What the operators above a node say about it.
@@ -110,7 +137,15 @@ struct Above<'p> {
 
 impl<'a> Compiler<'a> {
     fn new(catalog: &'a Catalog) -> Compiler<'a> {
-        Compiler { catalog, nodes_left: NODES_MAX, evaluates: false, has_scans: false, is_plain: true, locks: false }
+        Compiler {
+            catalog,
+            nodes_left: NODES_MAX,
+            evaluates: false,
+            has_scans: false,
+            is_plain: true,
+            locks: false,
+            is_term: false,
+        }
     }
 
     fn point(&mut self, read: &PointRead) -> Option<Chain> {
@@ -161,25 +196,25 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// The steps of a plan that starts from the work table in a slot.
-    fn term(&mut self, node: &Node, slot: usize) -> Option<Term> {
+    /// The types of the work table in a slot, and the steps of a plan that starts from it.
+    fn term(&mut self, node: &Node, slot: usize) -> Option<(Vec<DataType>, Vec<Step>)> {
         self.nodes_left = self.nodes_left.checked_sub(1)?;
         let input = match node {
             Node::Generate { generator: Generator::WorkTable(Expr::Subplan { number, .. }), types } => {
-                return (*number == slot).then(|| Term { types: types.clone(), steps: Vec::new() });
+                return (*number == slot).then(|| (types.clone(), Vec::new()));
             }
             Node::Filter { input, .. } | Node::Project { input, .. } | Node::Nested { outer: input, .. } => input,
             _ => return None,
         };
-        let mut term = self.term(input, slot)?;
-        term.steps.push(match node {
+        let (types, mut steps) = self.term(input, slot)?;
+        steps.push(match node {
             Node::Filter { predicate, .. } => Step::Filter(self.evaluated(predicate)),
             Node::Project { expressions, .. } => self.projection(expressions),
             _ => Step::Join(
                 self.join_step(node, Above::default()).map(|(_, join)| join).filter(|it| it.takes_several_rows())?,
             ),
         });
-        Some(term)
+        Some((types, steps))
     }
 
     fn join<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<Chain> {
@@ -208,12 +243,22 @@ impl<'a> Compiler<'a> {
             return None;
         }
         let partner = self.chain(right, Above { slot: lookup.map(|it| it.slot), ..above })?;
-        let Access::Key(key) = &partner.access else { return None };
-        let lookup = lookup.filter(|_| key.inputs.iter().any(|input| matches!(input, Input::Joined(_))));
+        let is_joined = |input: &Input| matches!(input, Input::Joined(_));
+        let (lookup, is_by_row_key) = match &partner.access {
+            Access::Key(key) => {
+                (lookup.filter(|_| key.inputs.iter().any(is_joined)), partner.source.index == IndexId::PRIMARY)
+            }
+            Access::Range(range) if range.equal.iter().any(|(_, input)| is_joined(input)) => (lookup, false),
+            Access::Range(_) => return None,
+        };
+        if lookup.is_some_and(|it| it.search.is_some()) {
+            return None;
+        }
         let join = Join {
             right: partner,
             right_types: output_types(right),
             lookup: lookup.map(|it| self.column(&it.key)),
+            index_slot: lookup.filter(|_| !is_by_row_key).map(|it| it.slot),
             kind,
             keys: keys.iter().map(|(one, other)| (self.column(one), self.column(other))).collect(),
             residual: residual.as_ref().map(|condition| self.evaluated(condition)),
@@ -225,11 +270,14 @@ impl<'a> Compiler<'a> {
         let (table, index, mut computed) = (scan.table.clone(), scan.index, Vec::new());
         let is_unique = index == IndexId::PRIMARY || table.index(index).is_some_and(Index::is_immediate);
         let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. } | Bound::Null));
+        // Only a recursive term gives a scan that names the slot a context in which it can be read again.
+        let joined = |is_row_key: bool| JoinedKey::new(scan, above.slot.filter(|_| is_row_key || self.is_term));
+        let (of_key, of_range) = (joined(index == IndexId::PRIMARY), joined(false));
         let access = match KeyFormat::new(&table, index) {
             Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
-                Access::Key(KeyRead { format, inputs: self.key(scan, above.slot, &mut computed)? })
+                Access::Key(KeyRead { format, inputs: self.key(scan, of_key, &mut computed)? })
             }
-            _ => Access::Range(Box::new(self.range(scan, above.targets?, &mut computed)?)),
+            _ => Access::Range(Box::new(self.range((scan, of_range), above.targets?, &mut computed)?)),
         };
         let stored = scan.columns.iter().map(|position| {
             let column = table.columns.get(*position)?;
@@ -250,30 +298,30 @@ impl<'a> Compiler<'a> {
         (!is_range || has_short_defaults(&source)).then_some(Chain { source, access, steps })
     }
 
-    fn key(&mut self, scan: &Scan, slot: Option<usize>, computed: &mut Vec<Expr>) -> Option<Vec<Input>> {
-        // The key of a lookup by several columns is a record with a field for each.
-        let is_several = scan.bounds.iter().filter(|bound| matches!(bound, Bound::In(_))).count() > 1;
-        // A scan that names the slot could not be read again.
-        let (slot, mut fields) = (slot.filter(|_| scan.index == IndexId::PRIMARY), 0..);
+    fn key(&mut self, scan: &Scan, mut joined: JoinedKey, computed: &mut Vec<Expr>) -> Option<Vec<Input>> {
         let input = |bound: &Bound| match bound {
             Bound::Equal(value) => Some(self.input(value, computed)),
-            Bound::In(list) if matches!(list[..], [Expr::Subplan { number, .. }] if Some(number) == slot) => {
-                Some(Input::Joined(fields.next().filter(|_| is_several)))
-            }
+            Bound::In(list) => joined.input(list),
             _ => None,
         };
         scan.bounds.iter().map(input).collect()
     }
 
-    fn range(&mut self, scan: &Scan, targets: &Targets, computed: &mut Vec<Expr>) -> Option<RangeRead> {
+    fn range(
+        &mut self,
+        (scan, joined): (&Scan, JoinedKey),
+        targets: &Targets,
+        computed: &mut Vec<Expr>,
+    ) -> Option<RangeRead> {
         // Other cores do not have a temporary table in their catalogs.
         if scan.bounds.is_empty() && !scan.ordered || scan.table.id.is_temporary() {
             return None;
         }
-        let (mut equal, mut ranges) = (Vec::new(), Vec::<(_, [End; 2])>::new());
+        let (mut equal, mut ranges, mut parts) = (Vec::new(), Vec::<(_, [End; 2])>::new(), joined);
         for (bound, column) in scan.bounds.iter().zip(key_columns(&scan.table, scan.index).ok()?) {
             match bound {
                 Bound::Equal(value) if ranges.is_empty() => equal.push((column, self.input(value, computed))),
+                Bound::In(list) if ranges.is_empty() => equal.push((column, parts.input(list)?)),
                 Bound::Null => equal.push((column.finding_null(), Input::Given(Operand::Constant(Value::Null)))),
                 Bound::Range { low, high } => {
                     let ends = if column.descending { [high, low] } else { [low, high] };
@@ -287,7 +335,7 @@ impl<'a> Compiler<'a> {
             is_closed: !equal.is_empty() || matches!(ranges.first(), Some((_, [Some(_), Some(_)]))),
             equal,
             ranges,
-            route: self.route(scan, targets, computed)?,
+            route: self.route((scan, joined), targets, computed)?,
             reverse: scan.reverse,
             limit: None,
             has_filter: scan.filter.is_some(),
@@ -298,7 +346,12 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    fn route(&mut self, scan: &Scan, targets: &Targets, computed: &mut Vec<Expr>) -> Option<Route> {
+    fn route(
+        &mut self,
+        (scan, mut joined): (&Scan, JoinedKey),
+        targets: &Targets,
+        computed: &mut Vec<Expr>,
+    ) -> Option<Route> {
         let partitioner = self.catalog.keyspace(scan.table.keyspace)?.partitioner();
         let pruning = match targets {
             _ if partitioner.is_ordered() && scan.index == IndexId::PRIMARY => return Some(Route::InOrder),
@@ -313,6 +366,7 @@ impl<'a> Compiler<'a> {
         let columns = key_columns(&scan.table, pruning.index).ok()?.into_iter().zip(&pruning.bounds);
         let key = columns.map(|(column, bound)| match bound {
             Bound::Equal(value) => Some((column, self.input(value, computed))),
+            Bound::In(list) => Some((column, joined.input(list)?)),
             _ => None,
         });
         key.collect::<Option<_>>().map(PartitionKey).map(Route::One)
