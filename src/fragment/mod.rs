@@ -21,7 +21,7 @@ mod owner;
 mod position;
 mod producer;
 pub(crate) mod range;
-mod ranges;
+pub(crate) mod ranges;
 pub mod records;
 mod reread;
 mod row;

@@ -314,7 +314,7 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
     } else {
         let key = column(scan.columns.len(), DataType::of(TypeKind::Bytea));
         let merge = scan.ordered.then(|| vec![SortKey { expression: key, descending: false, nulls_first: false }]);
-        Node::Gather(Gather { input: Arc::new(Node::Scan(scan)), targets: Targets::All, merge, types })
+        Node::Gather(Gather { merge, ..Gather::new(Arc::new(Node::Scan(scan)), Targets::All, types) })
     };
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());

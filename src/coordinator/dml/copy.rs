@@ -575,7 +575,7 @@ fn table_scan(table: &Arc<Table>, columns: &[usize]) -> (Node, Vec<usize>) {
     let types = stored.iter().map(|&position| table.columns[position].data_type).collect();
     let scan = Scan::whole(table.clone(), stored, false);
     let input = Arc::new(Node::Scan(scan));
-    (Node::Gather(Gather { input, targets: Targets::All, merge: None, types }), order)
+    (Node::Gather(Gather::new(input, Targets::All, types)), order)
 }
 
 fn literals(batch: &Batch, row: usize, types: &[DataType]) -> Vec<Expr> {

@@ -71,5 +71,5 @@ fn first_keys(input: &Gather, scan: &Scan) -> Node {
     let limit = Some(Expr::Literal { value: Value::Int8(ORDERED_LOCKS_MAX as i64), data_type: int8 });
     let first = Node::Limit { input: Box::new(Node::clone(&input.input)), limit, offset: None };
     let keys = Node::Project { input: Box::new(first), expressions: vec![column(scan.columns.len(), bytea)] };
-    Node::Gather(Gather { input: Arc::new(keys), targets: input.targets.clone(), merge: None, types: vec![bytea] })
+    Node::Gather(Gather::new(Arc::new(keys), input.targets.clone(), vec![bytea]))
 }

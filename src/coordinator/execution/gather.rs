@@ -4,7 +4,7 @@
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always. In a cluster, a
-//! short fragment runs once on each core instead (`starter.rs`).
+//! short fragment runs once on each core instead (`starter.rs`). On a single node, a short scan needs no fragment (`program/scan.rs`).
 
 use super::followers::Followers;
 use super::inner_plan::{InnerPlan, Parent, without_with_rows};
@@ -16,7 +16,7 @@ use super::{
     reroute::{MapSearches, reroute},
     rounds::Rounds,
     stages::StagedGather,
-    starter::{FragmentStarter, is_multi},
+    starter::{FragmentStarter, is_multi, read_directly, reread},
     views::ViewScan,
     visibility::QueryVisibility,
 };
@@ -43,7 +43,7 @@ use crate::{
             merge::Merge,
         },
         expr::Context,
-        plan::{Gather, Node, Targets, exchange::has_exchange, first_rows},
+        plan::{Gather, Node, Targets, exchange::has_exchange},
         routing::{self, OrderedTargets, Target},
     },
     txn::{ReadView, Snapshot, is_moved},
@@ -76,6 +76,8 @@ pub struct Query {
     pub in_background: bool,
     /// No transaction will repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
     pub follows_moves: bool,
+    /// Its short scans may do without fragments.
+    pub(super) reads_directly: bool,
     searches: MapSearches,
     pub(super) followers: Option<Rc<Followers>>,
     /// For fragments that start from now on, on the core's clock; none if later statements may read on.
@@ -205,6 +207,7 @@ impl Query {
             started: false,
             in_background: false,
             follows_moves: false,
+            reads_directly: false,
             searches: MapSearches::new(),
             followers: None,
             deadline: None,
@@ -256,22 +259,17 @@ impl Query {
                     each_scan(plan, &mut |scan| is_complete &= scan.table.is_multi())
                 }
                 Feed::Waiting { plan, targets, .. } => {
-                    let read = self.reread(plan);
+                    let read = reread(plan, &self.view, &self.fragment_context);
                     targets.iter().for_each(|target| add(target.tablet, read.clone()))
                 }
                 Feed::Serial { plan, later: Later::InOrder(targets), .. } => {
-                    let read = self.reread(plan);
+                    let read = reread(plan, &self.view, &self.fragment_context);
                     targets.tablets().into_iter().for_each(|tablet| add(tablet, read.clone()))
                 }
                 _ => {}
             }
         }
         is_complete
-    }
-
-    fn reread(&self, plan: &Arc<Node>) -> Reread {
-        let marked = if self.view.transaction.is_none() { first_rows::marked(plan) } else { None };
-        Reread::Scans { plan: marked.map_or_else(|| plan.clone(), Arc::new), context: self.fragment_context.clone() }
     }
 
     /// The next rows; `None` after the last.
@@ -353,6 +351,7 @@ impl Query {
             followers: self.followers.clone(),
             in_background: self.in_background,
             follows_moves: self.follows_moves,
+            reads_directly: self.reads_directly,
             deadline: self.deadline,
             clock: self.clock.clone(),
             recorder: self.recorder.clone(),
@@ -472,6 +471,10 @@ impl Query {
     /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each
     /// leader asks others first whether it still leads.
     async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
+        if self.reads_directly {
+            let feeds = self.feeds.iter_mut().zip(self.executor.sources()).skip(sources.start).take(sources.len());
+            read_directly(&core.shard, feeds, (&self.fragment_context, self.view)).await;
+        }
         let (starter, feeds, _) = self.exchanges(core);
         for feed in feeds.iter_mut().skip(sources.start).take(sources.len()) {
             let Feed::Waiting { plan, targets, merge } = feed else { continue };

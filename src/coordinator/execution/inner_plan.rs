@@ -31,6 +31,7 @@ pub struct Parent {
     pub followers: Option<Rc<Followers>>,
     pub in_background: bool,
     pub follows_moves: bool,
+    pub reads_directly: bool,
     pub deadline: Option<Duration>,
     /// Set under EXPLAIN ANALYZE.
     pub clock: Option<Clock>,
@@ -51,7 +52,7 @@ impl Parent {
         }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
         query.followers.clone_from(&self.followers);
-        query.follows_moves = self.follows_moves;
+        (query.follows_moves, query.reads_directly) = (self.follows_moves, self.reads_directly);
         if let Some(recorder) = self.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
             query.record(recorder);
         }

@@ -351,6 +351,7 @@ impl Execution<'_> {
         }
         query.visibility = visibility::QueryVisibility::of(self);
         query.followers = followers::Followers::of(self);
+        query.reads_directly = !query.is_watched() && query.followers.is_none() && read::may_read_directly(self, &view);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
         if self.state.multi_use != MultiUse::Only {
             query.remember(self.connection.open_transaction().kv.reads_mut());

@@ -81,7 +81,10 @@ pub async fn start_read(
     }
     let Body::Query(node) = &statement.body else { return Err(Error::internal("a read has no plan")) };
     let fibers = execution.connection.preemptible();
-    fibers.run(|| execution.query(node, context).map(Box::new)).await.map(ReadRows::Streamed)
+    let mut query = fibers.run(|| execution.query(node, context).map(Box::new)).await?;
+    // A program that has given up has made the same reads.
+    query.reads_directly &= program::of(statement).is_none();
+    Ok(ReadRows::Streamed(query))
 }
 
 /// The result of a [`Body::PointRead`], which has one row or none.
@@ -108,6 +111,16 @@ pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool 
     has_one_snapshot
         && !program.locks
         && program.range().is_none_or(|range| may_read_ranges(execution) && range.is_due())
+}
+
+/// Whether the short scans of a query with operators may read as programs do (`program/scan.rs`).
+pub(super) fn may_read_directly(execution: &Execution<'_>, view: &ReadView) -> bool {
+    let router = execution.connection.core.shard.router();
+    !router.has_other_nodes()
+        && !router.leaders_can_change()
+        && view.snapshot != Timestamp::MAX
+        && execution.connection.settings.planner().has_row_programs()
+        && may_read_ranges(execution)
 }
 
 fn may_read_ranges(execution: &Execution<'_>) -> bool {

@@ -3,9 +3,15 @@
 //! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
-//! earlier round has given are recognized by their values, and not by their number.
+//! earlier round has given are recognized by their values, and not by their number. On a single node, a round without fragments
+//! comes first (`program/scan.rs`).
 
-use super::{gather::Query, inner_plan::Parent};
+use super::{
+    gather::{Query, targets_of},
+    inner_plan::Parent,
+    program::scan::{self, Extent, Found},
+    starter::reread,
+};
 use crate::{
     base::{
         batch::Batch,
@@ -36,6 +42,7 @@ pub(super) struct Rounds {
     /// That of the current round. From [`BATCH_ROWS`] on there is none.
     limit: usize,
     running: Option<Query>,
+    direct: Direct,
     /// Rows that the current round has read.
     read: usize,
     given: Given,
@@ -43,6 +50,16 @@ pub(super) struct Rounds {
     held: Held,
     /// What the fragments of earlier rounds did, if they are watched.
     measured: Measurements,
+}
+
+/// The state of the round without fragments.
+#[derive(Clone, Copy)]
+enum Direct {
+    Untried,
+    /// It has given so many rows, and there may be more.
+    Partial(usize),
+    Complete,
+    Over,
 }
 
 /// The rows that have been put out.
@@ -61,6 +78,7 @@ impl Rounds {
             gather: gather.clone(),
             limit: scan.first_rows.max(1),
             running: None,
+            direct: Direct::Untried,
             read: 0,
             given: Given::default(),
             held: budget.hold(0),
@@ -78,6 +96,19 @@ impl Rounds {
             // A follower may have moved on between two rounds.
             if parent.followers.is_some() {
                 self.limit = BATCH_ROWS;
+            }
+            if matches!(self.direct, Direct::Untried)
+                && let Some(batch) = self.read_directly(parent, core).await
+            {
+                return Ok(Some(batch));
+            }
+            match self.direct {
+                Direct::Complete => return Ok(None),
+                Direct::Partial(rows) => {
+                    self.direct = Direct::Over;
+                    self.begin_round(if rows < self.limit { self.limit } else { self.limit * GROWTH }).await;
+                }
+                Direct::Untried | Direct::Over => {}
             }
             loop {
                 let running = match self.running.take() {
@@ -106,6 +137,25 @@ impl Rounds {
                 }
             }
         })
+    }
+
+    /// The rows of the round without fragments, if it is possible and has any.
+    async fn read_directly(&mut self, parent: &Parent, core: &Core) -> Option<Batch> {
+        let context = &parent.fragment_context;
+        self.direct = Direct::Over;
+        let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
+        let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
+        let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
+        let Found { batch, is_partial } = Box::pin(reading).await?;
+        if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
+            let read = reread(&self.fragment(), &parent.view, context);
+            targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
+        }
+        self.direct = if is_partial { Direct::Partial(batch.rows) } else { Direct::Complete };
+        self.held.change(2 * batch.bytes());
+        let batch = Some(batch).filter(|batch| batch.rows > 0)?;
+        self.given.batches.extend(is_partial.then(|| batch.clone()));
+        Some(batch)
     }
 
     /// What the fragments of all rounds did.
@@ -138,17 +188,25 @@ impl Rounds {
 
     /// That of the current round.
     fn plan(&self) -> Node {
+        self.limited(Node::Gather(Gather { input: self.fragment(), reads_few: false, ..self.gather.clone() }))
+    }
+
+    /// That of the current round.
+    fn fragment(&self) -> Arc<Node> {
         let mut fragment = Node::clone(&self.gather.input);
         let scan = if let Node::Project { input, .. } = &mut fragment { &mut **input } else { &mut fragment };
         if let Node::Scan(scan) = scan {
             scan.first_rows = self.limit.min(BATCH_ROWS);
         }
+        Arc::new(self.limited(fragment))
+    }
+
+    fn limited(&self, input: Node) -> Node {
         let count = Expr::Literal { value: Value::Int8(self.limit as i64), data_type: DataType::of(TypeKind::Int8) };
-        let limited = |input: Node| match self.limit < BATCH_ROWS {
-            true => Node::Limit { input: Box::new(input), limit: Some(count.clone()), offset: None },
+        match self.limit < BATCH_ROWS {
+            true => Node::Limit { input: Box::new(input), limit: Some(count), offset: None },
             false => input,
-        };
-        limited(Node::Gather(Gather { input: Arc::new(limited(fragment)), ..self.gather.clone() }))
+        }
     }
 }
 

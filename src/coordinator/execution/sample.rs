@@ -68,7 +68,7 @@ pub async fn sample_table(
     let context = execution.context(Vec::new());
     let scan = Scan::whole(table.clone(), positions, false);
     let input = Arc::new(Node::Sample { input: Box::new(Node::Scan(scan)), seed: context.seed });
-    let gather = Gather { input, targets: Targets::All, merge: None, types: Sample::batch_types(types.len()) };
+    let gather = Gather::new(input, Targets::All, Sample::batch_types(types.len()));
     let mut sample = Sample::new(&types, context.seed);
     let mut query = execution.query(&Node::Gather(gather), context)?;
     let (cancel, core): (_, Rc<Core>) = (execution.connection.cancel.clone(), execution.connection.core.clone());

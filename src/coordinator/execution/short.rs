@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The most keys that a list may have.
-const KEYS_MAX: usize = 64;
+pub(super) const KEYS_MAX: usize = 64;
 
 /// Whether a fragment reads one table up to a small limit or within closed bounds, and may be run twice.
 pub(super) fn is_short(mut plan: &Node, context: &Context) -> bool {
@@ -47,32 +47,36 @@ pub(super) fn is_short(mut plan: &Node, context: &Context) -> bool {
 
 fn reads_little(scan: &Scan, is_limited: bool, context: &Context) -> bool {
     // A small first batch without a limit means that the coordinator stops reading when it has enough.
-    let is_bounded = scan.first_rows >= BATCH_ROWS && are_narrow(&scan.bounds, context);
+    let is_bounded = scan.first_rows >= BATCH_ROWS && are_narrow(&scan.bounds, KEYS_MAX, context);
     // A search may read many entries before it has one row.
     let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_)]);
     (is_limited || is_bounded) && !scan.table.is_multi() && !scan.filter.iter().any(is_volatile)
 }
 
 /// Whether bounds give few spans, each with both ends.
-fn are_narrow(bounds: &[Bound], context: &Context) -> bool {
+pub(super) fn are_narrow(bounds: &[Bound], keys_max: usize, context: &Context) -> bool {
     let is_closed = match bounds.first() {
         Some(Bound::Range { low, high }) => low.is_some() && high.is_some(),
-        Some(Bound::Any(lists)) => lists.iter().take(KEYS_MAX).all(|list| are_narrow(list, context)),
-        Some(Bound::ForEach { bounds, .. }) => are_narrow(bounds, context),
+        Some(Bound::Any(lists)) => lists.iter().take(keys_max).all(|list| are_narrow(list, keys_max, context)),
+        Some(Bound::ForEach { bounds, .. }) => are_narrow(bounds, keys_max, context),
         first => first.is_some(),
     };
+    is_closed && are_few(bounds, keys_max, context)
+}
+
+/// Whether none of the bounds is a search, or is known to list more than so many keys.
+pub(super) fn are_few(bounds: &[Bound], keys_max: usize, context: &Context) -> bool {
     let keys = |expression: &Expr| match known_value(expression, context) {
         Some(Value::Array(array)) => array.values.len(),
         _ => 1,
     };
-    let is_few = |bound: &Bound| match bound {
-        Bound::In(list) => list.len() <= KEYS_MAX && list.iter().map(keys).sum::<usize>() <= KEYS_MAX,
-        Bound::Any(lists) => lists.len() <= KEYS_MAX,
-        Bound::ForEach { records, .. } => keys(records) <= KEYS_MAX,
+    bounds.iter().all(|bound| match bound {
+        Bound::In(list) => list.len() <= keys_max && list.iter().map(keys).sum::<usize>() <= keys_max,
+        Bound::Any(lists) => lists.len() <= keys_max,
+        Bound::ForEach { records, .. } => keys(records) <= keys_max,
         Bound::Equal(_) | Bound::Range { .. } | Bound::Null => true,
         Bound::Search(_) => false,
-    };
-    is_closed && bounds.iter().all(is_few)
+    })
 }
 
 /// The value of an expression that takes no computing.

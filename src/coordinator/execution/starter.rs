@@ -1,18 +1,30 @@
-//! Starts the fragments of a query on their tablets.
+//! Starts the fragments of a query on their tablets, or reads a short scan without them.
 
-use super::{followers::Followers, multi::ScannedReplicas, short::is_short};
+use super::{
+    followers::Followers,
+    gather::Feed,
+    multi::ScannedReplicas,
+    program::scan::{self, Extent},
+    short::is_short,
+};
 use crate::{
     base::{
         ids::{Seat, TabletId},
-        join::try_join_all,
+        join::{join_all, try_join_all},
         position::Intervals,
     },
     coordinator::state::replicas::ReplicaAccess,
     error::Result,
     fragment::FragmentStream,
-    rpc::{FragmentRequest, calls::ReadShort, reads::follower_terms},
+    rpc::{FragmentRequest, Reread, calls::ReadShort, reads::follower_terms},
     shard::Shard,
-    sql::{self, expr::Context, plan::Node, routing::Target},
+    sql::{
+        self,
+        execute::Source,
+        expr::Context,
+        plan::{Node, first_rows},
+        routing::Target,
+    },
     txn::{ReadView, is_moved},
 };
 use std::{sync::Arc, time::Duration};
@@ -104,6 +116,34 @@ impl FragmentStarter<'_> {
         })
         .await
     }
+}
+
+/// Gives their rows to those waiting feeds that are short scans. All ask at once, so that another core wakes up only once.
+pub(super) async fn read_directly<'a>(
+    shard: &Shard,
+    feeds: impl Iterator<Item = (&'a mut Feed, &'a Source)>,
+    (context, view): (&Arc<Context>, ReadView),
+) {
+    let mut reads = Vec::new();
+    for (feed, source) in feeds {
+        let (Feed::Waiting { .. }, Source::Gather(gather)) = (&*feed, source) else { continue };
+        let Some(extent) = Extent::of_all(gather, context) else { continue };
+        reads.push(Box::pin(async move {
+            let Feed::Waiting { plan, targets, .. } = &*feed else { return };
+            let Some(found) = scan::read(shard, (plan, targets), extent, (context, view)).await else { return };
+            let batches = Vec::from_iter(Some(found.batch).filter(|batch| batch.rows > 0));
+            *feed = Feed::Streams(vec![FragmentStream::ready(batches, shard.scratch().budget(), context.clone())]);
+        }));
+    }
+    if !reads.is_empty() {
+        join_all(reads).await;
+    }
+}
+
+/// What a transaction remembers of a fragment that reads at this view.
+pub(super) fn reread(plan: &Arc<Node>, view: &ReadView, context: &Arc<Context>) -> Reread {
+    let marked = if view.transaction.is_none() { first_rows::marked(plan) } else { None };
+    Reread::Scans { plan: marked.map_or_else(|| plan.clone(), Arc::new), context: context.clone() }
 }
 
 /// Whether a fragment runs on the replicas of a multi-leader table.

@@ -20,19 +20,19 @@ pub trait Form: Sized {
     fn read(from: &mut Reader<'_>) -> Result<Self>;
 }
 
-/// The form of a struct: its fields in this order.
+/// The form of a struct: its fields in this order. One behind a semicolon is not sent, and arrives as its default.
 macro_rules! record {
-    ($name:ident { $($field:ident),* $(,)? }) => {
+    ($name:ident { $($field:ident),* $(,)? $(; $unsent:ident)? }) => {
         impl $crate::rpc::codec::form::Form for $name {
             #[inline]
             fn write(&self, to: &mut $crate::rpc::codec::Writer<'_>) {
-                let $name { $($field),* } = self;
+                let $name { $($field,)* $($unsent: _)? } = self;
                 $($crate::rpc::codec::form::Form::write($field, to);)*
             }
 
             #[inline]
             fn read(from: &mut $crate::rpc::codec::Reader<'_>) -> $crate::error::Result<$name> {
-                Ok($name { $($field: $crate::rpc::codec::form::Form::read(from)?),* })
+                Ok($name { $($field: $crate::rpc::codec::form::Form::read(from)?,)* $($unsent: Default::default())? })
             }
         }
     };

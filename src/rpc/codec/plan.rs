@@ -123,7 +123,7 @@ impl Form for Scan {
     }
 }
 
-record!(Gather { input, targets, merge, types });
+record!(Gather { input, targets, merge, types; reads_few });
 
 choice!(Generator, "set-returning function":
     1 Series { start, stop, step },

@@ -224,8 +224,7 @@ fn tables_are_taken_from_the_catalog_that_is_there() {
 fn what_stands_twice_is_sent_once() {
     let (_, node) = scan();
     let shared = Arc::new(Node::Append { inputs: vec![node; 8] });
-    let gather =
-        || Node::Gather(Gather { input: shared.clone(), targets: Targets::All, merge: None, types: Vec::new() });
+    let gather = || Node::Gather(Gather::new(shared.clone(), Targets::All, Vec::new()));
     let length = |inputs: Vec<Node>| {
         let (mut bytes, sent) = (Vec::new(), fragment(Arc::new(Node::Append { inputs }), None));
         encode(&sent, Some(&Arc::default()), &mut bytes).unwrap();
@@ -256,7 +255,7 @@ fn what_repeats_too_often_is_refused() {
     let row = vec![Expr::Subplan { number: 0, data_type }; 50];
     let mut part = Arc::new(Node::Values { rows: vec![row], types: Vec::new() });
     for _ in 0..6 {
-        let gather = || Gather { input: part.clone(), targets: Targets::All, merge: None, types: Vec::new() };
+        let gather = || Gather::new(part.clone(), Targets::All, Vec::new());
         part = Arc::new(Node::Append { inputs: vec![Node::Gather(gather()), Node::Gather(gather())] });
     }
     let mut bytes = Vec::new();

@@ -271,6 +271,15 @@ pub struct Gather {
     pub merge: Option<Vec<SortKey>>,
     /// Types of the columns that come out.
     pub types: Vec<DataType>,
+    /// The fragments are expected to read few rows in all. Only the coordinator asks, so it is not sent to other nodes.
+    pub reads_few: bool,
+}
+
+impl Gather {
+    /// One that does not merge, and may read many rows.
+    pub fn new(input: Arc<Node>, targets: Targets, types: Vec<DataType>) -> Gather {
+        Gather { input, targets, merge: None, types, reads_few: false }
+    }
 }
 
 /// How an aggregate node takes part in a distributed aggregation.

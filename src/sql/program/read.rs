@@ -7,7 +7,7 @@ pub(crate) mod covered;
 mod one_row;
 mod range;
 
-pub(crate) use compile::{NODES_MAX, plain_query, term};
+pub(crate) use compile::{NODES_MAX, distinct_columns, plain_query, term};
 pub(crate) use one_row::OneRow;
 pub(crate) use range::{KeyBounds, RangeRead, Route};
 
@@ -24,7 +24,7 @@ use crate::{
     error::Result,
     sql::{
         expr::Expr,
-        plan::{JoinKind, Node, SortKey},
+        plan::{JoinKind, Node, Scan, SortKey},
         statement::Statement,
     },
 };
@@ -205,6 +205,29 @@ impl ReadProgram {
 }
 
 impl Source {
+    /// That of a scan, with nothing to compute or to remember.
+    fn of(scan: &Scan) -> Option<Source> {
+        let stored = scan.columns.iter().map(|position| {
+            let column = scan.table.columns.get(*position)?;
+            Some((column.data_type, column.missing_value().ok()?))
+        });
+        Some(Source {
+            table: scan.table.clone(),
+            index: scan.index,
+            positions: scan.columns.clone(),
+            stored: stored.collect::<Option<_>>()?,
+            with_key: scan.with_key,
+            covered: if scan.covered { Some(Covered::new(scan).ok()?) } else { None },
+            computed: Vec::new(),
+            reread: None,
+        })
+    }
+
+    /// The same if several of its rows may be decoded at once.
+    pub fn of_several(scan: &Scan) -> Option<Source> {
+        Source::of(scan).filter(compile::has_short_defaults)
+    }
+
     /// An empty batch with room for so many rows.
     #[inline]
     pub fn batch(&self, rows: usize) -> Batch {

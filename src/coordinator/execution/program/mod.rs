@@ -6,6 +6,7 @@
 
 mod keys;
 mod range;
+pub(super) mod scan;
 mod steps;
 pub(super) mod term;
 

@@ -23,7 +23,7 @@ use crate::{
 use futures_lite::future::zip;
 
 /// The most entries of a range without a limit, and of one that is read without yielding.
-const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
+pub(super) const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
 /// The most cores that are asked, and the most entries that they may send together. The merge does not yield.
 const CORES_MAX: usize = 64;
 const MERGED_ENTRIES_MAX: usize = 8 * BATCH_ROWS;
@@ -99,7 +99,7 @@ pub(super) async fn read<'a>(
 }
 
 /// The first `wanted` entries of all replies.
-fn merge(replies: &[Vec<u8>], reverse: bool, wanted: usize) -> Vec<(&[u8], &[u8])> {
+pub(super) fn merge(replies: &[Vec<u8>], reverse: bool, wanted: usize) -> Vec<(&[u8], &[u8])> {
     let mut found: Vec<(&[u8], &[u8])> = Vec::with_capacity(wanted.min(24));
     replies.iter().for_each(|reply| found.extend(entries(reply)));
     if replies.len() > 1 {
@@ -141,7 +141,7 @@ async fn ask_in_order<'a>(
 }
 
 /// The reply of each core that leads some of the call's parts.
-async fn ask<'a>(
+pub(super) async fn ask<'a>(
     run: &mut Run<'a>,
     (source, keyspace): (&'a Source, &Keyspace),
     call: &ReadRange,

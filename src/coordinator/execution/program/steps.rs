@@ -124,7 +124,7 @@ pub(super) async fn apply<'a>(run: &mut Run<'a>, steps: &'a [Step], mut rows: Ro
     Ok(rows)
 }
 
-fn pick(batch: &mut Batch, positions: &[usize]) {
+pub(super) fn pick(batch: &mut Batch, positions: &[usize]) {
     if positions.is_sorted() {
         positions.iter().enumerate().for_each(|(place, position)| batch.columns.swap(place, *position));
         return batch.columns.truncate(positions.len());

@@ -117,7 +117,7 @@ impl Starter<'_> {
         if matches!(targets, Targets::Workers) {
             return Ok(self.workers.iter().copied().map(Site::Worker).collect());
         }
-        let gather = Gather { input: plan.clone(), targets: targets.clone(), merge: None, types: Vec::new() };
+        let gather = Gather::new(plan.clone(), targets.clone(), Vec::new());
         let targets = targets_of(&gather, &self.parent.context.session.catalog, &self.parent.context)?;
         if let Some(recorder) = self.parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
             // The stages below record their own reads.

@@ -50,6 +50,12 @@ impl PlannerSettings {
         }
     }
 
+    /// `distdb.row_programs`.
+    pub fn has_row_programs(&self) -> bool {
+        let [_, row_programs, ..] = &self.plan;
+        row_programs != "off"
+    }
+
     /// The memory that it takes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.login.len() + self.plan.iter().chain(&self.style).map(String::len).sum::<usize>()

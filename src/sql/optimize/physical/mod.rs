@@ -48,6 +48,10 @@ use partitioning::Partitioning;
 use run_condition::RunCondition;
 use std::sync::Arc;
 
+/// Up to so many rows and this cost, which includes the rows that a filter drops, a fragment [reads few](Gather::reads_few).
+const FEW_ROWS_MAX: f64 = 64.0;
+const FEW_ROWS_COST_MAX: f64 = 200.0;
+
 /// A physical plan and where it runs.
 struct Placed {
     node: Node,
@@ -100,11 +104,13 @@ fn gathered(placed: Placed, merge: Option<Vec<SortKey>>) -> Placed {
         Place::Fragment(part) => {
             let Placed { node, types, estimate, .. } = placed;
             let rows = estimate.rows;
+            let reads_few = rows <= FEW_ROWS_MAX && estimate.cost <= FEW_ROWS_COST_MAX;
             let merge = merge.or(Some(part.order).filter(|order| !order.is_empty()));
             let merge = merge.filter(|_| !matches!(part.targets, Targets::InOrder { .. }));
             let merging = if merge.is_some() { rows * cost::MERGE } else { 0.0 };
             let estimate = Estimate::over(vec![estimate], rows, cost::FRAGMENT + rows * cost::SENT + merging);
-            let gather = Gather { input: Arc::new(node), targets: part.targets, merge, types: types.clone() };
+            let gather =
+                Gather { input: Arc::new(node), targets: part.targets, merge, types: types.clone(), reads_few };
             Placed { node: Node::Gather(gather), types, place: Place::Here, estimate }
         }
     }

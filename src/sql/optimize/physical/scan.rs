@@ -26,7 +26,7 @@ pub fn fragment_of_rows(plan: Logical, known: &dyn Statistics) -> Option<(Gather
     let Place::Fragment(part) = place else { return None };
     let rows = estimate.rows;
     let estimate = Estimate::over(vec![estimate], rows, 0.0);
-    Some((Gather { input: Arc::new(node), targets: part.targets, merge: None, types }, estimate))
+    Some((Gather::new(Arc::new(node), part.targets, types), estimate))
 }
 
 /// A scan that puts out all its columns.

@@ -2,7 +2,6 @@
 
 use super::{
     Access, Chain, Input, Join, KeyRead, Limit, OneRow, RangeRead, ReadProgram, Route, Source, Step, Term,
-    covered::Covered,
     range::{End, PartitionKey},
 };
 use crate::{
@@ -267,34 +266,28 @@ impl<'a> Compiler<'a> {
     }
 
     fn scan(&mut self, scan: &Scan, above: Above<'_>) -> Option<Chain> {
-        let (table, index, mut computed) = (scan.table.clone(), scan.index, Vec::new());
+        let (table, index, mut computed) = (&*scan.table, scan.index, Vec::new());
         let is_unique = index == IndexId::PRIMARY || table.index(index).is_some_and(Index::is_immediate);
         let is_equal = !scan.bounds.iter().any(|bound| matches!(bound, Bound::Range { .. } | Bound::Null));
         // Only a recursive term gives a scan that names the slot a context in which it can be read again.
         let joined = |is_row_key: bool| JoinedKey::new(scan, above.slot.filter(|_| is_row_key || self.is_term));
         let (of_key, of_range) = (joined(index == IndexId::PRIMARY), joined(false));
-        let access = match KeyFormat::new(&table, index) {
+        let access = match KeyFormat::new(table, index) {
             Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
                 Access::Key(KeyRead { format, inputs: self.key(scan, of_key, &mut computed)? })
             }
             _ => Access::Range(Box::new(self.range((scan, of_range), above.targets?, &mut computed)?)),
         };
-        let stored = scan.columns.iter().map(|position| {
-            let column = table.columns.get(*position)?;
-            Some((column.data_type, column.missing_value().ok()?))
-        });
-        let (stored, is_range) = (stored.collect::<Option<_>>()?, matches!(access, Access::Range(_)));
+        let is_range = matches!(access, Access::Range(_));
         let (with_key, is_row) = (scan.with_key, !is_range && index == IndexId::PRIMARY);
         if with_key && !(above.is_locked && is_row) {
             return None;
         }
-        let covered = if scan.covered { Some(Covered::new(scan).ok()?) } else { None };
         let steps = Vec::from_iter(scan.filter.iter().map(|filter| Step::Filter(self.evaluated(filter))));
         self.is_plain.then_some(())?;
         let reread = (!is_row || with_key).then(|| Arc::new(Node::Scan(scan.clone())));
         self.has_scans |= reread.is_some();
-        let source =
-            Source { table, index, positions: scan.columns.clone(), stored, with_key, covered, computed, reread };
+        let source = Source { computed, reread, ..Source::of(scan)? };
         (!is_range || has_short_defaults(&source)).then_some(Chain { source, access, steps })
     }
 
@@ -423,7 +416,7 @@ pub(super) fn has_short_defaults(source: &Source) -> bool {
 }
 
 /// The positions of expressions that are all different columns.
-fn distinct_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
+pub(crate) fn distinct_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
     let positions: Vec<usize> = expressions.iter().map(position_of).collect::<Option<_>>()?;
     let mut sorted = positions.clone();
     sorted.sort_unstable();
