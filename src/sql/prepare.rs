@@ -47,10 +47,10 @@ pub fn prepare_with_own_rows(
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
-        let (values, mut has_switches) = (bind.state.values.borrow(), false);
+        let (given, mut has_switches) = (bind.state.given.borrow(), false);
         let plans = bound.input_mut().into_iter().chain(subplans.iter_mut().map(|subplan| &mut subplan.plan));
         for plan in plans.filter(|_| !parameters.is_empty()) {
-            parameters::substitute(plan, &values);
+            parameters::substitute(plan, &given);
             has_switches |= parameters::has_switches(plan);
         }
         let reads = subplans.iter().map(|subplan| prelude::reads_of(&subplan.plan)).collect();
@@ -66,18 +66,18 @@ pub fn prepare_with_own_rows(
         let whole =
             Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
         let mut statement = whole.statement(bound, known)?;
-        if values.is_empty() && !statement.parameters.is_empty() {
-            statement.sensitivity = sensitivity(&statement, has_switches).map(Arc::new);
+        if (given.values.is_empty() || given.only_nulls) && !statement.parameters.is_empty() {
+            statement.sensitivity = sensitivity(&statement, has_switches, given.only_nulls).map(Arc::new);
         }
         Ok(statement)
     })
 }
 
 /// Whether the values of its parameters may give a statement a better plan.
-fn sensitivity(statement: &Statement, has_switches: bool) -> Option<Sensitivity> {
+fn sensitivity(statement: &Statement, has_switches: bool, for_pattern: bool) -> Option<Sensitivity> {
     let estimate = &statement.estimate;
     let main = match &statement.body {
-        Body::Explain(explain) => return sensitivity(&explain.statement, has_switches),
+        Body::Explain(explain) => return sensitivity(&explain.statement, has_switches, for_pattern),
         Body::Query(node) => Some((node, estimate)),
         Body::Insert(Insert { input, .. }) | Body::ChangeFound(ChangeFound { input, .. }) => Some((input, estimate)),
         Body::Write(write) => Some((&write.input, estimate)),
@@ -88,7 +88,7 @@ fn sensitivity(statement: &Statement, has_switches: bool) -> Option<Sensitivity>
         Body::Define(_) | Body::Utility(_) => return None,
     };
     let subplans = statement.subplans.iter().map(|subplan| (&subplan.plan, &subplan.estimate));
-    Sensitivity::of(main.into_iter().chain(subplans), has_switches)
+    Sensitivity::of(main.into_iter().chain(subplans), has_switches, for_pattern)
 }
 
 /// Whether it is a query, a change of rows or a COPY.

@@ -25,6 +25,7 @@ use crate::{
     sql::{
         self,
         expr::{Context, SessionFacts},
+        optimize::parameters::Given,
         parse::Parsed,
         plan::{
             Field, MultiUse, Statement,
@@ -179,7 +180,7 @@ impl CachedPlan {
         Ok(statement)
     }
 
-    /// A plan for one run with these values, in place of `general`, which is current and [wants them](Statement::wants_values).
+    /// A plan for these values, in place of `general`, which is current and [wants them](Statement::wants_values).
     pub async fn for_values(
         &self,
         connection: &Connection,
@@ -191,18 +192,34 @@ impl CachedPlan {
         if mode.as_deref() == Some("force_generic_plan") || values.len() != self.parameters.len() || !is_current() {
             return Ok(general);
         }
+        let Some(sensitivity) = &general.sensitivity else { return Ok(general) };
+        let is_forced = mode.as_deref() == Some("force_custom_plan");
+        // All are bound with the same catalog and role, so they need the privileges that were checked for `general`.
+        match if is_forced { Err(None) } else { sensitivity.kept_plan(values) } {
+            Ok(kept) => return Ok(kept),
+            Err(Some(pattern)) => {
+                let statement = self.bind_given(connection, values, true).await?;
+                if is_current()
+                    && let Some(kept) = sensitivity.keep(pattern, statement)
+                {
+                    return Ok(kept);
+                }
+            }
+            Err(None) => {}
+        }
+        let statement = self.bind_given(connection, values, false).await?;
+        sensitivity.note(is_forced || scans_of(&statement) != scans_of(&general));
+        Ok(if is_current() { Arc::new(statement) } else { general })
+    }
+
+    /// Plans the statement with what is [`Given`].
+    async fn bind_given(&self, connection: &Connection, values: &[Value], only_nulls: bool) -> Result<Statement> {
         let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
         let prepare = |bind: &sql::BindContext| {
-            bind.state.values.replace(values.to_vec());
+            bind.state.given.replace(Given { values: values.to_vec(), only_nulls });
             sql::prepare(&self.parsed, &sql::BindContext { fixes_clock: self.fixes_clock, ..*bind }, &types)
         };
-        let statement = bind_with_history(connection, &connection.catalog(), &self.style, prepare).await?;
-        if let Some(sensitivity) = &general.sensitivity {
-            sensitivity
-                .note(mode.as_deref() == Some("force_custom_plan") || scans_of(&statement) != scans_of(&general));
-        }
-        // It was bound with the same catalog and role, so it needs the privileges that were checked for the other.
-        Ok(if is_current() { Arc::new(statement) } else { general })
+        bind_with_history(connection, &connection.catalog(), &self.style, prepare).await
     }
 
     /// A plan for one run, which contains the transaction's writes to multi-leader tables.

@@ -41,7 +41,7 @@ pub fn plan_bytes(statement: &Statement) -> usize {
         }
         pending.extend(node.inputs());
     }
-    bytes
+    bytes * (1 + statement.sensitivity.as_ref().map_or(0, |sensitivity| sensitivity.plans_max()))
 }
 
 /// The operator trees of a statement and of its subqueries.

@@ -5,12 +5,13 @@
 //! cannot start them again. Leaving a privilege unchecked takes a call of [`BindState::unevaluated`].
 
 use crate::{
-    base::{features::Feature, fiber, ids::DatabaseId, text::Style, types::DeclaredType, value::Value},
+    base::{features::Feature, fiber, ids::DatabaseId, text::Style, types::DeclaredType},
     catalog::Catalog,
     error::Result,
     sql::{
         actor::{Actor, Need, Scope},
         expr::{kinds, registry, resolve::Slot},
+        optimize::parameters::Given,
         plan::statistics::Statistics,
     },
 };
@@ -74,8 +75,8 @@ pub struct BindState {
     definition_depth: Cell<usize>,
     /// The plan holds for no other session or time: a literal may contain the clock, or it depends on an unusual setting.
     pub is_private: Cell<bool>,
-    /// The values of the statement's parameters, if it is planned for one run.
-    pub values: RefCell<Vec<Value>>,
+    /// What the plan may assume of the statement's parameters.
+    pub given: RefCell<Given>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
     /// See [`count_implied`](super::size::count_implied).

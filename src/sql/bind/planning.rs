@@ -30,7 +30,7 @@ pub(super) fn plan_lookup(plan: Logical, bind: &BindContext<'_>) -> Node {
 
 /// Whether the rows of a scan for which a condition holds are best read through several indexes.
 pub(super) fn unites_indexes(scan: &Logical, condition: &[Expr], bind: &BindContext<'_>) -> bool {
-    optimize::unites_indexes(scan, condition, &bind.state.values.borrow(), &WithCatalog::new(bind))
+    optimize::unites_indexes(scan, condition, &bind.state.given.borrow(), &WithCatalog::new(bind))
 }
 
 /// Adds to statistics what the catalog says about partitioning and indexes.

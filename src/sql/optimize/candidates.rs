@@ -131,7 +131,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
 }
 
 /// The column of a LIKE with these arguments, and what its constant pattern begins with.
-fn like_prefix(arguments: &[Expr]) -> Option<(usize, Kind<'_>)> {
+pub(super) fn like_prefix(arguments: &[Expr]) -> Option<(usize, Kind<'_>)> {
     let [operand, Expr::Literal { value: Value::Text(pattern), .. }, rest @ ..] = arguments else { return None };
     let escape = match rest {
         [] => Some('\\'),

@@ -75,7 +75,7 @@ use super::{
         statistics::Statistics,
     },
 };
-use crate::base::{fiber, types::DataType, value::Value};
+use crate::base::{fiber, types::DataType};
 use estimate::{Estimator, Rows};
 use tree::{Id, Operator, Plan};
 use work::Work;
@@ -144,14 +144,14 @@ pub fn fragment_of_rows(optimized: Optimized, statistics: &dyn Statistics) -> Op
 pub(crate) fn unites_indexes(
     scan: &Logical,
     condition: &[Expr],
-    values: &[Value],
+    given: &parameters::Given,
     statistics: &dyn Statistics,
 ) -> bool {
     if !condition.iter().any(|part| any(part, &|part| matches!(part, Expr::Or(_)))) {
         return false;
     }
     let mut plan = scan.clone().filtered(condition.to_vec());
-    parameters::substitute(&mut plan, values);
+    parameters::substitute(&mut plan, given);
     let Logical::Scan { table, columns, filter, .. } = logical(plan, statistics).plan else { return false };
     !access(&table, &columns, filter, Wanted::default(), statistics).union.is_empty()
 }

@@ -2,22 +2,25 @@
 //!
 //! A statement is first planned without values. If that plan reads many rows, and values could lead to another index, the statement
 //! gets a [`Sensitivity`], and is bound and planned again for each run. Other statements pay one test of an `Option`.
+//!
+//! Optional conditions (`$1 IS NULL OR a = $1`) often depend only on which parameters are NULL. A statement that runs again and again
+//! keeps a plan for each such pattern, if that plan reads few rows and leaves the other values nothing to decide.
 
 use super::or_factors::parts;
 use crate::{
-    base::{batch::value_bytes, fiber, ids::IndexId, value::Value},
+    base::{batch::value_bytes, fiber, ids::IndexId, types::{DataType, TypeKind}, value::Value},
     catalog::Table,
     sql::{
         expr::{Context, Expr, constant, function::Function, registry},
         plan::{
-            Node, Scan,
+            Node, Scan, Statement,
             estimate::Estimate,
             expressions::{BOOL, any, change, columns_of, is_free_of_columns},
             logical::Logical,
         },
     },
 };
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, atomic::{AtomicU32, Ordering::Relaxed}};
 
 /// A scan that costs less takes no longer than planning it again.
 const SCAN_COST_MIN: f64 = 200.0;
@@ -27,24 +30,83 @@ const ALWAYS_COST_MIN: f64 = 10_000.0;
 const UNCHANGED_PLANS_MAX: u32 = 5;
 /// A longer value stays a parameter, so that it is not copied into the plan.
 const VALUE_BYTES_MAX: usize = 64 << 10;
+/// The runs before a statement keeps plans for patterns of NULL, and the most patterns that it remembers.
+const RUNS_BEFORE_PATTERNS: u32 = 5;
+const PATTERNS_MAX: usize = 6;
+
+/// What a plan may assume of the parameters.
+#[derive(Default)]
+pub struct Given {
+    /// None for the general plan.
+    pub values: Vec<Value>,
+    /// The plan is for all values with the same [`Pattern`].
+    pub only_nulls: bool,
+}
+
+/// Which parameters are NULL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pattern(u64);
 
 /// Says that a statement may have a better plan for the values of its parameters, and remembers whether it had.
 #[derive(Debug)]
 pub struct Sensitivity {
     is_permanent: bool,
     unchanged_plans: AtomicU32,
+    runs: AtomicU32,
+    /// Each with its plan, unless the other values matter too. There is no room without switches.
+    patterns: Vec<OnceLock<(Pattern, Option<Arc<Statement>>)>>,
 }
 
 impl Sensitivity {
-    /// That of a statement with these plans. `has_switches` comes from [`has_switches`].
-    pub fn of<'p>(plans: impl Iterator<Item = (&'p Node, &'p Estimate)>, has_switches: bool) -> Option<Sensitivity> {
-        let (mut is_sensitive, mut cost) = (false, 0.0);
+    /// That of a statement with these plans. `has_switches` comes from [`has_switches`]. A plan `for_pattern` would replace plans for
+    /// all values, so it has none only if it is certain to be as good.
+    pub fn of<'p>(
+        plans: impl Iterator<Item = (&'p Node, &'p Estimate)>,
+        has_switches: bool,
+        for_pattern: bool,
+    ) -> Option<Sensitivity> {
+        let (mut is_sensitive, mut cost, cost_min) = (false, 0.0, if for_pattern { 0.0 } else { SCAN_COST_MIN });
         for (plan, estimate) in plans {
             cost += estimate.cost;
-            is_sensitive |= any_long_scan(plan, estimate, &|scan| has_switches || may_use_other_index(scan));
+            is_sensitive |= any_scan(plan, (estimate, cost_min), &|scan| has_switches || may_use_other_index(scan));
         }
-        let is_permanent = has_switches || cost >= ALWAYS_COST_MIN;
-        is_sensitive.then(|| Sensitivity { is_permanent, unchanged_plans: AtomicU32::new(0) })
+        (is_sensitive || for_pattern && cost >= SCAN_COST_MIN).then(|| Sensitivity {
+            is_permanent: has_switches || cost >= ALWAYS_COST_MIN,
+            unchanged_plans: AtomicU32::new(0),
+            runs: AtomicU32::new(0),
+            patterns: vec![OnceLock::new(); if has_switches { PATTERNS_MAX } else { 0 }],
+        })
+    }
+
+    /// How many further plans it may keep.
+    pub fn plans_max(&self) -> usize {
+        self.patterns.len()
+    }
+
+    /// Counts a run, and gives the plan that is kept for its values. An error has their pattern, if a plan for that is to be
+    /// [kept](Sensitivity::keep).
+    pub fn kept_plan(&self, values: &[Value]) -> Result<Arc<Statement>, Option<Pattern>> {
+        let is_new = self.runs.fetch_update(Relaxed, Relaxed, |runs| (runs < RUNS_BEFORE_PATTERNS).then(|| runs + 1));
+        if is_new.is_ok() || values.len() > u64::BITS as usize {
+            return Err(None);
+        }
+        let pattern = Pattern(values.iter().fold(0, |bits, value| (bits << 1) | u64::from(value.is_null())));
+        for place in &self.patterns {
+            match place.get() {
+                None => return Err(Some(pattern)),
+                Some((known, plan)) if *known == pattern => return plan.clone().ok_or(None),
+                Some(_) => {}
+            }
+        }
+        Err(None)
+    }
+
+    /// Remembers the statement that was planned for a pattern, and returns it if it serves any other values.
+    pub fn keep(&self, pattern: Pattern, statement: Statement) -> Option<Arc<Statement>> {
+        let plan = statement.sensitivity.is_none().then(|| Arc::new(statement));
+        // Another session may have planned for the same pattern meanwhile.
+        self.patterns.iter().any(|place| place.get_or_init(|| (pattern, plan.clone())).0 == pattern);
+        plan
     }
 
     /// Whether the next run is to get a plan of its own.
@@ -59,11 +121,12 @@ impl Sensitivity {
     }
 }
 
-fn any_long_scan(plan: &Node, estimate: &Estimate, test: &dyn Fn(&Scan) -> bool) -> bool {
+/// Whether a scan that costs so much or more passes a test.
+fn any_scan(plan: &Node, (estimate, cost_min): (&Estimate, f64), test: &dyn Fn(&Scan) -> bool) -> bool {
     match plan {
-        Node::Scan(scan) => estimate.cost >= SCAN_COST_MIN && test(scan),
+        Node::Scan(scan) => estimate.cost >= cost_min && test(scan),
         _ => (plan.inputs().into_iter().zip(&estimate.inputs))
-            .any(|(input, estimate)| fiber::recurse(|| any_long_scan(input, estimate, test))),
+            .any(|(input, estimate)| fiber::recurse(|| any_scan(input, (estimate, cost_min), test))),
     }
 }
 
@@ -107,20 +170,53 @@ fn has_conditions(operator: &Logical) -> bool {
 }
 
 /// Puts values in place of the parameters in all conditions of a plan.
-pub fn substitute(plan: &mut Logical, values: &[Value]) {
-    if values.is_empty() {
+pub fn substitute(plan: &mut Logical, given: &Given) {
+    let replacement = if given.only_nulls { decided_by_nulls } else { literal_for };
+    if given.values.is_empty() {
         return;
     }
     if has_conditions(plan) {
         for condition in plan.expressions_mut() {
             change(condition, &mut |part| {
-                if let Some(literal) = literal_for(part, values) {
-                    *part = literal;
+                if let Some(replacement) = replacement(part, &given.values) {
+                    *part = replacement;
                 }
             });
         }
     }
-    plan.inputs_mut().into_iter().for_each(|input| super::descend(|| substitute(input, values)));
+    plan.inputs_mut().into_iter().for_each(|input| super::descend(|| substitute(input, given)));
+}
+
+/// What a part is for any values that are NULL where these are.
+fn decided_by_nulls(part: &Expr, values: &[Value]) -> Option<Expr> {
+    match part {
+        Expr::Parameter { number, data_type } if values.get(*number)?.is_null() && !data_type.kind.is_row() => {
+            Some(Expr::Literal { value: Value::Null, data_type: *data_type })
+        }
+        Expr::IsNull { operand, negated } if is_present(operand, values) => {
+            Some(Expr::Literal { value: Value::Bool(*negated), data_type: BOOL })
+        }
+        Expr::Coalesce { operands, .. } => {
+            operands.first().filter(|first| is_present(first, values) && first.data_type() == part.data_type()).cloned()
+        }
+        _ => None,
+    }
+}
+
+/// Whether an expression is a parameter that is not NULL, but for casts that cannot fail.
+fn is_present(mut expr: &Expr, values: &[Value]) -> bool {
+    use TypeKind::{Int2, Int4, Int8, Text, Varchar};
+    let widens = |from: DataType, to: DataType| {
+        let is_wider = matches!((from.kind, to.kind), (Int2, Int4 | Int8) | (Int4, Int8) | (Text | Varchar, Text));
+        from == to || is_wider && from.array == to.array
+    };
+    while let Expr::Cast { operand, to, .. } = expr
+        && widens(operand.data_type(), *to)
+    {
+        expr = operand;
+    }
+    let Expr::Parameter { number, data_type } = expr else { return false };
+    !data_type.kind.is_row() && values.get(*number).is_some_and(|value| !value.is_null())
 }
 
 /// The value of a part whose own parts have theirs already.

@@ -5,6 +5,7 @@
 //! its histogram, which are a sample of the others.
 
 use super::{
+    candidates::{Kind, like_prefix},
     current_time,
     key_value::{is_constant, key_value},
     zoned_bounds,
@@ -25,6 +26,7 @@ use crate::{
             volatility,
         },
         plan::expressions::{any, columns_of, move_columns},
+        spans::PRESENT,
     },
 };
 
@@ -372,13 +374,16 @@ fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
     if sampled.is_empty() && found.common.is_empty() {
         return None;
     }
+    let (sample, beginning) = (found.common.iter().map(|(value, _)| value).chain(sampled), key_beginning(part, found));
     let mut column = Column::new(found.data_type);
-    for bytes in found.common.iter().map(|(value, _)| value).chain(sampled) {
+    for bytes in sample.clone().filter(|bytes| bytes.starts_with(&beginning)) {
         column.push(key::decode_value(&mut bytes.as_slice(), found.data_type, false).ok()?);
     }
     let mut over_sample = part.clone();
     move_columns(&mut over_sample, &|_| 0);
-    let kept = expr::predicate(&over_sample, &Batch::from_columns(vec![column]), &Context::default()).ok()?;
+    let passed = expr::predicate(&over_sample, &Batch::from_columns(vec![column]), &Context::default()).ok()?;
+    let mut passed = passed.into_iter();
+    let kept = Vec::from_iter(sample.map(|bytes| bytes.starts_with(&beginning) && passed.next() == Some(true)));
     let (of_common, of_others) = kept.split_at(found.common.len().min(kept.len()));
     let common: f64 = found.common.iter().zip(of_common).filter(|(_, kept)| **kept).map(|((_, part), _)| part).sum();
     let others = match of_others.len() {
@@ -387,6 +392,19 @@ fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
     };
     let others = others.clamp(SAMPLED_MIN, 1.0 - SAMPLED_MIN);
     Some((common + found.other_fraction() * others).clamp(0.0, 1.0))
+}
+
+/// What the keys of all values that pass a condition begin with. `LIKE $1` is planned for each run, and then decodes few of them.
+fn key_beginning(part: &Expr, column: &ColumnStatistics) -> Vec<u8> {
+    let data_type = column.data_type;
+    let has_plain_keys = matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar) && data_type.rules().is_none();
+    if let Expr::Call { function: Function::Like, arguments, .. } = part
+        && has_plain_keys
+        && let Some((_, Kind::Begins(text))) = like_prefix(arguments)
+    {
+        return [&[PRESENT], text.as_bytes()].concat();
+    }
+    Vec::new()
 }
 
 /// Part of the pairs of rows of two inputs whose columns are equal: most common values meet each other, the others meet as
