@@ -31,6 +31,8 @@ mod delta_tests;
 #[cfg(test)]
 mod deposed_tests;
 #[cfg(test)]
+mod direct_tests;
+#[cfg(test)]
 mod exchange_tests;
 mod faults;
 #[cfg(test)]
