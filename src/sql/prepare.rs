@@ -74,7 +74,7 @@ pub fn prepare_with_own_rows(
 }
 
 /// Whether the values of its parameters may give a statement a better plan.
-fn sensitivity(statement: &Statement, has_switches: bool, for_pattern: bool) -> Option<Sensitivity> {
+fn sensitivity(statement: &Statement, has_switches: bool, for_pattern: bool) -> Option<Sensitivity<Statement>> {
     let estimate = &statement.estimate;
     let main = match &statement.body {
         Body::Explain(explain) => return sensitivity(&explain.statement, has_switches, for_pattern),

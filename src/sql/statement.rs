@@ -29,7 +29,7 @@ pub struct Statement {
     /// What runs in place of the plan in `body` whenever it can.
     pub program: Option<super::program::Program>,
     /// Set if the values of its parameters may give it a better plan.
-    pub sensitivity: Option<Arc<super::optimize::parameters::Sensitivity>>,
+    pub sensitivity: Option<Arc<super::optimize::parameters::Sensitivity<Statement>>>,
 }
 
 impl Statement {

@@ -199,10 +199,13 @@ impl CachedPlan {
             Ok(kept) => return Ok(kept),
             Err(Some(pattern)) => {
                 let statement = self.bind_given(connection, values, true).await?;
-                if is_current()
-                    && let Some(kept) = sensitivity.keep(pattern, statement)
-                {
-                    return Ok(kept);
+                if !is_current() {
+                    return Ok(general);
+                }
+                let plan = statement.sensitivity.is_none().then(|| Arc::new(statement));
+                sensitivity.keep(pattern, plan.as_ref());
+                if let Some(plan) = plan {
+                    return Ok(plan);
                 }
             }
             Err(None) => {}

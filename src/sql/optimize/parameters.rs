@@ -8,19 +8,28 @@
 
 use super::or_factors::parts;
 use crate::{
-    base::{batch::value_bytes, fiber, ids::IndexId, types::{DataType, TypeKind}, value::Value},
+    base::{
+        batch::value_bytes,
+        fiber,
+        ids::IndexId,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::Table,
     sql::{
         expr::{Context, Expr, constant, function::Function, registry},
         plan::{
-            Node, Scan, Statement,
+            Node, Scan,
             estimate::Estimate,
             expressions::{BOOL, any, change, columns_of, is_free_of_columns},
             logical::Logical,
         },
     },
 };
-use std::sync::{Arc, OnceLock, atomic::{AtomicU32, Ordering::Relaxed}};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 /// A scan that costs less takes no longer than planning it again.
 const SCAN_COST_MIN: f64 = 200.0;
@@ -47,24 +56,25 @@ pub struct Given {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pattern(u64);
 
-/// Says that a statement may have a better plan for the values of its parameters, and remembers whether it had.
+/// Says that a statement may have a better plan for the values of its parameters, and remembers whether it had. `P` is a planned
+/// statement.
 #[derive(Debug)]
-pub struct Sensitivity {
+pub struct Sensitivity<P> {
     is_permanent: bool,
     unchanged_plans: AtomicU32,
     runs: AtomicU32,
     /// Each with its plan, unless the other values matter too. There is no room without switches.
-    patterns: Vec<OnceLock<(Pattern, Option<Arc<Statement>>)>>,
+    patterns: Vec<OnceLock<(Pattern, Option<Arc<P>>)>>,
 }
 
-impl Sensitivity {
+impl<P> Sensitivity<P> {
     /// That of a statement with these plans. `has_switches` comes from [`has_switches`]. A plan `for_pattern` would replace plans for
     /// all values, so it has none only if it is certain to be as good.
     pub fn of<'p>(
         plans: impl Iterator<Item = (&'p Node, &'p Estimate)>,
         has_switches: bool,
         for_pattern: bool,
-    ) -> Option<Sensitivity> {
+    ) -> Option<Self> {
         let (mut is_sensitive, mut cost, cost_min) = (false, 0.0, if for_pattern { 0.0 } else { SCAN_COST_MIN });
         for (plan, estimate) in plans {
             cost += estimate.cost;
@@ -85,7 +95,7 @@ impl Sensitivity {
 
     /// Counts a run, and gives the plan that is kept for its values. An error has their pattern, if a plan for that is to be
     /// [kept](Sensitivity::keep).
-    pub fn kept_plan(&self, values: &[Value]) -> Result<Arc<Statement>, Option<Pattern>> {
+    pub fn kept_plan(&self, values: &[Value]) -> Result<Arc<P>, Option<Pattern>> {
         let is_new = self.runs.fetch_update(Relaxed, Relaxed, |runs| (runs < RUNS_BEFORE_PATTERNS).then(|| runs + 1));
         if is_new.is_ok() || values.len() > u64::BITS as usize {
             return Err(None);
@@ -101,12 +111,10 @@ impl Sensitivity {
         Err(None)
     }
 
-    /// Remembers the statement that was planned for a pattern, and returns it if it serves any other values.
-    pub fn keep(&self, pattern: Pattern, statement: Statement) -> Option<Arc<Statement>> {
-        let plan = statement.sensitivity.is_none().then(|| Arc::new(statement));
+    /// Remembers the plan of a pattern, or that its other values need plans of their own.
+    pub fn keep(&self, pattern: Pattern, plan: Option<&Arc<P>>) {
         // Another session may have planned for the same pattern meanwhile.
-        self.patterns.iter().any(|place| place.get_or_init(|| (pattern, plan.clone())).0 == pattern);
-        plan
+        self.patterns.iter().any(|place| place.get_or_init(|| (pattern, plan.cloned())).0 == pattern);
     }
 
     /// Whether the next run is to get a plan of its own.
