@@ -354,6 +354,20 @@ async fn execute_prepared(
         return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
     }
     let context = session.execution().context(parameters);
+    let mut values = session.execution().evaluate(|| argument_values(arguments, &prepared, &context)).await;
+    if values.is_err()
+        && let Some(other) = Box::pin(prepared.for_keys(session)).await
+        && let Ok(keys) = session.execution().evaluate(|| argument_values(arguments, &other, &context)).await
+    {
+        (prepared, values) = (other, Ok(keys));
+    }
+    let values = values?;
+    session.execution().apply_effects().await?;
+    Box::pin(run::start(session, prepared, values)).await
+}
+
+/// The arguments of EXECUTE in the types of the parameters.
+fn argument_values(arguments: &[sql::expr::Expr], prepared: &Prepared, context: &sql::expr::Context) -> Result<Vec<Value>> {
     let value = |(argument, &to): (&sql::expr::Expr, &DataType)| {
         let from = argument.data_type();
         let is_assignable = matches!(cast_context(from, to), Some(CastContext::Implicit | CastContext::Assignment));
@@ -361,12 +375,9 @@ async fn execute_prepared(
             let message = format!("parameter of type {from} cannot be coerced to the expected type {to}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the argument."));
         }
-        sql::expr::convert::convert(&sql::expr::constant(argument, &context)?, from, to, false, &context)
+        sql::expr::convert::convert(&sql::expr::constant(argument, context)?, from, to, false, context)
     };
-    let values =
-        session.execution().evaluate(|| arguments.iter().zip(prepared.parameters()).map(value).collect()).await?;
-    session.execution().apply_effects().await?;
-    Box::pin(run::start(session, prepared, values)).await
+    arguments.iter().zip(prepared.parameters()).map(value).collect()
 }
 
 fn no_savepoint(name: &str) -> Error {

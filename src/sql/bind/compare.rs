@@ -44,7 +44,7 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         match (left, right) {
             ((Expr::Row(lefts), _), (Expr::Row(rights), _)) => self.compare_rows(comparison, lefts, rights, span),
-            (left, right) => super::row_identity::with_key_bounds(self.compare_values(comparison, left, right, span)?),
+            (left, right) => super::row_identity::with_key(self.compare_values(comparison, left, right, span)?),
         }
     }
 
@@ -68,6 +68,7 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<(Expr, Expr)> {
         fiber::charge(RESOLVE_UNITS);
+        self.row_identity.note_comparison([data_type(&left.0), data_type(&right.0)]);
         let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
         let common = common.map_err(|error| self.at(error, span))?;
         let mut sides = [self.side(left, common)?, self.side(right, common)?];
@@ -267,6 +268,7 @@ impl Binder<'_> {
         // As an anonymous row it is converted to the type of the elements, whose dropped fields may be others.
         let is_other_row = is_named_row(element) && element != left_type;
         let bound = if is_other_row { live_fields(bound, self.context.catalog)? } else { bound };
+        self.row_identity.note_comparison([left_type, element]);
         let common = operator::comparison(symbol(comparison), data_type(&bound), element);
         let common = common.map_err(|error| self.at(error, span))?;
         let left = self.side((bound, span), common)?;

@@ -235,6 +235,7 @@ pub fn statement(
     if parsed.source.has_recent_spelling() {
         context.statistics.require_recent_sql()?;
     }
+    let means_keys = parsed.source.has_ctid_as_key();
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
     let bind = |row_identity| {
@@ -246,7 +247,11 @@ pub fn statement(
         let found = std::mem::take(&mut binder.row_identity);
         (bound.and_then(|(bound, needs)| binder.finish(bound, needs)), found)
     };
-    if parsed.source.names_row_identity() { row_identity::bind_either_way(bind) } else { bind(Default::default()).0 }
+    match parsed.source.names_row_identity() {
+        true if means_keys => bind(row_identity::RowIdentity::as_key(false)).0,
+        true => row_identity::bind_either_way(bind),
+        false => bind(Default::default()).0,
+    }
 }
 
 /// The state of binding the queries and expressions in one text of a statement.

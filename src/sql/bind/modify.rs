@@ -9,7 +9,7 @@ use super::{
     policies::restrict_change,
     refusal::{no_such_clause, reject_clauses},
     relation::located,
-    row_identity::with_row_identity,
+    row_identity::{picking_hash, with_row_identity, without_collisions},
     scope::{Clause, Scope},
     target::Target,
     write::ChangeParts,
@@ -266,6 +266,9 @@ impl Binder<'_> {
             change.filter_below_barrier();
         }
         let table = target.table.clone();
+        if let Some(ctid) = picking_hash(self, &namespace, &change.condition) {
+            change.rows = without_collisions(change.rows.filtered(std::mem::take(&mut change.condition)), &table, ctid)?;
+        }
         if table.is_multi() {
             self.check_multi_leader(target)?;
             let (mut input, updated, returning) = change.into_query(&table, RowOrder::Any);

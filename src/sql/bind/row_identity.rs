@@ -4,34 +4,38 @@
 //! 48 bits, and no index finds a hash. So a statement that only compares one `ctid` with another, as one that deletes duplicates
 //! does, is bound a second time with the key itself in its place: the primary key if that has one column, else the stored key as text.
 //! Earlier releases also let programs keep it in a text. A statement that compares it with one is bound with the `tid` as text.
+//! A change that picks its rows by hashes fails if two of them have the same.
 
 use super::{
     Binder, Bound, BoundStatement,
     from::Source,
     lookup::Mode,
-    scope::{ScopeColumn, plain},
+    scope::{Namespace, ScopeColumn, plain},
+    window::numbered,
 };
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{fiber, types::{DataType, TypeKind}},
     catalog::Table,
     error::Result,
     sql::{
         expr::{
             Comparison, Expr,
-            functions::row_identity::{INTEGER_BOUNDS, ROW_IDENTITY, TID_OF_INTEGER, TID_OF_STORED_KEY},
+            functions::row_identity::{INTEGER_BOUNDS, IS_ONLY_ROW, ROW_IDENTITY, TID_BESIDE_KEY, TID_OF_INTEGER, TID_OF_STORED_KEY},
             registry::find_internal,
         },
         parse::SourceText,
         plan::{
-            Field,
-            expressions::{columns, is_free_of_columns, is_volatile},
+            Field, SortKey,
+            expressions::{BOOL, any, column, columns, is_free_of_columns, is_volatile},
             logical::Logical,
+            window::WindowFunction,
         },
     },
 };
 use std::cell::Cell;
 
 const TID: DataType = DataType::of(TypeKind::Tid);
+const TEXT: DataType = DataType::of(TypeKind::Text);
 
 /// How one binding of a text treats `ctid`, and what it has found.
 #[derive(Default)]
@@ -46,9 +50,22 @@ pub(super) struct RowIdentity {
     has_literal: Cell<bool>,
     /// One that is compared with a `tid` is meant to be a key.
     has_key_literal: Cell<bool>,
+    /// A `tid` is compared with a string.
+    meets_string: Cell<bool>,
 }
 
 impl RowIdentity {
+    pub fn as_key(is_text: bool) -> RowIdentity {
+        RowIdentity { is_key: true, is_text, ..RowIdentity::default() }
+    }
+
+    /// Is shown the types of the sides of a comparison.
+    pub fn note_comparison(&self, types: [DataType; 2]) {
+        if types.contains(&TID) && types.into_iter().any(is_string) {
+            self.meets_string.set(true);
+        }
+    }
+
     /// Is shown the types of a conversion or of a call's arguments.
     pub fn note_use(&self, types: &[DataType]) {
         if types.iter().any(|data_type| data_type.kind == TypeKind::Tid) {
@@ -76,10 +93,10 @@ impl RowIdentity {
 pub(super) fn bind_either_way(
     bind: impl Fn(RowIdentity) -> (Result<BoundStatement>, RowIdentity),
 ) -> Result<BoundStatement> {
-    let by_key = |is_text: bool| bind(RowIdentity { is_key: true, is_text, ..RowIdentity::default() }).0;
+    let by_key = |is_text: bool| bind(RowIdentity::as_key(is_text)).0;
     match bind(RowIdentity::default()) {
         (Err(error), found) if found.has_literal.get() => Err(error),
-        (Err(error), found) => by_key(!found.has_key_literal.get()).map_err(|_| error),
+        (Err(error), found) => by_key(found.meets_string.get() && !found.has_key_literal.get()).map_err(|_| error),
         (Ok(statement), found) if found.is_exposed.get() => Ok(statement),
         (Ok(statement), _) => {
             let types = |it: &BoundStatement| Some(Vec::from_iter(fields(&it.bound)?.iter().map(|it| it.data_type)));
@@ -122,28 +139,35 @@ pub(super) fn with_row_identity(
         Some(column) if is_integer(&column.expression) => {
             ScopeColumn { expression: call(TID_OF_INTEGER, column.expression, TID)?, ..column }
         }
-        _ => {
+        key => {
             let Logical::Scan { with_key, .. } = plan.below_policies_mut() else { return Ok((plan, namespace)) };
             *with_key = true;
-            let (name, data_type) =
-                if is_key { (ROW_IDENTITY, DataType::of(TypeKind::Text)) } else { (TID_OF_STORED_KEY, TID) };
+            let (name, data_type) = if is_key { (ROW_IDENTITY, TEXT) } else { (TID_OF_STORED_KEY, TID) };
             let mut expressions = columns(plan.types());
             let position = expressions.len();
             let mut identity = call(name, expressions[position - 1].clone(), data_type)?;
             if is_text {
-                identity =
-                    Expr::Cast { operand: Box::new(identity), to: DataType::of(TypeKind::Text), explicit: false };
+                identity = as_text(identity);
             }
             let data_type = identity.data_type();
             expressions.push(identity);
             plan = plan.projected(expressions);
-            plain(SourceText::ROW_IDENTITY, position, data_type, None)
+            let mut column = plain(SourceText::ROW_IDENTITY, position, data_type, None);
+            if let Some(key) = key.filter(|_| is_text) {
+                let arguments = vec![column.expression, as_text(key.expression)];
+                column.expression = Expr::Call { function: find_internal(TID_BESIDE_KEY)?, arguments, data_type };
+            }
+            column
         }
     };
     if let Some(own) = namespace.tables.first_mut() {
         own.hidden.push(column);
     }
     Ok((plan, namespace))
+}
+
+fn as_text(value: Expr) -> Expr {
+    Expr::Cast { operand: Box::new(value), to: TEXT, explicit: false }
 }
 
 fn is_string(key: DataType) -> bool {
@@ -165,12 +189,17 @@ fn key_column(table: &Table) -> Option<ScopeColumn> {
     Some(plain(SourceText::ROW_IDENTITY, place, column.data_type, None))
 }
 
-/// Adds to `ctid = value` the bounds that follow for an integer key, so that the row is looked up.
-pub(super) fn with_key_bounds(comparison: Expr) -> Result<Expr> {
+/// Brings the key into `ctid = value`. An integer key gets bounds, so that the row is looked up. A string may also be the key itself.
+pub(super) fn with_key(comparison: Expr) -> Result<Expr> {
     let Expr::Compare { operator: Comparison::Equal, left, right } = &comparison else { return Ok(comparison) };
-    let Expr::Call { function, arguments, data_type: TID } = &**left else { return Ok(comparison) };
-    if *function != find_internal(TID_OF_INTEGER)? || !is_free_of_columns(right) || is_volatile(right) {
+    let Expr::Call { function, arguments, .. } = &**left else { return Ok(comparison) };
+    let name = function.implementation().signature.name;
+    if ![TID_OF_INTEGER, TID_BESIDE_KEY].contains(&name) || !is_free_of_columns(right) || is_volatile(right) {
         return Ok(comparison);
+    }
+    if name == TID_BESIDE_KEY {
+        let (left, right) = (Box::new(arguments[1].clone()), right.clone());
+        return Ok(Expr::Or(vec![comparison, Expr::Compare { operator: Comparison::Equal, left, right }]));
     }
     let mut parts = Vec::new();
     for (name, operator) in INTEGER_BOUNDS.into_iter().zip([Comparison::GreaterOrEqual, Comparison::LessOrEqual]) {
@@ -179,4 +208,32 @@ pub(super) fn with_key_bounds(comparison: Expr) -> Result<Expr> {
     }
     parts.push(comparison);
     Ok(Expr::And(parts))
+}
+
+/// The `ctid` of the table that a change names first, if it may be a hash and the conditions pick rows by its value.
+pub(super) fn picking_hash(binder: &Binder<'_>, namespace: &Namespace, conditions: &[Expr]) -> Option<Expr> {
+    let ctid = &namespace.tables.first()?.hidden.iter().find(|it| it.name == SourceText::ROW_IDENTITY)?.expression;
+    let is_hash = ctid.data_type() == TID || binder.row_identity.is_text && ctid.data_type() == TEXT;
+    (is_hash && conditions.iter().any(|condition| picks_by(condition, ctid))).then(|| ctid.clone())
+}
+
+/// Ranges and exclusions are not meant to name rows, and in a large table they take in some that share a hash.
+fn picks_by(condition: &Expr, ctid: &Expr) -> bool {
+    match condition {
+        Expr::And(parts) | Expr::Or(parts) => parts.iter().any(|part| fiber::recurse(|| picks_by(part, ctid))),
+        Expr::Not(_) | Expr::IsNull { .. } | Expr::InList { negated: true, .. } => false,
+        Expr::Compare { operator, .. } if !matches!(operator, Comparison::Equal | Comparison::NotDistinctFrom) => false,
+        other => any(other, &|part| part.is_same(ctid)),
+    }
+}
+
+/// The same rows of a change of `table`, with a check that fails if two different ones have the same `ctid`.
+pub(super) fn without_collisions(rows: Logical, table: &Table, ctid: Expr) -> Result<Logical> {
+    let own = columns(rows.types());
+    let by = |expression: Expr| SortKey { expression, descending: false, nulls_first: false };
+    let (hash, key) = (by(column(own.len(), ctid.data_type())), by(own[table.readable_columns().count()].clone()));
+    let input = Box::new(rows.projected(own.iter().cloned().chain([ctid]).collect()));
+    let sorted = Logical::Sort { input, keys: vec![hash.clone(), key.clone()] };
+    let (ranked, rank) = numbered(sorted, WindowFunction::DenseRank, vec![hash], vec![key]);
+    Ok(ranked.filtered(vec![call(IS_ONLY_ROW, rank, BOOL)?]).projected(own))
 }

@@ -208,6 +208,7 @@ impl Binder<'_> {
         }
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
         for (place, (left, data_type)) in fields.into_iter().zip(types).enumerate() {
+            self.row_identity.note_comparison([left.data_type(), data_type]);
             let common = operator::comparison(symbol(comparison), left.data_type(), data_type);
             let common = common.map_err(|error| self.at(error, span))?;
             let mut left = self.implicit(left, common, span)?;

@@ -6,8 +6,8 @@
 
 use super::{Call, bytea, bytes::hexadecimal, integer};
 use crate::{
-    base::{text::positions::number_of, types::TypeKind, value::Value},
-    error::Result,
+    base::{sqlstate::SqlState, text::positions::number_of, types::TypeKind, value::Value},
+    error::{Error, Result},
     sql::expr::registry::{Entry, internal},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,6 +18,10 @@ pub(crate) const TID_OF_STORED_KEY: &str = "tid_of_stored_key";
 pub(crate) const TID_OF_INTEGER: &str = "tid_of_integer";
 /// The least and the greatest integer that can have a `tid`.
 pub(crate) const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
+/// Gives its first argument, the text of a row's `tid`. The second, the row's key, is there for the binder.
+pub(crate) const TID_BESIDE_KEY: &str = "tid_beside_key";
+/// Takes the number of a row among those with its `tid`, and fails unless that is 1.
+pub(crate) const IS_ONLY_ROW: &str = "is_only_row_of_tid";
 
 const ROWS_PER_BLOCK: u64 = 256;
 const FIRST_HASHED_BLOCK: u64 = 1 << 31;
@@ -29,7 +33,31 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(TID_OF_INTEGER, |_, arguments| Ok(of_integer(integer(arguments, 0)?))),
     internal(INTEGER_BOUNDS[0], |call, arguments| bound(call, &arguments[0], i64::MIN)),
     internal(INTEGER_BOUNDS[1], |call, arguments| bound(call, &arguments[0], i64::MAX)),
+    internal(TID_BESIDE_KEY, |_, arguments| Ok(arguments[0].clone())),
+    internal(IS_ONLY_ROW, |_, arguments| is_only_row(integer(arguments, 0)?)),
 ];
+
+fn is_only_row(number: i64) -> Result<Value> {
+    if number == 1 {
+        return Ok(Value::Bool(true));
+    }
+    Err(Error::new(SqlState::CARDINALITY_VIOLATION, "two of the rows to change have the same ctid")
+        .with_detail("Their ctid is a hash of the row's key.")
+        .with_hint("Name the row by its primary key, or add a condition on other columns."))
+}
+
+/// The integer key that a `tid` stands for. Routines for earlier releases assign `ctid` to integer variables.
+pub(crate) fn key_of(tid: &Value) -> Result<i64> {
+    key_at(tid).ok_or_else(|| {
+        Error::new(SqlState::DATATYPE_MISMATCH, "this ctid is a hash, and cannot be converted to an integer")
+            .with_hint("Select the primary key, or ctid::bigint, or declare the variable as tid.")
+    })
+}
+
+fn key_at(tid: &Value) -> Option<i64> {
+    let (block, offset) = (number_of(tid) >> 16, number_of(tid) & 0xFFFF);
+    (block < FIRST_HASHED_BLOCK).then(|| (block * ROWS_PER_BLOCK + offset) as i64 - 1)
+}
 
 fn tid(block: u64, offset: u64) -> Value {
     Value::bytea(&(block << 16 | offset).to_be_bytes()[2..])
@@ -49,8 +77,7 @@ fn of_integer(key: i64) -> Value {
 
 /// The key that a position stands for, or `otherwise` for a hash, within the range of the result's type.
 fn bound(call: &Call<'_>, tid: &Value, otherwise: i64) -> Result<Value> {
-    let (block, offset) = (number_of(tid) >> 16, number_of(tid) & 0xFFFF);
-    let key = if block < FIRST_HASHED_BLOCK { (block * ROWS_PER_BLOCK + offset) as i64 - 1 } else { otherwise };
+    let key = key_at(tid).unwrap_or(otherwise);
     Ok(match call.result.kind {
         TypeKind::Int2 => Value::Int2(key.clamp(i16::MIN.into(), i16::MAX.into()) as i16),
         TypeKind::Int4 => Value::Int4(key.clamp(i32::MIN.into(), i32::MAX.into()) as i32),
