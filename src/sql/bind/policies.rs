@@ -16,7 +16,7 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            expressions::{BOOL, conjuncts, move_columns},
+            expressions::{BOOL, columns_of, conjuncts, move_columns},
             logical::Logical,
             write::{ChangeSource, MergeAction, PolicyChecks, RowProgram},
         },
@@ -178,6 +178,7 @@ pub(super) fn restrict_change(
         return Err(Error::unsupported("checking a row of a multi-leader table with a correlated subquery")
             .with_hint("Write the policy with IN (SELECT ...), or with a function."));
     }
+    checks.needs_newest_rows = target.table.is_multi() && !secured.decides_by_key(binder)?;
     Ok(Some(Arc::new(checks)))
 }
 
@@ -234,6 +235,24 @@ impl Secured {
             known.push(policies);
         }
         Ok(conditions)
+    }
+
+    /// Whether all commands have the same conditions for old and new rows, and those read only the primary key.
+    fn decides_by_key(&self, binder: &mut Binder<'_>) -> Result<bool> {
+        use PolicyCommand::{Delete, Insert, Select, Update};
+        let texts = |command, side| {
+            let policies = self.applicable(binder, command, side).into_iter();
+            Vec::from_iter(policies.map(|(policy, sql)| (policy.is_permissive, sql)))
+        };
+        let visible = texts(Select, Side::Using);
+        let others = [(Insert, Side::Check), (Update, Side::Using), (Update, Side::Check), (Delete, Side::Using)];
+        if others.into_iter().any(|(command, side)| texts(command, side) != visible) {
+            return Ok(false);
+        }
+        let positions = Vec::from_iter(self.table.readable_columns().map(|(position, _)| position));
+        let conditions = self.filter(binder, &[Select])?;
+        let mut read = conditions.iter().flat_map(columns_of);
+        Ok(read.all(|place| self.table.key_positions().any(|key| positions.get(place) == Some(&key))))
     }
 
     fn filter(&self, binder: &mut Binder<'_>, commands: &[PolicyCommand]) -> Result<Vec<Expr>> {

@@ -85,6 +85,8 @@ pub struct PolicyChecks {
     /// For the existing rows that MERGE and ON CONFLICT find. UPDATE and DELETE do not find those that would fail.
     pub before_update: Option<RowProgram>,
     pub before_delete: Option<RowProgram>,
+    /// The table is multi-leader, and only the newest version of a row tells whether the change may replace it.
+    pub needs_newest_rows: bool,
 }
 
 impl PolicyChecks {

@@ -1,4 +1,4 @@
-//! CHECK constraints, enums and generated columns of multi-leader tables, and the losers of last-write-wins conflicts.
+//! CHECK constraints, policies, enums and generated columns of multi-leader tables, and the losers of last-write-wins conflicts.
 
 use super::{
     clock_tests::{cut, pass, run_on},
@@ -99,6 +99,55 @@ fn a_generated_column_that_fails_after_a_merge_is_an_error_until_its_row_is_repa
         pass(&scenario.env, 5).await;
         assert_eq!(text(&all[1], "SELECT string_agg(k || '=' || g, ' ' ORDER BY k) FROM t").await, "1=20 2=60 3=30");
         assert!(faults().await.is_empty());
+    });
+}
+
+#[test]
+fn a_restricted_role_cannot_replace_a_hidden_row_that_its_replica_lacks() {
+    with_table_of(small(1), |scenario| async move {
+        let Scenario { env, machines, .. } = &scenario;
+        let all = &machines.all;
+        run_on(&all[0], &["CREATE ROLE ann"]).await;
+        for (table, key) in [("t", "k"), ("keyed", "who, k")] {
+            let script = format!(
+                "CREATE TABLE {table} (k INT, who TEXT, v INT, PRIMARY KEY ({key})) WITH ({LOOSE});
+                INSERT INTO {table} VALUES (1, 'ann', 0); GRANT ALL ON {table} TO ann;
+                ALTER TABLE {table} ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON {table} USING (who = current_user)"
+            );
+            run_on(&all[0], &Vec::from_iter(script.split(';'))).await;
+        }
+        pass(env, 5).await;
+        let mut ann = session(&all[2]);
+        ask(&mut ann, "SET ROLE ann").await.unwrap();
+        cut(machines, 2, &[0, 1]);
+        pass(env, 1).await;
+        run_on(&all[0], &["UPDATE t SET who = 'bob'", "INSERT INTO t VALUES (2, 'bob', 0)"]).await;
+        let seen = ask(&mut ann, "SELECT v FROM t WHERE k = 1").await.unwrap();
+        assert!(seen.contains("Int4(0)"), "the replica must lag: {seen}");
+        let writes = [
+            "INSERT INTO t VALUES (2, 'ann', 1)",
+            "INSERT INTO t VALUES (2, 'ann', 1) ON CONFLICT (k) DO UPDATE SET who = excluded.who, v = excluded.v",
+            "UPDATE t SET v = 1 WHERE k = 1",
+            "UPDATE t SET v = 1",
+            "DELETE FROM t WHERE k = 1",
+            "DELETE FROM t",
+        ];
+        for write in writes {
+            let error = ask(&mut ann, write).await.expect_err(write);
+            assert_eq!(error.state().as_str(), "57P03", "{write}: {error:?}");
+        }
+        for write in ["INSERT INTO keyed VALUES (2, 'ann', 1)", "DELETE FROM keyed WHERE k = 1"] {
+            ask(&mut ann, write).await.expect(write);
+        }
+        machines.simulation.mend_all();
+        pass(env, 20).await;
+        ask(&mut ann, "INSERT INTO t VALUES (3, 'ann', 1)").await.unwrap();
+        let rows = "SELECT string_agg(k || who || v, ' ' ORDER BY k) FROM t";
+        assert_eq!(text(&all[2], rows).await, "1bob0 2bob0 3ann1");
+        ask(&mut ann, "SET distdb.mixed_transactions = on").await.unwrap();
+        ask(&mut ann, "BEGIN").await.unwrap();
+        ask(&mut ann, "DELETE FROM keyed").await.unwrap();
+        assert_eq!(ask(&mut ann, "DELETE FROM t").await.unwrap_err().state().as_str(), "0A000");
     });
 }
 

@@ -100,7 +100,11 @@ impl Inserter {
             vec![None; inserts.len()]
         } else {
             let keys: Vec<Vec<u8>> = inserts.iter().map(|insert| insert.key.clone()).collect();
-            let reading = self.writer.access.quorums(core.shard.kv(), &table).read(&keys);
+            let mut access = self.writer.access.clone();
+            if policies.as_ref().is_some_and(|checks| checks.needs_newest_rows) {
+                access.read_all_replicas();
+            }
+            let reading = access.quorums(core.shard.kv(), &table).read(&keys);
             execution.connection.cancel.race(reading).await.map_err(for_client)?
         };
         self.writer.load_keys(execution, || Ok(inserts.iter().map(|insert| insert.key.clone()).collect())).await?;
