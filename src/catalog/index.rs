@@ -166,8 +166,8 @@ pub enum IndexState {
     Building,
     /// Neither maintained nor read, until REINDEX.
     Invalid,
-    /// A function that it calls has changed since it was built. Writes maintain it and check its uniqueness, but queries do not read
-    /// it until REINDEX. Needs the feature `object_locks`.
+    /// A function that it calls has changed since it was built. Queries do not read it until REINDEX, and writes compute its
+    /// expressions only if it enforces a constraint. Needs the feature `object_locks`.
     Stale,
     /// A GIN index that was recorded without entries is getting them. Writes maintain it and queries do not read it, as while
     /// `Building`, but the catalog and dumps show a valid index.

@@ -5,7 +5,7 @@ use crate::{
     catalog::{Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::audit::AuditKind},
     error::Result,
-    sql::{access, define::Define, parse::Parsed, syntax::access::AccessStatement},
+    sql::{access, define::Define, edit::dependent_indexes::of_dropped_configurations, parse::Parsed, syntax::access::AccessStatement},
 };
 
 /// Statements of one transaction that wait for its commit. Further ones are recorded at once, as unconfirmed.
@@ -21,7 +21,12 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     let work = || shared.with_scope(&catalog, |scope| access::apply(statement, &catalog, scope, Some(salt)));
     let applied = shared.preemptible().run(work).await?;
     let changed = applied.catalog.tables_changed_since(&catalog);
+    let stale = of_dropped_configurations(&catalog, &applied.catalog);
     super::catalog_edit::install(execution, &catalog, applied.catalog, &changed).await?;
+    for (table, index) in stale {
+        execution.connection.lock_table(table).await?;
+        Box::pin(super::index::rebuild_for_function(execution, table, index)).await?;
+    }
     // Before the notices, which announce the change.
     check_readable_by_all_nodes(execution)?;
     let connection = &mut *execution.connection;

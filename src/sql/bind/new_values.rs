@@ -9,8 +9,9 @@ use crate::{
     base::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
+        value::Value,
     },
-    catalog::{Column, Index, StoredSql, Table},
+    catalog::{Column, Index, IndexState, StoredSql, Table},
     error::{Error, Result},
     sql::{
         expr::{Expr, function::type_name},
@@ -100,10 +101,24 @@ pub fn require_immutable(index_sql: &[Expr]) -> Result<()> {
 
 /// The values of [`Table::index_expressions`]. The keys of a partial index are computed only where its predicate holds.
 pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
+    values_of_indexes(table, context, |_| true)
+}
+
+/// The same for a change of rows, with NULL for a stale index that enforces nothing. Nobody reads that, and its expressions may
+/// fail for the rows that must be changed before it can be rebuilt.
+pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
+    values_of_indexes(table, context, |index| index.state != IndexState::Stale || index.unique || index.exclusion.is_some())
+}
+
+fn values_of_indexes(table: &Table, context: &BindContext<'_>, is_computed: fn(&Index) -> bool) -> Result<Vec<Expr>> {
     let mut values = Vec::new();
     for index in table.indexes.iter().filter(|index| index.is_maintained()) {
         require_same_rules(table, index, context)?;
         let mut keys = index_sql(table, index, context)?;
+        if !is_computed(index) {
+            values.extend(keys.iter().map(|key| Expr::Literal { value: Value::Null, data_type: key.data_type() }));
+            continue;
+        }
         let predicate = index.predicate.as_ref().and_then(|_| keys.pop());
         values.extend(keys.into_iter().map(|key| match &predicate {
             Some(predicate) => {

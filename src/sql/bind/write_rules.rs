@@ -289,7 +289,7 @@ impl Binder<'_> {
             domains,
             generated: generated.map(|values| (computed().map(|(position, ..)| position).collect(), values)),
             checks: checks.map(|conditions| (sorted.iter().map(|check| check.name.clone()).collect(), conditions)),
-            index_values: stored_program(context, || super::new_values::index_values(table, context))?,
+            index_values: stored_program(context, || super::new_values::written_index_values(table, context))?,
             triggers,
         })
     }

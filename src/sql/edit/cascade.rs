@@ -33,6 +33,7 @@ impl Editor<'_> {
     pub fn drop_objects(&mut self, targets: &[Node], cascade: bool) -> Result<()> {
         let notice = drop_nodes(&mut self.catalog, self.session.scope(), targets, cascade)?;
         self.effects.notices.extend(notice);
+        super::dependent_indexes::follow_drop(self);
         Ok(())
     }
 }

@@ -5,10 +5,11 @@
 
 use super::Editor;
 use crate::{
-    base::types::TypeKind,
-    catalog::{Catalog, Index, Meanings, Routine},
+    base::{ids::TableId, types::TypeKind},
+    catalog::{Catalog, Index, Meanings, Routine, Table},
     sql::bind::index_routines::{Callees, named_callees, routines_of},
 };
+use std::collections::BTreeSet;
 
 /// After CREATE or ALTER. A new function counts too: a body that is a string may name it already.
 pub fn follow_definition(edit: &mut Editor<'_>, oid: u32) {
@@ -52,6 +53,26 @@ pub(super) fn follow_configuration(edit: &mut Editor<'_>, oid: u32, has_other_ma
     });
 }
 
+/// The indexes that may use a configuration of `before` that `after` lacks. A row or a function's body can name one without
+/// depending on it.
+pub fn of_dropped_configurations(before: &Catalog, after: &Catalog) -> Vec<(TableId, u32)> {
+    let database_of = |schema| before.schema(schema).map(|schema| schema.database);
+    let (mut found, mut callees) = (BTreeSet::new(), Callees::new());
+    for dropped in before.search_objects().filter(|it| it.is_configuration() && after.search_object(it.oid).is_none()) {
+        found.extend(indexes_where(after, |table, index, path| {
+            database_of(table.schema) == database_of(dropped.schema)
+                && (may_use_search_object(after, index, dropped.oid) || calls_text_parser(after, index, path, &mut callees))
+        }));
+    }
+    Vec::from_iter(found)
+}
+
+/// After objects of any kind were dropped.
+pub(super) fn follow_drop(edit: &mut Editor<'_>) {
+    let indexes = of_dropped_configurations(edit.session.catalog, &edit.catalog);
+    note(edit, indexes);
+}
+
 /// Whether the expressions of an index may use a configuration or a dictionary, other than through functions.
 pub fn may_use_search_object(catalog: &Catalog, index: &Index, oid: u32) -> bool {
     index.stored_sql().any(|sql| {
@@ -77,13 +98,26 @@ fn parses_text(text: &str) -> bool {
 
 /// `is_affected` gets the search path under which an index was built.
 fn note_indexes(edit: &mut Editor<'_>, mut is_affected: impl FnMut(&Catalog, &Index, &[String]) -> bool) {
-    for table in edit.catalog.tables().filter(|table| table.replaces.is_none()) {
+    let indexes = indexes_where(&edit.catalog, |_, index, path| is_affected(&edit.catalog, index, path));
+    note(edit, indexes);
+}
+
+fn indexes_where(catalog: &Catalog, mut test: impl FnMut(&Table, &Index, &[String]) -> bool) -> Vec<(TableId, u32)> {
+    let mut found = Vec::new();
+    for table in catalog.tables().filter(|table| table.replaces.is_none()) {
         for index in table.indexes.iter().filter(|index| index.is_maintained()) {
             let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
-            if is_affected(&edit.catalog, index, path) && !edit.effects.stale_indexes.contains(&(table.id, index.oid)) {
-                edit.effects.locks.push(table.id);
-                edit.effects.stale_indexes.push((table.id, index.oid));
-            }
+            found.extend(test(table, index, path).then_some((table.id, index.oid)));
+        }
+    }
+    found
+}
+
+fn note(edit: &mut Editor<'_>, indexes: Vec<(TableId, u32)>) {
+    for (table, index) in indexes {
+        if !edit.effects.stale_indexes.contains(&(table, index)) {
+            edit.effects.locks.push(table);
+            edit.effects.stale_indexes.push((table, index));
         }
     }
 }
