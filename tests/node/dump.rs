@@ -256,12 +256,23 @@ fn template1_says_that_it_is_another_database() {
 }
 
 #[test]
-fn pg_dumpall_is_told_of_the_options_that_it_leaves_out() {
+fn pg_dumpall_writes_the_options_of_memberships_or_stops() {
     let folder = Folder::new();
     let node = folder.start();
     done(psql(&node, "CREATE ROLE owners; CREATE ROLE helper; GRANT owners TO helper"));
-    let warnings = || client("pg_dumpall", &node, &["--roles-only"], "").err;
-    assert_eq!(warnings(), "");
+    let dump = || client("pg_dumpall", &node, &["--roles-only"], "");
+    assert!(done(dump()).contains("GRANT owners TO helper"));
     done(psql(&node, "GRANT owners TO helper WITH SET FALSE"));
-    assert!(warnings().contains("INHERIT and SET in the memberships of helper"));
+    let Output { status, out, err, .. } = dump();
+    assert!(err.contains("memberships of helper need pg_dumpall 16"), "{err}");
+    assert!(if status == 0 { out.contains("SET FALSE") } else { err.contains("version mismatch") }, "{out}{err}");
+}
+
+#[test]
+fn pg_dump_is_told_of_ordered_sequences() {
+    let folder = Folder::new();
+    let node = folder.start();
+    done(psql(&node, "CREATE SEQUENCE plain; CREATE SEQUENCE ticket ORDER"));
+    let warnings = client("pg_dump", &node, &[], "").err;
+    assert!(warnings.contains("ORDER of public.ticket\n"), "{warnings}");
 }

@@ -166,7 +166,7 @@ impl Connection {
             connection.warning(warning);
         }
         super::pg_dump::warn(&mut connection);
-        super::pg_dump::warn_of_memberships(&mut connection);
+        super::pg_dump::keep_memberships(&mut connection);
         Ok(connection)
     }
 

@@ -3,18 +3,47 @@
 use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, TableKind},
+    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, Defaults, TableKind},
     error::Error,
     sql::names::quote,
 };
 
 const NAMES_MAX: usize = 10;
+/// The first version for which pg_dumpall writes the options of memberships.
+const VERSION_WITH_OPTIONS: &str = "16.0 (distdb)";
 
-/// Warns a new session of pg_dump if tables of its database have options that PostgreSQL lacks.
+fn listed(names: &[String]) -> String {
+    let more = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+    names[..names.len().min(NAMES_MAX)].join(", ") + &more
+}
+
+/// Warns a new session of pg_dump if tables or sequences of its database have options that PostgreSQL lacks.
 pub fn warn(connection: &mut Connection) {
     if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dump") {
         return;
     }
+    warn_of_tables(connection);
+    warn_of_sequences(connection);
+}
+
+fn warn_of_sequences(connection: &mut Connection) {
+    let catalog = connection.catalog();
+    if catalog.database_by_id(connection.database).is_some_and(|it| it.defaults == Defaults::Postgres) {
+        return;
+    }
+    let names = catalog.sequences().filter(|it| it.options.is_ordered && !catalog.is_temporary(it.schema)).filter_map(|it| {
+        let schema = catalog.schema(it.schema).filter(|schema| schema.database == connection.database)?;
+        Some(format!("{}.{}", quote(&schema.name), quote(&it.name)))
+    });
+    let names = Vec::from_iter(names);
+    if !names.is_empty() {
+        let message = format!("pg_dump leaves out the option ORDER of {}", listed(&names));
+        let hint = "distdb dump keeps it. Or restore into a database with DEFAULTS postgres, whose sequences all have it.";
+        connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
+    }
+}
+
+fn warn_of_tables(connection: &mut Connection) {
     let (catalog, mut names, mut has_multi) = (connection.catalog(), Vec::new(), false);
     for table in catalog.user_tables().filter(|table| table.kind != TableKind::Temporary) {
         if let Some(schema) = catalog.schema(table.schema).filter(|schema| schema.database == connection.database)
@@ -27,9 +56,7 @@ pub fn warn(connection: &mut Connection) {
     if names.is_empty() {
         return;
     }
-    let more = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
-    names.truncate(NAMES_MAX);
-    let message = format!("pg_dump leaves out the replication, partitioning and engine of {}{more}", names.join(", "));
+    let message = format!("pg_dump leaves out the replication, partitioning and engine of {}", listed(&names));
     let mut warning =
         Error::new(SqlState::WARNING, message).with_hint("distdb dump keeps them, and includes kv.records.");
     if has_multi {
@@ -39,8 +66,9 @@ pub fn warn(connection: &mut Connection) {
     connection.warning(warning);
 }
 
-/// Warns a new session of pg_dumpall if its GRANT statements would give members more, or less, than they have.
-pub fn warn_of_memberships(connection: &mut Connection) {
+/// Reports a later version to a new session of pg_dumpall if plain GRANT statements would give members more, or less, than they
+/// have. It then writes their options, or stops if it is too old for that.
+pub fn keep_memberships(connection: &mut Connection) {
     if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dumpall") {
         return;
     }
@@ -48,14 +76,13 @@ pub fn warn_of_memberships(connection: &mut Connection) {
     let has_options = |role: &&Role| {
         role.member_of.iter().any(|it| it.forbids_set || it.inherits.is_some_and(|inherits| inherits != role.inherits))
     };
-    let mut names = Vec::from_iter(catalog.roles().iter().filter(has_options).map(|role| role.name.as_str()));
+    let names = Vec::from_iter(catalog.roles().iter().filter(has_options).map(|role| role.name.clone()));
     if names.is_empty() {
         return;
     }
-    let more = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
-    names.truncate(NAMES_MAX);
-    let message = format!("pg_dumpall leaves out INHERIT and SET in the memberships of {}{more}", names.join(", "));
-    let hint = "Restored roles may have more privileges. Grant the options again, as pg_auth_members shows them.";
+    connection.settings.show_version(VERSION_WITH_OPTIONS);
+    let message = format!("the options INHERIT and SET in the memberships of {} need pg_dumpall 16 or later", listed(&names));
+    let hint = "This session reports version 16, so that such a pg_dumpall writes them and an older one stops.";
     connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
 }
 

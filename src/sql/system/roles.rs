@@ -95,8 +95,11 @@ fn groups(viewer: &Viewer<'_>) -> Vec<Row> {
 
 fn members(viewer: &Viewer<'_>) -> Vec<Row> {
     let all = listed(viewer).flat_map(|role| role.member_of.iter().map(move |it| (role, it)));
+    // From version 16 on, pg_dumpall fails on a grantor who is neither the first superuser nor a member WITH ADMIN OPTION.
+    let hides_grantors = viewer.context.setting("application_name").is_some_and(|name| name == "pg_dumpall");
     all.map(|(member, it)| {
-        row! { roleid: it.role, member: member.id, grantor: it.grantor, admin_option: it.is_admin }
+        let grantor = if hides_grantors { RoleId::ADMINISTRATOR } else { it.grantor };
+        row! { roleid: it.role, member: member.id, grantor: grantor, admin_option: it.is_admin }
             .and(row! { inherit_option: it.inherits.unwrap_or(member.inherits), set_option: !it.forbids_set })
     })
     .collect()

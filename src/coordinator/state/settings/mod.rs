@@ -472,6 +472,11 @@ impl Settings {
         self.version += 1;
     }
 
+    /// Replaces `server_version` before it is first reported.
+    pub fn show_version(&mut self, version: &str) {
+        self.initial.insert("server_version".into(), version.into());
+    }
+
     /// RESET ALL. It leaves the modes of the transaction and the session's roles alone.
     pub fn reset_all(&mut self) {
         self.reset_where(|name| name != ROLE && name != SESSION_AUTHORIZATION);
