@@ -3,7 +3,7 @@
 use super::{Execution, catch_up::before_nested_reads, nested::locks_rows};
 use crate::{
     base::{
-        batch::Column,
+        batch::{Batch, Column},
         ids::TableId,
         limits::IDENTIFIER_BYTES_MAX,
         lock_mode::{LockMode, LockWait, RowLockMode},
@@ -12,7 +12,7 @@ use crate::{
         value::Value,
     },
     catalog::Table,
-    coordinator::state::{connection::Connection, notifications::Action, statement_locks::LockId},
+    coordinator::state::{connection::Connection, cursor_rows::CursorRow, notifications::Action, statement_locks::LockId},
     error::{Error, Result},
     kv::{AdvisoryKey, KeyState, Level},
     rpc::calls::Notification,
@@ -27,6 +27,7 @@ use std::collections::BTreeSet;
 
 /// As in PostgreSQL, a payload is shorter than this.
 const PAYLOAD_BYTES: usize = 8000;
+const ROWS_COMPARED_AT_ONCE: usize = 256;
 
 /// Answers one call.
 pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Result<Value> {
@@ -105,6 +106,28 @@ pub fn locks_on_fetch(statement: &Statement, connection: &Connection) -> bool {
     }
     let locks = locks_of(plan);
     !locks.is_empty() && locks.iter().all(|(_, skips)| *skips)
+}
+
+/// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
+pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &CursorRow, rows: Batch) -> Result<Batch> {
+    let last = execution.connection.kv().map(|open| open.statement());
+    let Some(seen) = cursor.usage.get().map(|usage| usage.statement).filter(|seen| Some(*seen) < last) else {
+        return Ok(rows);
+    };
+    let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
+    for chunk in locked.chunks(ROWS_COMPARED_AT_ONCE) {
+        let (keys, now) = (Vec::from_iter(chunk.iter().map(|(_, key)| key.clone())), execution.transaction().view());
+        let before = unrecorded_values(execution, &keys, ReadView { statement: seen + 1, ..now }).await?;
+        let after = unrecorded_values(execution, &keys, now).await?;
+        for ((row, _), (before, after)) in chunk.iter().zip(before.into_iter().zip(after)) {
+            is_kept[*row] &= before == after;
+        }
+    }
+    if !is_kept.contains(&false) {
+        return Ok(rows);
+    }
+    cursor.skip(&is_kept);
+    Ok(rows.filter(&is_kept))
 }
 
 /// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants

@@ -21,7 +21,7 @@ use crate::{
     coordinator::{
         dml::copy_lock::hold_tables,
         execution::{
-            catch_up::current_plan, kept::Kept, locking::locks_on_fetch, nested::locks_rows, plan_size::kept_bytes,
+            catch_up::current_plan, kept::Kept, locking::{locks_on_fetch, without_changed_rows}, nested::locks_rows, plan_size::kept_bytes,
             read::point_read, subplans::statement_context, tables_in_use::note_cursor,
         },
     },
@@ -241,11 +241,25 @@ pub(super) async fn next_of_cursor(
     if rows_max == 0 {
         return Ok(None);
     }
-    let batch = next_rows(session, fetching, rows_max).await?;
-    if let Some(current) = session.portals.get(&fetching.cursor).and_then(|portal| portal.current.as_ref()) {
-        current.stand_on(batch.as_ref());
+    let Some(current) = session.portals.get(&fetching.cursor).and_then(|portal| portal.current.clone()) else {
+        return next_rows(session, fetching, rows_max).await;
+    };
+    while let Some(batch) = next_rows(session, fetching, rows_max).await? {
+        let read = batch.rows;
+        let kept = Box::pin(without_changed_rows(&mut session.execution(), &current, batch)).await;
+        if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
+            portal.failed |= kept.is_err();
+        }
+        let batch = kept?;
+        fetching.left += read - batch.rows;
+        fetching.given -= (read - batch.rows) as u64;
+        if batch.rows > 0 {
+            current.stand_on(Some(&batch));
+            return Ok(Some(batch));
+        }
     }
-    Ok(batch)
+    current.stand_on(None);
+    Ok(None)
 }
 
 async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usize) -> Result<Option<Batch>> {

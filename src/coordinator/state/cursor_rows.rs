@@ -87,6 +87,21 @@ impl CursorRow {
         Ok(CurrentRow::Values(row))
     }
 
+    /// The keys that it has locked for the next `rows` rows, each with the number of its row.
+    pub fn next_keys(&self, rows: usize) -> Vec<(usize, Vec<u8>)> {
+        let locked = self.locked.borrow();
+        let numbered = locked.iter().take(rows).enumerate();
+        numbered.flat_map(|(row, keys)| keys.iter().map(move |(_, key)| (row, key.clone()))).collect()
+    }
+
+    /// Forgets those of the next rows that are not to be kept.
+    pub fn skip(&self, is_kept: &[bool]) {
+        let mut locked = self.locked.borrow_mut();
+        let count = is_kept.len().min(locked.len());
+        let next = Vec::from_iter(locked.drain(..count));
+        next.into_iter().zip(is_kept).rev().filter(|(_, is_kept)| **is_kept).for_each(|(keys, _)| locked.push_front(keys));
+    }
+
     /// The cursor has passed these rows and stands on the last of them, or on none.
     pub fn stand_on(&self, rows: Option<&Batch>) {
         let mut locked = self.locked.borrow_mut();

@@ -25,7 +25,7 @@ pub struct CursorUse {
     /// The tables whose rows `WHERE CURRENT OF` may ask for.
     followed: Vec<TableId>,
     /// The last statement whose writes the cursor sees.
-    statement: u32,
+    pub statement: u32,
 }
 
 /// A user key, and the statement that took a row away from it.
