@@ -5,7 +5,10 @@ use crate::{
     catalog::{Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::audit::AuditKind},
     error::Result,
-    sql::{access, define::Define, edit::dependent_indexes::of_dropped_configurations, parse::Parsed, syntax::access::AccessStatement},
+    sql::{
+        access, define::Define, edit::dependent_indexes::of_dropped_configurations, parse::Parsed,
+        syntax::access::AccessStatement,
+    },
 };
 
 /// Statements of one transaction that wait for its commit. Further ones are recorded at once, as unconfirmed.

@@ -12,7 +12,9 @@ use crate::{
         value::Value,
     },
     catalog::Table,
-    coordinator::state::{connection::Connection, cursor_rows::CursorRow, notifications::Action, statement_locks::LockId},
+    coordinator::state::{
+        connection::Connection, cursor_rows::CursorRow, notifications::Action, statement_locks::LockId,
+    },
     error::{Error, Result},
     kv::{AdvisoryKey, KeyState, Level},
     rpc::calls::Notification,

@@ -21,8 +21,14 @@ use crate::{
     coordinator::{
         dml::copy_lock::hold_tables,
         execution::{
-            catch_up::current_plan, kept::Kept, locking::{locks_on_fetch, without_changed_rows}, nested::locks_rows, plan_size::kept_bytes,
-            read::point_read, subplans::statement_context, tables_in_use::note_cursor,
+            catch_up::current_plan,
+            kept::Kept,
+            locking::{locks_on_fetch, without_changed_rows},
+            nested::locks_rows,
+            plan_size::kept_bytes,
+            read::point_read,
+            subplans::statement_context,
+            tables_in_use::note_cursor,
         },
     },
     error::{Error, Result},

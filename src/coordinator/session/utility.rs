@@ -367,7 +367,11 @@ async fn execute_prepared(
 }
 
 /// The arguments of EXECUTE in the types of the parameters.
-fn argument_values(arguments: &[sql::expr::Expr], prepared: &Prepared, context: &sql::expr::Context) -> Result<Vec<Value>> {
+fn argument_values(
+    arguments: &[sql::expr::Expr],
+    prepared: &Prepared,
+    context: &sql::expr::Context,
+) -> Result<Vec<Value>> {
     let value = |(argument, &to): (&sql::expr::Expr, &DataType)| {
         let from = argument.data_type();
         let is_assignable = matches!(cast_context(from, to), Some(CastContext::Implicit | CastContext::Assignment));

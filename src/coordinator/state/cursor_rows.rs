@@ -99,7 +99,11 @@ impl CursorRow {
         let mut locked = self.locked.borrow_mut();
         let count = is_kept.len().min(locked.len());
         let next = Vec::from_iter(locked.drain(..count));
-        next.into_iter().zip(is_kept).rev().filter(|(_, is_kept)| **is_kept).for_each(|(keys, _)| locked.push_front(keys));
+        next.into_iter()
+            .zip(is_kept)
+            .rev()
+            .filter(|(_, is_kept)| **is_kept)
+            .for_each(|(keys, _)| locked.push_front(keys));
     }
 
     /// The cursor has passed these rows and stands on the last of them, or on none.

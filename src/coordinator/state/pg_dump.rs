@@ -3,7 +3,7 @@
 use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, Defaults, TableKind},
+    catalog::{Catalog, Defaults, Engine, Role, SQL_KEYSPACE, TableKind},
     error::Error,
     sql::names::quote,
 };
@@ -31,14 +31,16 @@ fn warn_of_sequences(connection: &mut Connection) {
     if catalog.database_by_id(connection.database).is_some_and(|it| it.defaults == Defaults::Postgres) {
         return;
     }
-    let names = catalog.sequences().filter(|it| it.options.is_ordered && !catalog.is_temporary(it.schema)).filter_map(|it| {
-        let schema = catalog.schema(it.schema).filter(|schema| schema.database == connection.database)?;
-        Some(format!("{}.{}", quote(&schema.name), quote(&it.name)))
-    });
+    let names =
+        catalog.sequences().filter(|it| it.options.is_ordered && !catalog.is_temporary(it.schema)).filter_map(|it| {
+            let schema = catalog.schema(it.schema).filter(|schema| schema.database == connection.database)?;
+            Some(format!("{}.{}", quote(&schema.name), quote(&it.name)))
+        });
     let names = Vec::from_iter(names);
     if !names.is_empty() {
         let message = format!("pg_dump leaves out the option ORDER of {}", listed(&names));
-        let hint = "distdb dump keeps it. Or restore into a database with DEFAULTS postgres, whose sequences all have it.";
+        let hint =
+            "distdb dump keeps it. Or restore into a database with DEFAULTS postgres, whose sequences all have it.";
         connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
     }
 }
@@ -81,7 +83,8 @@ pub fn keep_memberships(connection: &mut Connection) {
         return;
     }
     connection.settings.show_version(VERSION_WITH_OPTIONS);
-    let message = format!("the options INHERIT and SET in the memberships of {} need pg_dumpall 16 or later", listed(&names));
+    let message =
+        format!("the options INHERIT and SET in the memberships of {} need pg_dumpall 16 or later", listed(&names));
     let hint = "This session reports version 16, so that such a pg_dumpall writes them and an older one stops.";
     connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
 }

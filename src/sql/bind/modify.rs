@@ -267,7 +267,8 @@ impl Binder<'_> {
         }
         let table = target.table.clone();
         if let Some(ctid) = picking_hash(self, &namespace, &change.condition) {
-            change.rows = without_collisions(change.rows.filtered(std::mem::take(&mut change.condition)), &table, ctid)?;
+            change.rows =
+                without_collisions(change.rows.filtered(std::mem::take(&mut change.condition)), &table, ctid)?;
         }
         if table.is_multi() {
             self.check_multi_leader(target)?;

@@ -107,7 +107,9 @@ pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr
 /// The same for a change of rows, with NULL for a stale index that enforces nothing. Nobody reads that, and its expressions may
 /// fail for the rows that must be changed before it can be rebuilt.
 pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
-    values_of_indexes(table, context, |index| index.state != IndexState::Stale || index.unique || index.exclusion.is_some())
+    values_of_indexes(table, context, |index| {
+        index.state != IndexState::Stale || index.unique || index.exclusion.is_some()
+    })
 }
 
 fn values_of_indexes(table: &Table, context: &BindContext<'_>, is_computed: fn(&Index) -> bool) -> Result<Vec<Expr>> {

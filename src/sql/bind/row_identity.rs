@@ -14,13 +14,18 @@ use super::{
     window::numbered,
 };
 use crate::{
-    base::{fiber, types::{DataType, TypeKind}},
+    base::{
+        fiber,
+        types::{DataType, TypeKind},
+    },
     catalog::Table,
     error::Result,
     sql::{
         expr::{
             Comparison, Expr,
-            functions::row_identity::{INTEGER_BOUNDS, IS_ONLY_ROW, ROW_IDENTITY, TID_BESIDE_KEY, TID_OF_INTEGER, TID_OF_STORED_KEY},
+            functions::row_identity::{
+                INTEGER_BOUNDS, IS_ONLY_ROW, ROW_IDENTITY, TID_BESIDE_KEY, TID_OF_INTEGER, TID_OF_STORED_KEY,
+            },
             registry::find_internal,
         },
         parse::SourceText,

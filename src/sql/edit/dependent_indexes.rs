@@ -61,7 +61,8 @@ pub fn of_dropped_configurations(before: &Catalog, after: &Catalog) -> Vec<(Tabl
     for dropped in before.search_objects().filter(|it| it.is_configuration() && after.search_object(it.oid).is_none()) {
         found.extend(indexes_where(after, |table, index, path| {
             database_of(table.schema) == database_of(dropped.schema)
-                && (may_use_search_object(after, index, dropped.oid) || calls_text_parser(after, index, path, &mut callees))
+                && (may_use_search_object(after, index, dropped.oid)
+                    || calls_text_parser(after, index, path, &mut callees))
         }));
     }
     Vec::from_iter(found)

@@ -1,7 +1,7 @@
 //! Conditions that call a function of the coordinator leave their scans, which run in fragments.
 //!
 //! If such a condition compares a column with one value for the whole scan, as in `tenant = current_tenant()`, the value is computed
-//! first and handed to the scan in a slot, so that an index can still serve the condition. A GIN index learns of the
+//! first and handed to the scan in a slot, so that an index can still serve the condition. An index learns of the
 //! other conditions by hints (`inverted.rs`).
 
 use super::{
@@ -38,7 +38,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         let opened = scan.filter.iter_mut().filter(|part| opens_alternatives || !matches!(part, Expr::Or(_)));
         opened.flat_map(known_values).for_each(&mut compute_first);
         let above: Vec<Expr> = scan.filter.extract_if(.., |part| needs_coordinator(part)).collect();
-        if inverted::searchable(&scan.table, planner.known).next().is_some() {
+        if inverted::takes_hints(&scan.table, planner.known) {
             let mut all = [&scan.filter[..], &above[..]].concat();
             all.iter_mut().for_each(|part| move_columns(part, &|id| plan.ids.binary_search(&id).unwrap_or(usize::MAX)));
             for mut hint in inverted::hints(&scan.table, (&all, &scan.columns), scan.filter.len(), planner.known) {

@@ -22,15 +22,12 @@ const NODES_MAX: usize = 32;
 
 /// A literal to compare with the statistics of a column of this type. `None` if `value` is one already, or cannot be computed yet.
 pub fn estimated(value: &Expr, column: DataType, known: &dyn Statistics) -> Option<Expr> {
-    let from = value.data_type();
-    let is_zoned = from.kind == TypeKind::Timestamptz
-        && !from.array
-        && matches!(column.kind, TypeKind::Timestamp | TypeKind::Date);
-    let is_final = matches!(value, Expr::Literal { .. }) && !is_zoned;
+    let is_wider = super::zoned_bounds::is_widened(column, value.data_type().bare());
+    let is_final = matches!(value, Expr::Literal { .. }) && !is_wider;
     if is_final || any(value, &|part| !is_computable(part)) || size(value) > NODES_MAX {
         return None;
     }
-    let value = match is_zoned {
+    let value = match is_wider {
         true => Expr::Cast { operand: Box::new(value.clone()), to: DataType::of(column.kind), explicit: true },
         false => value.clone(),
     };

@@ -4,8 +4,10 @@
 //! filter. No row has that column, so it never serves a covered scan.
 
 use super::{
+    candidates::candidates,
     folded,
     implication::{implies, is_equivalent},
+    inverted,
     order::OrderKey,
 };
 use crate::{
@@ -14,7 +16,7 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            expressions::{column, conjuncts, is_free_of_columns, move_columns},
+            expressions::{column, columns_of, conjuncts, is_free_of_columns, move_columns},
             statistics::Statistics,
         },
     },
@@ -32,6 +34,19 @@ pub struct IndexView {
 }
 
 impl IndexView {
+    /// The conjuncts that could bound a key expression, each with its number. Their columns are the places of the expressions.
+    pub fn key_conditions(&self) -> Vec<(usize, Expr)> {
+        let first = self.columns.len() - self.keys.len();
+        let over_keys = |conjunct: usize| {
+            let mut part = self.filter[conjunct].clone();
+            columns_of(&part).iter().all(|position| *position >= first).then(|| {
+                move_columns(&mut part, &|position| position - first);
+                (conjunct, part)
+            })
+        };
+        candidates(&self.filter, &self.columns).iter().filter_map(|candidate| over_keys(candidate.conjunct)).collect()
+    }
+
     /// A sort key with the number of the key expression that it is, if it is one.
     pub fn order_key<'a>(&self, key: OrderKey<'a>) -> OrderKey<'a> {
         let place = self.keys.iter().position(|own| own.is_same(key.expression));
@@ -70,7 +85,15 @@ pub fn view(
         predicate.redundant.extend((0..filter.len()).filter(|&conjunct| is_equivalent(&filter[conjunct], &wanted)));
     }
     let mut filter = filter.to_vec();
-    filter.iter_mut().for_each(|part| replace_keys(part, &keys, columns.len()));
+    for part in &mut filter {
+        match inverted::hinted(part, index).filter(|_| !index.is_inverted()) {
+            Some(condition) => {
+                *part = condition;
+                move_columns(part, &|place| columns.len() + place);
+            }
+            None => replace_keys(part, &keys, columns.len()),
+        }
+    }
     let computed = (0..keys.len()).map(|place| usize::from(IndexColumn::expression_id(place).0));
     Some(IndexView { filter, columns: columns.iter().copied().chain(computed).collect(), predicate, keys })
 }

@@ -2,7 +2,7 @@
 //!
 //! The conditions that the index serves become its only bound, over its key columns. They also stay in the filter, because the index
 //! finds more rows than meet them. A condition that calls a user's function is checked on the coordinator, and leaves a *hint* in
-//! the filter of its scan.
+//! the filter of its scan. It does so for a B-tree index on the call too.
 
 use super::{cost, estimate, expression_index};
 use crate::{
@@ -42,6 +42,17 @@ pub fn searchable<'t>(table: &'t Table, known: &'t dyn Statistics) -> impl Itera
     table.indexes.iter().filter(|index| index.is_inverted() && index.is_complete() && known.is_filled(index))
 }
 
+/// The B-tree indexes with key expressions that a statement may read.
+fn computed<'t>(table: &'t Table, known: &'t dyn Statistics) -> impl Iterator<Item = &'t Index> {
+    let has_expressions = |index: &&Index| index.is_readable() && !index.expressions.is_empty();
+    table.indexes.iter().filter(has_expressions).filter(|index| known.is_filled(index) && known.has_index_plans())
+}
+
+/// Whether an index of a table could use a hint.
+pub fn takes_hints(table: &Table, known: &dyn Statistics) -> bool {
+    searchable(table, known).chain(computed(table, known)).next().is_some()
+}
+
 /// The bound of a search for the rows for which a filter holds, and its cost. `None` if the index is of no use.
 pub fn search(table: &Table, index: &Index, filter: Filter<'_>, known: &dyn Statistics) -> Option<(Bound, f64)> {
     let Served { conditions, implying } = Served::by(table, index, filter, known)?;
@@ -62,9 +73,12 @@ pub fn hints(table: &Table, filter: Filter<'_>, first: usize, known: &dyn Statis
     let number =
         |number: usize| Expr::Literal { value: Value::Int8(number as i64), data_type: DataType::of(TypeKind::Int8) };
     let mut hints = Vec::new();
-    for index in searchable(table, known) {
-        let conditions = Served::by(table, index, filter, known).into_iter().flat_map(|served| served.conditions);
-        for (_, mut condition) in conditions.filter(|(conjunct, _)| *conjunct >= first) {
+    for index in searchable(table, known).chain(computed(table, known)) {
+        let conditions = match index.is_inverted() {
+            true => Served::by(table, index, filter, known).map(|served| served.conditions),
+            false => expression_index::view(table, index, filter.0, filter.1, known).map(|view| view.key_conditions()),
+        };
+        for (_, mut condition) in conditions.into_iter().flatten().filter(|(conjunct, _)| *conjunct >= first) {
             change(&mut condition, &mut |part| {
                 if let Expr::Column { position, data_type } = *part {
                     *part = Expr::Call { function: key, arguments: vec![number(position)], data_type };
@@ -95,7 +109,7 @@ fn call_of<'e>(part: &'e Expr, name: &str) -> Option<(usize, &'e [Expr])> {
 }
 
 /// The condition of a hint for this index, over its key columns.
-fn hinted(part: &Expr, index: &Index) -> Option<Expr> {
+pub fn hinted(part: &Expr, index: &Index) -> Option<Expr> {
     let (_, arguments) = call_of(part, HINT).filter(|(number, _)| *number == usize::from(index.id.0))?;
     let mut condition = arguments.first()?.clone();
     change(&mut condition, &mut |part| {

@@ -191,6 +191,7 @@ impl<'a> Planner<'a> {
             semi_to_inner::rule(plan, self.known);
             join_order::rule(plan, self);
             push_down::rule(plan);
+            limit_through_join::below_groups(plan, self.known);
             eager_aggregation::rule(plan, self);
         }
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Limit { .. })) {

@@ -2,6 +2,7 @@
 //!
 //! The comparison converts the column, and that does not keep the order where the zone's offset changes. So the bound converts the
 //! moment with each offset that is in force around it and takes the widest result. The comparison stays in the filter.
+//! A `date` that is compared with a `timestamp` is bounded in the same way, by the day of that time.
 
 use super::{candidates::mirrored, key_value::is_constant};
 use crate::{
@@ -25,6 +26,13 @@ const DISTANCE_MAX: i64 = 1_000_000 * MICROS_PER_DAY;
 /// A bound has five copies of the moment.
 const MOMENT_NODES_MAX: usize = 32;
 
+/// Whether a comparison with a value of this type converts such a column.
+pub fn is_widened(column: DataType, value: DataType) -> bool {
+    use TypeKind::{Date, Timestamp, Timestamptz};
+    value == DataType::of(value.kind)
+        && matches!((column.kind, value.kind), (Timestamp | Date, Timestamptz) | (Date, Timestamp))
+}
+
 /// The column of such a comparison, the operator with the column on its left, and the moment.
 pub fn sides(part: &Expr) -> Option<(usize, Comparison, &Expr)> {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
@@ -37,8 +45,7 @@ pub fn sides(part: &Expr) -> Option<(usize, Comparison, &Expr)> {
         |(cast, moment, operator)| {
             let Expr::Cast { operand, to, .. } = cast else { return None };
             let Expr::Column { position, data_type } = &**operand else { return None };
-            let is_local = matches!(data_type.kind, TypeKind::Timestamp | TypeKind::Date) && *to == ZONED;
-            (is_local && is_constant(moment) && size(moment) <= MOMENT_NODES_MAX)
+            (is_widened(*data_type, *to) && is_constant(moment) && size(moment) <= MOMENT_NODES_MAX)
                 .then_some((*position, operator, moment))
         },
     )
@@ -47,6 +54,9 @@ pub fn sides(part: &Expr) -> Option<(usize, Comparison, &Expr)> {
 /// An included limit for a column of this type, with no value beyond it that the comparison could accept.
 pub fn limit(moment: &Expr, column: DataType, is_upper: bool) -> Expr {
     let cast = |operand: Expr, to: DataType| Expr::Cast { operand: Box::new(operand), to, explicit: true };
+    if moment.data_type().kind == TypeKind::Timestamp {
+        return cast(moment.clone(), DataType::of(TypeKind::Date));
+    }
     let plus = |time: Expr, micros: i64, data_type: DataType| {
         let value = Value::Interval(Interval { months: 0, days: 0, micros });
         let interval = Expr::Literal { value, data_type: DataType::of(TypeKind::Interval) };

@@ -74,7 +74,8 @@ pub async fn run_modify(
 fn reads_all_replicas(execution: &Execution<'_>, table: &Table, policies: Option<&PolicyChecks>) -> Result<bool> {
     let is_needed = policies.is_some_and(|checks| checks.needs_newest_rows);
     if is_needed && execution.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
-        let message = format!("row-level security keeps a transaction block from changing multi-leader table \"{}\"", table.name);
+        let message =
+            format!("row-level security keeps a transaction block from changing multi-leader table \"{}\"", table.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
             .with_detail("Its writes are sent after the commit, and could replace rows that are hidden by then.")
             .with_hint("Use autocommit, or policies for all commands that read only the primary key."));
@@ -87,7 +88,9 @@ fn explained(error: Error, reads_all: bool) -> Error {
     if !reads_all || error.state() != SqlState::CANNOT_CONNECT_NOW {
         return error;
     }
-    error.with_hint("Start the missing nodes. Unless its policies read only the primary key, a change reads all replicas.")
+    error.with_hint(
+        "Start the missing nodes. Unless its policies read only the primary key, a change reads all replicas.",
+    )
 }
 
 async fn modify_rows(

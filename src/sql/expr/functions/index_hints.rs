@@ -6,7 +6,7 @@ use crate::{
     sql::expr::registry::{Entry, internal},
 };
 
-/// Takes the number of a GIN index, and a condition over its keys.
+/// Takes the number of an index, and a condition over its keys.
 pub(crate) const HINT: &str = "index_hint";
 /// Stands for the key at a place of that index.
 pub(crate) const KEY: &str = "index_key";
