@@ -116,7 +116,8 @@ impl Connection {
         let given = (startup.user.as_str(), startup.remote.as_str(), &startup.parameters[..]);
         let parameters = super::settings::stored::with_stored_settings(given, &catalog, principal.role(), database);
         let (mut settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
-        database.locale.iter().for_each(|locale| settings.show_locale(&locale.collate, &locale.ctype));
+        let locale = database.locale.iter().flat_map(|it| [("lc_collate", &it.collate), ("lc_ctype", &it.ctype)]);
+        locale.for_each(|(name, value)| settings.show_as(name, value));
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(login.role);
@@ -165,8 +166,7 @@ impl Connection {
         if let Some(warning) = replaced {
             connection.warning(warning);
         }
-        super::pg_dump::warn(&mut connection);
-        super::pg_dump::keep_memberships(&mut connection);
+        super::pg_dump::greet(&mut connection);
         Ok(connection)
     }
 

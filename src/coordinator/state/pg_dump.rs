@@ -17,13 +17,16 @@ fn listed(names: &[String]) -> String {
     names[..names.len().min(NAMES_MAX)].join(", ") + &more
 }
 
-/// Warns a new session of pg_dump if tables or sequences of its database have options that PostgreSQL lacks.
-pub fn warn(connection: &mut Connection) {
-    if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dump") {
-        return;
+/// Prepares a new session of pg_dump or pg_dumpall for the options that PostgreSQL 15 lacks.
+pub fn greet(connection: &mut Connection) {
+    match connection.settings.initial().get("application_name").map(String::as_str) {
+        Some("pg_dump") => {
+            warn_of_tables(connection);
+            warn_of_sequences(connection);
+        }
+        Some("pg_dumpall") => keep_memberships(connection),
+        _ => {}
     }
-    warn_of_tables(connection);
-    warn_of_sequences(connection);
 }
 
 fn warn_of_sequences(connection: &mut Connection) {
@@ -70,10 +73,7 @@ fn warn_of_tables(connection: &mut Connection) {
 
 /// Reports a later version to a new session of pg_dumpall if plain GRANT statements would give members more, or less, than they
 /// have. It then writes their options, or stops if it is too old for that.
-pub fn keep_memberships(connection: &mut Connection) {
-    if connection.settings.initial().get("application_name").is_none_or(|name| name != "pg_dumpall") {
-        return;
-    }
+fn keep_memberships(connection: &mut Connection) {
     let catalog = connection.catalog();
     let has_options = |role: &&Role| {
         role.member_of.iter().any(|it| it.forbids_set || it.inherits.is_some_and(|inherits| inherits != role.inherits))
@@ -82,7 +82,7 @@ pub fn keep_memberships(connection: &mut Connection) {
     if names.is_empty() {
         return;
     }
-    connection.settings.show_version(VERSION_WITH_OPTIONS);
+    connection.settings.show_as("server_version", VERSION_WITH_OPTIONS);
     let message =
         format!("the options INHERIT and SET in the memberships of {} need pg_dumpall 16 or later", listed(&names));
     let hint = "This session reports version 16, so that such a pg_dumpall writes them and an older one stops.";

@@ -466,15 +466,10 @@ impl Settings {
         }
     }
 
-    /// Sets what `lc_collate` and `lc_ctype` show.
-    pub fn show_locale(&mut self, collate: &str, ctype: &str) {
-        self.initial.extend([("lc_collate".into(), collate.into()), ("lc_ctype".into(), ctype.into())]);
+    /// Sets what a read-only setting shows, before the first report.
+    pub fn show_as(&mut self, name: &str, value: &str) {
+        self.initial.insert(name.into(), value.into());
         self.version += 1;
-    }
-
-    /// Replaces `server_version` before it is first reported.
-    pub fn show_version(&mut self, version: &str) {
-        self.initial.insert("server_version".into(), version.into());
     }
 
     /// RESET ALL. It leaves the modes of the transaction and the session's roles alone.
