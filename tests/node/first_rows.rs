@@ -50,6 +50,12 @@ const QUERIES: &[(&str, &str)] = &[
         "WITH RECURSIVE c AS (SELECT 5950 AS id UNION ALL SELECT t.id FROM c JOIN t ON t.id = c.id + 1) SELECT count(*) FROM c",
         "51",
     ),
+    // A chain of scattered keys soon stops reading ahead.
+    (
+        "WITH RECURSIVE c (id, n) AS (SELECT 1, 1 UNION ALL SELECT t.id * 1009 % 5987, n + 1 FROM c JOIN t USING (id) WHERE n < 600)
+         SELECT count(*) FROM c",
+        "600",
+    ),
 ];
 
 /// No index has their order, or the function has to be called.
@@ -102,6 +108,12 @@ fn check_reads(nodes: &[Node]) {
         for &query in CONTROLS {
             let read = scanned(nodes, &mut client, query);
             assert!(read >= ROWS, "{read} rows for {query:?} {placement}");
+        }
+        for (first, step) in [(1, 1_i64), (ROWS, -1)] {
+            let term = format!("SELECT t.id + {step} FROM c JOIN t USING (id)");
+            let chain = format!("WITH RECURSIVE c (id) AS (SELECT {first} UNION ALL {term}) SELECT count(*) FROM c");
+            let read = scanned(nodes, &mut client, (&chain, "6001"));
+            assert!((FEW..2 * ROWS).contains(&read), "{read} rows read ahead for {chain} {placement}");
         }
         check_explained(&mut client);
         check_in_transactions(nodes, &mut client);

@@ -16,7 +16,6 @@ use crate::{
         execute::{Clock, Measurements, SubplanMeasurements},
         expr::{Context, Expr, context::SpilledRows},
         plan::{Generator, Node},
-        program::read::Term,
     },
     txn::ReadView,
 };
@@ -97,7 +96,7 @@ pub struct InnerPlan {
     running: Option<Query>,
     has_run: bool,
     /// The row program of a recursive term, from the first run until it fails.
-    term: Option<Term>,
+    term: Option<term::Program>,
     /// Set when that has given all rows of a run: see [`Iterations::expanded`].
     pub expanded: Option<usize>,
     /// What its runs did, if they are watched, and what their subqueries did.
@@ -176,7 +175,7 @@ impl InnerPlan {
         if is_first {
             self.term = term::compile(&self.plan, *slot, parent, &core.shard);
         }
-        let program = self.term.as_ref().filter(|_| parent.context.spilled_rows_of(*slot).is_none())?;
+        let program = self.term.as_mut().filter(|_| parent.context.spilled_rows_of(*slot).is_none())?;
         let work_table = term::few_rows(program, records, &core.shard)?;
         let rows = Box::pin(term::iterate(program, (work_table, *count as usize), parent, &core.shard)).await;
         if rows.is_none() {

@@ -5,6 +5,7 @@
 //! exception is a program that locks its row, which never stops.
 
 mod keys;
+mod neighbours;
 mod range;
 pub(super) mod scan;
 mod steps;

@@ -158,7 +158,12 @@ pub(super) async fn ask<'a>(
     ask_cores(run, (source, keyspace), call).await
 }
 
-async fn ask_cores(run: &Run<'_>, (source, keyspace): (&Source, &Keyspace), call: &ReadRange) -> Flow<Vec<Vec<u8>>> {
+/// The same by calls, and without counting as a read.
+pub(super) async fn ask_cores(
+    run: &Run<'_>,
+    (source, keyspace): (&Source, &Keyspace),
+    call: &ReadRange,
+) -> Flow<Vec<Vec<u8>>> {
     let router = run.shard.router();
     let mut groups = router.by_leader(call.parts.iter().cloned());
     let cores_max = CORES_MAX.min(MERGED_ENTRIES_MAX / call.limit as usize);

@@ -4,11 +4,13 @@
 
 use super::{
     Flow, Mode, Read, Reads, Run, Stop, keys,
+    neighbours::Neighbours,
     steps::{self, Rows},
 };
 use crate::{
     base::{
         batch::{Batch, value_bytes},
+        features::Feature,
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
         value::Value,
     },
@@ -29,6 +31,13 @@ const CLUSTER_INDEX_ROWS_MAX: usize = 2;
 /// Iterations between two looks at the clock.
 const ITERATIONS_BETWEEN_YIELDS: usize = 8;
 
+/// A recursive term as one query runs it.
+pub struct Program {
+    term: Term,
+    /// By step. Only joins use theirs.
+    neighbours: Vec<Neighbours>,
+}
+
 /// The rows of consecutive iterations.
 pub struct Iterations {
     pub rows: Batch,
@@ -37,15 +46,17 @@ pub struct Iterations {
 }
 
 /// The program of a recursive term, if it has one and the query may use it.
-pub fn compile(plan: &Node, slot: usize, parent: &Parent, shard: &Shard) -> Option<Term> {
+pub fn compile(plan: &Node, slot: usize, parent: &Parent, shard: &Shard) -> Option<Program> {
     let session = &parent.context.session;
     let may_run = || {
         parent.clock.is_none()
             && parent.followers.is_none()
             && session.settings.get("distdb.row_programs").is_none_or(|value| value != "off")
+            && shard.router().is_enabled(Feature::RowPrograms)
             && reads::is_available(shard.kv())
     };
-    read::term(plan, slot, &session.catalog).filter(|_| may_run())
+    let term = read::term(plan, slot, &session.catalog).filter(|_| may_run())?;
+    Some(Program { neighbours: term.steps.iter().map(|_| Neighbours::new(shard.scratch().budget())).collect(), term })
 }
 
 fn rows_max(term: &Term, shard: &Shard) -> usize {
@@ -57,7 +68,7 @@ fn rows_max(term: &Term, shard: &Shard) -> usize {
 }
 
 /// The rows of a work table, if they are few.
-pub fn few_rows(term: &Term, records: &Value, shard: &Shard) -> Option<Batch> {
+pub fn few_rows(Program { term, .. }: &Program, records: &Value, shard: &Shard) -> Option<Batch> {
     let Value::Array(records) = records else { return None };
     if records.values.len() > rows_max(term, shard) {
         return None;
@@ -72,8 +83,13 @@ pub fn few_rows(term: &Term, records: &Value, shard: &Shard) -> Option<Batch> {
 
 /// Runs up to `count` iterations from a work table. It stops before one that is large or fails. If that is the first, the operators
 /// have to run it, which also report any error.
-pub async fn iterate(term: &Term, (rows, count): (Batch, usize), parent: &Parent, shard: &Shard) -> Option<Iterations> {
-    let context = &*parent.context;
+pub async fn iterate(
+    program: &mut Program,
+    (rows, count): (Batch, usize),
+    parent: &Parent,
+    shard: &Shard,
+) -> Option<Iterations> {
+    let (context, term, neighbours) = (&*parent.context, &program.term, &mut program.neighbours[..]);
     let run = Run {
         shard,
         catalog: &context.session.catalog,
@@ -84,7 +100,7 @@ pub async fn iterate(term: &Term, (rows, count): (Batch, usize), parent: &Parent
         reads: Reads::default(),
     };
     let (given, rows_max) = (rows.rows, rows_max(term, shard));
-    let mut walk = Walk { run, term, rows, expanded: 0, bytes: 0, row: Vec::new(), partner: Vec::new() };
+    let mut walk = Walk { run, term, neighbours, rows, expanded: 0, bytes: 0, row: Vec::new(), partner: Vec::new() };
     for number in 1..=count {
         let is_small = (1..=rows_max).contains(&(walk.rows.rows - walk.expanded));
         let has_room = walk.bytes <= SHORT_BATCH_BYTES && walk.rows.rows <= BATCH_ROWS / 2;
@@ -108,6 +124,7 @@ pub async fn iterate(term: &Term, (rows, count): (Batch, usize), parent: &Parent
 struct Walk<'a> {
     run: Run<'a>,
     term: &'a Term,
+    neighbours: &'a mut [Neighbours],
     /// The first work table and all rows since. Those from `expanded` on are the next work table.
     rows: Batch,
     expanded: usize,
@@ -146,9 +163,9 @@ impl<'a> Walk<'a> {
         let (term, place, context) = (self.term, self.expanded, self.run.context.ok_or(Stop::Declined)?);
         self.row.clear();
         self.row.extend(self.rows.columns.iter().map(|column| column.value(place)));
-        for step in &term.steps {
+        for (number, step) in term.steps.iter().enumerate() {
             let is_kept = match step {
-                Step::Join(join) => self.join_row(join, one_row).await?,
+                Step::Join(join) => self.join_row((number, join), one_row).await?,
                 step => one_row.apply(step, &mut self.row, context).ok_or(Stop::Declined)?,
             };
             if !is_kept {
@@ -161,8 +178,8 @@ impl<'a> Walk<'a> {
     }
 
     /// Joins the row by primary key, and tells whether it is kept.
-    async fn join_row(&mut self, join: &'a Join, one_row: OneRow) -> Flow<bool> {
-        let Walk { run, row, partner, .. } = self;
+    async fn join_row(&mut self, (step, join): (usize, &'a Join), one_row: OneRow) -> Flow<bool> {
+        let Walk { run, neighbours, row, partner, .. } = self;
         let (Access::Key(read), Some(lookup), Some(context)) = (&join.right.access, &join.lookup, run.context) else {
             return Err(Stop::Declined);
         };
@@ -170,8 +187,11 @@ impl<'a> Walk<'a> {
         let joined = one_row.value(lookup, (row, &[]), context).ok_or(Stop::Declined)?;
         let arguments = Arguments { joined: &joined, ..Arguments::of(run.parameters) };
         if let Some((tablet, key)) = read.locate(arguments, run.keyspace(&source.table)?) {
-            let decode = |stored: &[u8]| source.decode(stored, partner).map(|()| is_found = true);
-            let is_own = keys::get(run, &source.table, (tablet, &key), decode).await?;
+            let mut decode = |stored: &[u8]| source.decode(stored, partner).map(|()| is_found = true);
+            let is_own = match neighbours[step].row(run, source, (tablet, &key)).await {
+                Some(stored) => decode(stored).map(|()| false)?,
+                None => keys::get(run, &source.table, (tablet, &key), decode).await?,
+            };
             run.reads.0.push((source, tablet, Read::Row { key, is_own }));
         }
         let is_matched = is_found && one_row.is_partner(join, row, partner, context).ok_or(Stop::Declined)?;
