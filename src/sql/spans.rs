@@ -18,7 +18,7 @@ use crate::{
     catalog::Table,
     error::{Error, Result},
 };
-use std::ops::Bound;
+use std::{borrow::Cow, ops::Bound};
 
 /// A range of user keys.
 pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -87,24 +87,49 @@ impl Span {
     }
 
     fn whole_range(&self, prefix: &[u8]) -> Range {
-        let start = [prefix, &self.equal].concat();
-        let end = |bytes: &[u8]| key::prefix_end(bytes).map_or(Bound::Unbounded, Bound::Excluded);
-        let Some((low, high)) = &self.next else { return (Bound::Included(start.clone()), end(&start)) };
+        let with = |next: &[u8]| [prefix, &self.equal, next].concat();
+        let end = |next: &[u8]| key::into_prefix_end(with(next)).map_or(Bound::Unbounded, Bound::Excluded);
+        let Some((low, high)) = &self.next else { return (Bound::Included(with(&[])), end(&[])) };
         let low = match low {
-            Bound::Included(bytes) => Bound::Included([&start[..], bytes].concat()),
+            Bound::Included(bytes) => Bound::Included(with(bytes)),
             // Behind every key that has this value in the column.
-            Bound::Excluded(bytes) => match key::prefix_end(&[&start[..], bytes].concat()) {
+            Bound::Excluded(bytes) => match key::into_prefix_end(with(bytes)) {
                 Some(behind) => Bound::Included(behind),
-                None => Bound::Excluded(start.clone()),
+                None => Bound::Excluded(with(&[])),
             },
-            Bound::Unbounded => Bound::Included([&start[..], &[PRESENT]].concat()),
+            Bound::Unbounded => Bound::Included(with(&[PRESENT])),
         };
         let high = match high {
-            Bound::Included(bytes) => end(&[&start[..], bytes].concat()),
-            Bound::Excluded(bytes) => Bound::Excluded([&start[..], bytes].concat()),
-            Bound::Unbounded => Bound::Excluded([&start[..], &[PRESENT + 1]].concat()),
+            Bound::Included(bytes) => end(bytes),
+            Bound::Excluded(bytes) => Bound::Excluded(with(bytes)),
+            Bound::Unbounded => Bound::Excluded(with(&[PRESENT + 1])),
         };
         (low, high)
+    }
+}
+
+/// What the expressions of bounds are evaluated with.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    context: &'a Context,
+    /// That of the enclosing [`PlanBound::ForEach`].
+    record: Option<&'a [Value]>,
+}
+
+impl Scope<'_> {
+    fn value(self, expression: &Expr) -> Result<Value> {
+        let Some(record) = self.record else { return expr::constant(expression, self.context) };
+        let field = |position: usize| record.get(position).cloned().unwrap_or(Value::Null);
+        if let Expr::Column { position, .. } = expression {
+            return Ok(field(*position));
+        }
+        let mut expression = expression.clone();
+        change(&mut expression, &mut |part| {
+            if let Expr::Column { position, data_type } = *part {
+                *part = Expr::Literal { value: field(position), data_type };
+            }
+        });
+        expr::constant(&expression, self.context)
     }
 }
 
@@ -119,19 +144,23 @@ pub fn check_room(times: usize, count: usize, context: &Context) -> Result<()> {
 
 /// All combinations of values that the bounds allow, in key order; `None` if there is none.
 pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<Option<Vec<Span>>> {
+    spans_in(bounds, columns, Scope { context, record: None })
+}
+
+fn spans_in(bounds: &[PlanBound], columns: &[KeyColumn], scope: Scope<'_>) -> Result<Option<Vec<Span>>> {
     if let [prefix @ .., last @ (PlanBound::Any(_) | PlanBound::ForEach { .. })] = bounds {
-        let spans = disjoint(spans_of_lists(prefix, last, columns, context)?);
+        let spans = disjoint(spans_of_lists(prefix, last, columns, scope)?);
         return Ok((!spans.is_empty()).then_some(spans));
     }
     let Some(rows) = bounds.iter().zip(columns).find_map(|(bound, column)| key_rows(bound, column)) else {
-        return spans_of_row(bounds, columns, &[], context);
+        return spans_of_row(bounds, columns, &[], scope);
     };
-    let Value::Array(rows) = expr::constant(rows, context)? else { return Ok(None) };
+    let Value::Array(rows) = scope.value(rows)? else { return Ok(None) };
     let mut spans = Vec::new();
     for row in &rows.values {
         if let Value::Record(fields) = row {
-            spans.extend(spans_of_row(bounds, columns, fields, context)?.into_iter().flatten());
-            check_room(1, spans.len(), context)?;
+            spans.extend(spans_of_row(bounds, columns, fields, scope)?.into_iter().flatten());
+            check_room(1, spans.len(), scope.context)?;
         }
     }
     spans.sort_unstable_by(|one, other| one.equal.cmp(&other.equal));
@@ -144,40 +173,27 @@ fn spans_of_lists(
     prefix: &[PlanBound],
     last: &PlanBound,
     columns: &[KeyColumn],
-    context: &Context,
+    scope: Scope<'_>,
 ) -> Result<Vec<Span>> {
     let mut all = Vec::new();
-    let mut add = |list: Vec<PlanBound>| {
-        let bounds: Vec<PlanBound> = prefix.iter().cloned().chain(list).collect();
-        all.extend(fiber::recurse(|| spans(&bounds, columns, context))?.into_iter().flatten());
-        check_room(1, all.len(), context)
+    let mut add = |list: &[PlanBound], scope: Scope<'_>| {
+        let bounds = if prefix.is_empty() { Cow::Borrowed(list) } else { Cow::Owned([prefix, list].concat()) };
+        all.extend(fiber::recurse(|| spans_in(&bounds, columns, scope))?.into_iter().flatten());
+        check_room(1, all.len(), scope.context)
     };
     match last {
-        PlanBound::Any(lists) => lists.iter().cloned().try_for_each(&mut add)?,
+        PlanBound::Any(lists) => lists.iter().try_for_each(|list| add(list, scope))?,
         PlanBound::ForEach { records, bounds } => {
-            let Value::Array(records) = expr::constant(records, context)? else { return Ok(Vec::new()) };
+            let Value::Array(records) = scope.value(records)? else { return Ok(Vec::new()) };
             for record in &records.values {
                 if let Value::Record(fields) = record {
-                    add(with_fields(bounds, fields))?;
+                    add(bounds, Scope { record: Some(&fields[..]), ..scope })?;
                 }
             }
         }
         _ => {}
     }
     Ok(all)
-}
-
-/// The bounds of a [`PlanBound::ForEach`] for one record.
-fn with_fields(bounds: &[PlanBound], fields: &[Value]) -> Vec<PlanBound> {
-    let mut bounds = bounds.to_vec();
-    for value in bounds.iter_mut().flat_map(PlanBound::values_mut) {
-        change(value, &mut |part| {
-            if let Expr::Column { position, data_type } = *part {
-                *part = Expr::Literal { value: fields.get(position).cloned().unwrap_or(Value::Null), data_type };
-            }
-        });
-    }
-    bounds
 }
 
 /// Sorts spans, and takes from each the keys that an earlier one has. They are not merged, so each keeps its partition key.
@@ -216,7 +232,7 @@ fn spans_of_row(
     bounds: &[PlanBound],
     columns: &[KeyColumn],
     fields: &[Value],
-    context: &Context,
+    scope: Scope<'_>,
 ) -> Result<Option<Vec<Span>>> {
     let (mut spans, mut fields) = (vec![Span { equal: Vec::new(), next: None, floor: None }], fields.iter());
     for (place, (bound, column)) in bounds.iter().zip(columns).enumerate() {
@@ -228,21 +244,21 @@ fn spans_of_row(
                 spans.iter_mut().for_each(|span| span.equal.extend_from_slice(&bytes));
             }
             PlanBound::Equal(expression) => {
-                let Some(bytes) = encode(expression, column, context)?.value() else { return Ok(None) };
+                let Some(bytes) = encode(expression, column, scope)?.value() else { return Ok(None) };
                 spans.iter_mut().for_each(|span| span.equal.extend_from_slice(&bytes));
             }
             PlanBound::In(list) => {
                 let mut values = Vec::with_capacity(list.len());
                 for expression in list {
                     if !expression.data_type().array || column.data_type.array {
-                        values.extend(encode(expression, column, context)?.value());
-                    } else if let Value::Array(array) = expr::constant(expression, context)? {
+                        values.extend(encode(expression, column, scope)?.value());
+                    } else if let Value::Array(array) = scope.value(expression)? {
                         values.extend(array.values.iter().filter_map(|value| encode_value(value, column).value()));
                     }
                 }
                 values.sort_unstable();
                 values.dedup();
-                check_room(spans.len(), values.len(), context)?;
+                check_room(spans.len(), values.len(), scope.context)?;
                 let with = |span: &Span, bytes: &Vec<u8>| {
                     fiber::charge(20);
                     Span { equal: [&span.equal[..], bytes].concat(), next: None, floor: None }
@@ -260,9 +276,12 @@ fn spans_of_row(
                 return Err(Error::internal("bounds follow a list of alternatives"));
             }
             PlanBound::Range { low, high } => {
-                let Some(mut next) = range_of(low, high, column, context)? else { return Ok(None) };
-                refine(&mut next, &bounds[place + 1..], &columns[place + 1..], context)?;
-                spans.iter_mut().for_each(|span| span.next = Some(next.clone()));
+                let Some(mut next) = range_of(low, high, column, scope)? else { return Ok(None) };
+                refine(&mut next, &bounds[place + 1..], &columns[place + 1..], scope)?;
+                if let Some((last, others)) = spans.split_last_mut() {
+                    others.iter_mut().for_each(|span| span.next = Some(next.clone()));
+                    last.next = Some(next);
+                }
                 break;
             }
         }
@@ -272,13 +291,13 @@ fn spans_of_row(
 
 /// Ranges behind a range come from a comparison of rows. Each continues an inclusive limit of the one before with a value of the
 /// next column, which has the same direction.
-fn refine((start, end): &mut Range, further: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<()> {
+fn refine((start, end): &mut Range, further: &[PlanBound], columns: &[KeyColumn], scope: Scope<'_>) -> Result<()> {
     for (limit, is_start) in [(start, true), (end, false)] {
         let Bound::Included(bytes) = limit else { continue };
         for (bound, column) in further.iter().zip(columns) {
             let PlanBound::Range { low, high } = bound else { break };
             let Some((value, _)) = (if is_start != column.descending { low } else { high }) else { break };
-            let Some(more) = encode(value, column, context)?.value() else { break };
+            let Some(more) = encode(value, column, scope)?.value() else { break };
             bytes.extend(more);
         }
     }
@@ -288,10 +307,10 @@ fn refine((start, end): &mut Range, further: &[PlanBound], columns: &[KeyColumn]
 /// One end of a range in the plan.
 type Limit = Option<(Expr, bool)>;
 
-fn range_of(low: &Limit, high: &Limit, column: &KeyColumn, context: &Context) -> Result<Option<Range>> {
+fn range_of(low: &Limit, high: &Limit, column: &KeyColumn, scope: Scope<'_>) -> Result<Option<Range>> {
     let bound = |limit: &Limit, upper: bool| -> Result<Option<Bound<Vec<u8>>>> {
         let Some((expression, inclusive)) = limit else { return Ok(Some(Bound::Unbounded)) };
-        Ok(match (encode(expression, column, context)?, upper) {
+        Ok(match (encode(expression, column, scope)?, upper) {
             (Encoded::Value(bytes), _) if *inclusive => Some(Bound::Included(bytes)),
             (Encoded::Value(bytes), _) => Some(Bound::Excluded(bytes)),
             (Encoded::AboveAll, true) | (Encoded::BelowAll, false) => Some(Bound::Unbounded),
@@ -320,8 +339,8 @@ impl Encoded {
     }
 }
 
-fn encode(expression: &Expr, column: &KeyColumn, context: &Context) -> Result<Encoded> {
-    Ok(encode_value(&expr::constant(expression, context)?, column))
+fn encode(expression: &Expr, column: &KeyColumn, scope: Scope<'_>) -> Result<Encoded> {
+    Ok(encode_value(&scope.value(expression)?, column))
 }
 
 fn encode_value(value: &Value, column: &KeyColumn) -> Encoded {

@@ -69,8 +69,14 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
 
 /// The smallest key after every key that starts with `prefix`; `None` if there is none (all bytes 0xFF).
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
-    let keep = prefix.iter().rposition(|&byte| byte != 0xFF)? + 1;
-    let mut end = prefix[..keep].to_vec();
-    end[keep - 1] += 1;
-    Some(end)
+    into_prefix_end(prefix.to_vec())
+}
+
+/// The same in the memory of the prefix.
+#[inline]
+pub(crate) fn into_prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|&byte| byte != 0xFF)?;
+    prefix.truncate(last + 1);
+    prefix[last] += 1;
+    Some(prefix)
 }

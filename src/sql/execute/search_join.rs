@@ -62,6 +62,9 @@ impl Definition {
     /// Compares as many values as both have.
     fn compare(&self, one: &[Value], other: &[Value]) -> Ordering {
         fiber::charge(COMPARISON_UNITS);
+        if let ([order], [a], [b]) = (&self.orders[..], one, other) {
+            return order.compare_values(a, b);
+        }
         let mut each = self.orders.iter().zip(one.iter().zip(other)).map(|(order, (a, b))| order.compare_values(a, b));
         each.find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
     }
@@ -80,14 +83,17 @@ impl SortedKeys {
 
     /// The entries for a left row with these keys and these values of the search, each once.
     fn find(&self, keys: &[Value], values: Vec<Value>) -> Vec<Range<u32>> {
-        let with = |value: &Value| [keys, std::slice::from_ref(value)].concat();
+        let place = |value: &Value, is_behind: bool| match keys {
+            [] => self.place(std::slice::from_ref(value), is_behind),
+            _ => self.place(&[keys, std::slice::from_ref(value)].concat(), is_behind),
+        };
         let Bound::Range { low, high } = &self.definition.among else {
             let elements = values.iter().flat_map(|value| match value {
                 Value::Array(array) => &array.values[..],
                 single => std::slice::from_ref(single),
             });
-            let wanted = elements.filter(|element| !element.is_null()).map(with);
-            let mut found: Vec<_> = wanted.map(|key| self.place(&key, false)..self.place(&key, true)).collect();
+            let wanted = elements.filter(|element| !element.is_null());
+            let mut found: Vec<_> = wanted.map(|value| place(value, false)..place(value, true)).collect();
             found.sort_unstable_by_key(|places| (places.start, places.end));
             found.dedup();
             return found;
@@ -96,11 +102,11 @@ impl SortedKeys {
             return Vec::new();
         }
         let start = match low.as_ref().zip(values.first()) {
-            Some(((_, is_included), value)) => self.place(&with(value), !is_included),
+            Some(((_, is_included), value)) => place(value, !is_included),
             None => self.place(keys, false),
         };
         let end = match high.as_ref().zip(values.last()) {
-            Some(((_, is_included), value)) => self.place(&with(value), *is_included),
+            Some(((_, is_included), value)) => place(value, *is_included),
             None => self.place(keys, true),
         };
         Vec::from_iter(std::iter::once(start..end))
