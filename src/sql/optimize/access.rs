@@ -215,11 +215,10 @@ impl<'a> Question<'a> {
         let keys: Vec<_> =
             self.wanted.order.iter().flat_map(|order| order.keys).map(|key| view.order_key(*key)).collect();
         let order = self.wanted.order.map(|order| Order { keys: &keys, limit: order.limit });
-        let mut question = Question { wanted: Wanted { read: self.wanted.read, order }, ..*self };
-        if self.filter.iter().any(inverted::is_hint) {
-            // Only the condition within a hint tells how many rows it leaves.
-            (question.filter, question.columns) = (&view.filter[..], &view.columns[..]);
-        }
+        // Only the condition within a hint tells how many rows it leaves.
+        let unwrapped = self.filter.iter().any(inverted::is_hint).then(|| view.with_expressions());
+        let filter = unwrapped.as_deref().unwrap_or(self.filter);
+        let question = Question { filter, wanted: Wanted { read: self.wanted.read, order }, ..*self };
         Some(question.way(index.id, &parts, index.unique, &candidates(&view.filter, &view.columns), &view.predicate))
     }
 

@@ -47,6 +47,13 @@ impl IndexView {
         candidates(&self.filter, &self.columns).iter().filter_map(|candidate| over_keys(candidate.conjunct)).collect()
     }
 
+    /// The filter with the key expressions back in the places of their columns.
+    pub fn with_expressions(&self) -> Vec<Expr> {
+        let (first, mut filter) = (self.columns.len() - self.keys.len(), self.filter.clone());
+        filter.iter_mut().for_each(|part| restore_keys(part, &self.keys, first));
+        filter
+    }
+
     /// A sort key with the number of the key expression that it is, if it is one.
     pub fn order_key<'a>(&self, key: OrderKey<'a>) -> OrderKey<'a> {
         let place = self.keys.iter().position(|own| own.is_same(key.expression));
@@ -103,5 +110,14 @@ fn replace_keys(expr: &mut Expr, keys: &[Expr], first: usize) {
     match keys.iter().position(|key| key.is_same(expr) && !is_free_of_columns(key)) {
         Some(place) => *expr = column(first + place, expr.data_type()),
         None => expr.children_mut().into_iter().for_each(|child| fiber::recurse(|| replace_keys(child, keys, first))),
+    }
+}
+
+/// The inverse of [`replace_keys`].
+fn restore_keys(expr: &mut Expr, keys: &[Expr], first: usize) {
+    let place = if let Expr::Column { position, .. } = expr { position.checked_sub(first) } else { None };
+    match place.and_then(|place| keys.get(place)) {
+        Some(key) => *expr = key.clone(),
+        None => expr.children_mut().into_iter().for_each(|child| fiber::recurse(|| restore_keys(child, keys, first))),
     }
 }
