@@ -27,7 +27,6 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     let stale = of_dropped_configurations(&catalog, &applied.catalog);
     super::catalog_edit::install(execution, &catalog, applied.catalog, &changed).await?;
     for (table, index) in stale {
-        execution.connection.lock_table(table).await?;
         Box::pin(super::index::rebuild_for_function(execution, table, index)).await?;
     }
     // Before the notices, which announce the change.

@@ -17,7 +17,10 @@ use crate::{
     },
     catalog::{Catalog, Object, Role, Verifier},
     error::{Error, Result},
-    sql::syntax::access::{AccessStatement, RoleName},
+    sql::{
+        edit::dependent_indexes::of_dropped_configurations,
+        syntax::access::{AccessStatement, RoleName},
+    },
 };
 
 #[doc(hidden)]
@@ -112,8 +115,9 @@ pub fn dropped_tables(statement: &AccessStatement, catalog: &Catalog, scope: Sco
         return Vec::new();
     }
     let Ok(after) = apply(statement, catalog, scope, None) else { return Vec::new() };
-    let changed = after.catalog.tables_changed_since(catalog).into_iter();
-    changed.filter(|id| catalog.table(*id).is_some_and(|table| !table.is_companion())).collect()
+    let mut changed = after.catalog.tables_changed_since(catalog);
+    changed.extend(of_dropped_configurations(catalog, &after.catalog).into_iter().map(|(table, _)| table));
+    changed.into_iter().filter(|id| catalog.table(*id).is_some_and(|table| !table.is_companion())).collect()
 }
 
 fn name_of(catalog: &Catalog, role: RoleId) -> &str {
