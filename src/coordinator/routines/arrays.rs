@@ -126,6 +126,9 @@ impl<'a> Splice<'a> {
     pub fn apply(self, array: &mut Array) {
         if let [(length, low)] = &mut array.dimensions[..] {
             *length += (self.before + self.after) as u32;
+            if let ([only], 0, 1) = (self.elements, self.before, self.after) {
+                return array.values.push(only.clone());
+            }
             *low -= self.before as i32;
             array.values.resize(*length as usize, Value::Null);
             if self.before > 0 {
@@ -139,6 +142,11 @@ impl<'a> Splice<'a> {
 /// `a[i] := element`. Returns false if the caller has to do it.
 pub fn set_element(frame: &mut Frame<'_>, slot: usize, path: &[Typed], element: &Typed) -> Result<bool> {
     let element_type = frame.type_of(slot).element();
+    if let [Typed { value: Value::Int4(subscript), .. }] = path
+        && element.data_type == element_type
+    {
+        return frame.set_elements(slot, Some(&[i64::from(*subscript)]), std::slice::from_ref(&element.value));
+    }
     // The general assignment checks the domains in a converted row.
     let may_need_check = || frame.execution.connection.catalog().has_domain(element_type.into());
     if path.len() > ARRAY_DIMENSIONS_MAX || !element.fits(element_type) && may_need_check() {
@@ -159,9 +167,9 @@ pub fn append(frame: &mut Frame<'_>, slot: usize, operands: &[(Function, Typed)]
     let (own_type, mut elements) = (frame.type_of(slot), Vec::new());
     if let [(function, only)] = operands
         && function.is(&ARRAY_APPEND)
+        && only.fits(own_type.element())
     {
-        let element = frame.converted(only.clone(), own_type.element())?;
-        return frame.set_elements(slot, None, &[element]);
+        return frame.set_elements(slot, None, std::slice::from_ref(&only.value));
     }
     for (function, operand) in operands {
         if function.is(&ARRAY_APPEND) {

@@ -27,8 +27,11 @@ pub fn run_at_once(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], v
     match (subscripts, &analysis.append) {
         ([], Some(append)) if appends_in_place(frame, target, &value.slots, append) => {
             let [(function, Some(simple))] = &append.operands[..] else { return Ok(false) };
-            join_operands(frame, &value.slots, append);
-            let Some(operand) = frame.simple_value(&value.slots, simple) else { return Ok(false) };
+            let operand = frame.integer_value(simple).or_else(|| {
+                join_operands(frame, &value.slots, append);
+                frame.simple_value(&value.slots, simple)
+            });
+            let Some(operand) = operand else { return Ok(false) };
             let operand = Typed { value: operand, data_type: simple.data_type() };
             append_values(frame, target.slot, append, &[(*function, operand)])
         }
@@ -38,7 +41,7 @@ pub fn run_at_once(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], v
         },
         ([only], _) if frame.type_of(target.slot).array && frame.may_change_in_place(target) => {
             let Some(element) = analysis.value(frame, value) else { return Ok(false) };
-            let Some(subscript) = expressions::at_once(frame, only) else { return Ok(false) };
+            let Some(subscript) = analysis.value_of_other(frame, only) else { return Ok(false) };
             arrays::set_element(frame, target.slot, &[subscript], &element)
         }
         _ => Ok(false),

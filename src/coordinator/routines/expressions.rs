@@ -61,12 +61,28 @@ impl Analysis {
         }
     }
 
+    #[inline]
+    fn has_types_of(&self, frame: &Frame<'_>, sql: &Sql) -> bool {
+        sql.slots.iter().zip(&self.types).all(|(slot, data_type)| frame.type_of(*slot) == *data_type)
+    }
+
+    /// The same as [`at_once`] for another expression, while this one has just been [`known`].
+    #[inline]
+    pub fn value_of_other(&self, frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
+        let other = frame.code.analysis_of(sql)?;
+        let is_valid = other.facts.borrow().ptr_eq(&self.facts.borrow()) && other.has_types_of(frame, sql);
+        if is_valid { other.value(frame, sql) } else { None }
+    }
+
     /// The value of its expression, if that takes no wait. It must just have been [`known`].
     #[inline]
     pub fn value(&self, frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
         let simple = self.simple.as_ref()?;
-        frame.join_texts(&sql.slots);
-        Some(Typed { value: frame.simple_value(&sql.slots, simple)?, data_type: self.data_type })
+        let value = frame.integer_value(simple).or_else(|| {
+            frame.join_texts(&sql.slots);
+            frame.simple_value(&sql.slots, simple)
+        });
+        Some(Typed { value: value?, data_type: self.data_type })
     }
 }
 
@@ -82,7 +98,7 @@ pub fn known(frame: &mut Frame<'_>, sql: &Sql) -> Option<Rc<Analysis>> {
     let analysis = frame.code.analysis_of(sql)?;
     let is_valid = std::ptr::eq(Arc::as_ptr(frame.refresh()), analysis.facts.borrow().as_ptr())
         && pinned::outdated(frame.execution.connection).is_none()
-        && sql.slots.iter().zip(&analysis.types).all(|(slot, data_type)| frame.type_of(*slot) == *data_type);
+        && analysis.has_types_of(frame, sql);
     is_valid.then_some(analysis)
 }
 
@@ -94,7 +110,7 @@ fn known_plan(frame: &mut Frame<'_>, sql: &Sql) -> Option<Planned> {
 
 /// The value of an expression that has been evaluated before, if that takes no wait.
 #[inline]
-pub fn at_once(frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
+fn at_once(frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
     known(frame, sql)?.value(frame, sql)
 }
 

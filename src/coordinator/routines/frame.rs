@@ -222,6 +222,12 @@ impl<'a> Frame<'a> {
         &current_context(&mut self.context, &mut self.execution).session
     }
 
+    /// See [`Simple::integer_value`].
+    #[inline]
+    pub fn integer_value(&self, simple: &Simple) -> Option<Value> {
+        simple.integer_value(&self.values)
+    }
+
     /// The value of an expression that reads some variables, unless that is left to the general evaluator. It follows
     /// [`Frame::refresh`] and [`Frame::join_texts`], with no wait in between.
     #[inline]

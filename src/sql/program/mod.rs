@@ -5,6 +5,7 @@
 
 pub mod change;
 mod compile_write;
+mod integers;
 mod key;
 mod parent;
 pub mod read;

@@ -1,7 +1,7 @@
 //! The expressions of PL/pgSQL that are evaluated on the spot: without a batch, a context of their own or a wait.
 
 use super::{
-    calls, is_repeatable, reads_clock,
+    calls, integers, is_repeatable, reads_clock,
     scalar::{Scope, in_one_slice, is_supported},
 };
 use crate::{
@@ -33,6 +33,8 @@ pub struct Simple {
     /// If its value were discarded, a random condition would get a second chance.
     pub is_random: bool,
     is_supported: bool,
+    /// Its type, if it has only integers and truth values.
+    integer_kind: Option<TypeKind>,
     /// Its work does not depend on the sizes of its values, so it needs no fiber.
     pub is_bounded: bool,
     pause: Cell<u8>,
@@ -47,6 +49,7 @@ impl Simple {
             name_variables(&mut copy, slots)?;
         }
         Some(Simple {
+            integer_kind: integers::kind_of(&copy),
             expr: copy,
             reads_parameters,
             reads_clock: any(expr, &reads_clock),
@@ -64,6 +67,12 @@ impl Simple {
     /// About how much memory it keeps.
     pub fn bytes(&self) -> usize {
         bytes_of(&self.expr)
+    }
+
+    /// Its value, if it has only integers and truth values, none is NULL, and nothing fails.
+    #[inline]
+    pub fn integer_value(&self, variables: &[Value]) -> Option<Value> {
+        integers::value(&self.expr, self.integer_kind?, variables)
     }
 
     /// Its value. After `None` the general evaluator has to compute it, and reports any error or warning.
