@@ -8,15 +8,15 @@ use crate::coordinator::Session;
 
 /// `@` is the table. Only the first column of a result is compared.
 const SHORT: [&str; 9] = [
-    "SELECT id * 1000 + b FROM @ WHERE a = 5 OR b = 9 ORDER BY id",
-    "SELECT c || id FROM @ WHERE (k, id) IN ((1, 1), (2, 2), (3, 3), (4, 4), (1, 1), (3, NULL), (7, 8)) ORDER BY id",
+    "SELECT id * 1000 + b FROM @ WHERE a = 5 OR b = 9",
+    "SELECT c || id FROM @ WHERE (k, id) IN ((1, 1), (2, 2), (3, 3), (4, 4), (1, 1), (3, NULL), (7, 8))",
     "SELECT id FROM @ ORDER BY a, b DESC, id LIMIT 10",
     "SELECT id FROM @ WHERE b % 3 > 0 ORDER BY a DESC, id LIMIT 3",
     "SELECT a * 10000 + sum(b) FROM @ GROUP BY a ORDER BY a LIMIT 10",
     "SELECT id * 100 + row_number() OVER (ORDER BY k, id) FROM @ WHERE k > 1 LIMIT 10",
     "SELECT id FROM @ ORDER BY k DESC, id DESC LIMIT 2 FOR UPDATE SKIP LOCKED",
-    "SELECT id FROM @ WHERE a = 7 ORDER BY id FOR UPDATE",
-    "SELECT c || id FROM @ WHERE u BETWEEN 3 AND 9 ORDER BY id FOR UPDATE",
+    "SELECT id FROM @ WHERE a = 7 FOR UPDATE",
+    "SELECT c || id FROM @ WHERE u BETWEEN 3 AND 9 FOR UPDATE",
 ];
 
 /// These need further rounds, prove long, find nothing or fail.
@@ -40,7 +40,11 @@ async fn answer(session: &mut Session, (programs, before): (&str, &str), stateme
     ask(session, &format!("BEGIN; SET LOCAL distdb.row_programs = {programs}; {before}")).await.unwrap();
     let answer = ask(session, statement).await.unwrap_or_else(|error| error.state().as_str().to_owned());
     ask(session, "ROLLBACK").await.unwrap();
-    answer
+    let mut lines = Vec::from_iter(answer.lines());
+    if !statement.contains("ORDER BY") {
+        lines.sort_unstable();
+    }
+    lines.join("\n")
 }
 
 async fn create(meter: &Meter, table: &str, placement: &str) {

@@ -5,7 +5,7 @@
 
 use super::{
     Flow, Mode, Reads, Run, Stop,
-    keys::get_many,
+    keys::{get, get_many},
     range::{SHORT_ENTRIES_MAX, ask, merge},
     steps::pick,
 };
@@ -93,7 +93,7 @@ pub(crate) async fn read(
     let reading = Reading { scan, source: &source, keyspace, targets };
     let found = match (extent, &spans[..]) {
         (_, []) => Ok(Found { batch: Batch::default(), is_partial: false }),
-        (Extent::Keys, _) => reading.keys(&run, &spans).await,
+        (Extent::Keys, _) => reading.keys(&mut run, &spans).await,
         (Extent::Range, [span]) => reading.range(&mut run, span, None).await,
         (Extent::First(rows), [span]) => reading.range(&mut run, span, Some(rows)).await,
         _ => Err(Stop::Declined),
@@ -130,7 +130,7 @@ struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// The rows of spans that are whole primary keys.
-    async fn keys(&self, run: &Run<'_>, spans: &[Span]) -> Flow<Found> {
+    async fn keys(&self, run: &mut Run<'_>, spans: &[Span]) -> Flow<Found> {
         let table = &*self.scan.table;
         let locate = |span: &Span| {
             let position = self.keyspace.partitioner().position(table.partition_key(&span.equal));
@@ -154,12 +154,17 @@ impl<'a> Reading<'a> {
     }
 
     /// The rows that exist of these keys.
-    async fn look_up(&self, run: &Run<'_>, keys: &[(TabletId, Vec<u8>)]) -> Flow<Batch> {
+    async fn look_up(&self, run: &mut Run<'_>, keys: &[(TabletId, Vec<u8>)]) -> Flow<Batch> {
         let (mut batch, mut key_column) = (self.source.batch(keys.len()), self.key_column(keys.len()));
-        for ((_, key), row) in keys.iter().zip(get_many(run, &self.scan.table, keys).await?) {
-            if let Some(row) = row {
-                self.source.push(&row, &mut batch)?;
-                key_column.iter_mut().for_each(|column| column.push(Value::Bytea(key[..].into())));
+        let mut push = |key: &[u8], row: &[u8]| {
+            key_column.iter_mut().for_each(|column| column.push(Value::Bytea(key.into())));
+            self.source.push(row, &mut batch)
+        };
+        if let [(tablet, key)] = keys {
+            get(run, &self.scan.table, (*tablet, key), |row| push(key, row)).await?;
+        } else {
+            for ((_, key), row) in keys.iter().zip(get_many(run, &self.scan.table, keys).await?) {
+                row.map_or(Ok(()), |row| push(key, &row))?;
             }
         }
         batch.columns.extend(key_column);
@@ -208,7 +213,7 @@ impl<'a> Reading<'a> {
     }
 
     /// The rows of entries. With `has_rows`, the entries of an index have them in place of their values.
-    async fn rows_of(&self, run: &Run<'_>, found: &[(&[u8], &[u8])], has_rows: bool) -> Flow<Batch> {
+    async fn rows_of(&self, run: &mut Run<'_>, found: &[(&[u8], &[u8])], has_rows: bool) -> Flow<Batch> {
         let (source, table, mut batch) = (self.source, &*self.scan.table, self.source.batch(found.len()));
         if let Some(covered) = &source.covered {
             found.iter().try_for_each(|(entry, value)| covered.push(entry, value, &mut batch))?;
@@ -242,8 +247,10 @@ impl<'a> Reading<'a> {
 
 /// How many of the first `rows` entries one of so many tablets is unlikely to exceed: its part, and about two standard deviations.
 fn share(rows: usize, tablets: usize) -> usize {
-    let part = rows.div_ceil(tablets.max(1));
-    (part + 2 * part.isqrt() + 1).min(rows)
+    let tablets = tablets.max(1);
+    let part = rows.div_ceil(tablets);
+    let variance = (part * (tablets - 1)).div_ceil(tablets);
+    (part + 2 * variance.isqrt()).min(rows)
 }
 
 /// The first entries of a range, `wanted` at most, from replies of up to `limit` entries. Also tells whether it may have more.
