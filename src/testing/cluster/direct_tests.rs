@@ -15,8 +15,8 @@ const SHORT: [&str; 9] = [
     "SELECT a * 10000 + sum(b) FROM @ GROUP BY a ORDER BY a LIMIT 10",
     "SELECT id * 100 + row_number() OVER (ORDER BY k, id) FROM @ WHERE k > 1 LIMIT 10",
     "SELECT id FROM @ ORDER BY k DESC, id DESC LIMIT 2 FOR UPDATE SKIP LOCKED",
-    "SELECT id FROM @ WHERE a = 7 FOR UPDATE",
-    "SELECT c || id FROM @ WHERE u BETWEEN 3 AND 9 FOR UPDATE",
+    "SELECT id FROM @ WHERE a = 7 OR b = 9 FOR UPDATE",
+    "SELECT c || id FROM @ WHERE u BETWEEN 3 AND 9 OR a = 7 FOR UPDATE",
 ];
 
 /// These need further rounds, prove long, find nothing or fail.
