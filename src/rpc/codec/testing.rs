@@ -47,8 +47,8 @@ pub(super) fn through<T: Message>(message: &T, catalog: &Arc<Catalog>) -> Result
 }
 
 pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
-    // The number of an anonymous row's shape is not sent.
-    let text = format!("{value:?}");
+    // Neither `Gather::reads_few` nor the number of an anonymous row's shape is sent.
+    let text = format!("{value:?}").replace("reads_few: true", "reads_few: false");
     let mut parts = text.split("kind: Record, ");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |shown, part| {
