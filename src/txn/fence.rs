@@ -298,6 +298,8 @@ impl Transactions {
     /// them from then on.
     pub async fn admit(&self, writer: &Writer, tables: &[TableUse]) -> Result<(), Failure> {
         while let Some(obstacle) = self.check_tables(Some(writer.transaction), tables)? {
+            // The fence outlasts a rollback of the statement, which must not wait for it again.
+            self.check_open(writer)?;
             self.wait_for(writer, obstacle).await?;
         }
         let mut state = self.0.state.borrow_mut();

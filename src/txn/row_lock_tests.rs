@@ -1,11 +1,11 @@
 //! Explicit row locks on one tablet.
 
 use super::{
-    Decision, Failure, Journal, KeyState, LockRequest, ReadView, Replicated, Transactions, Whole,
+    Decision, Failure, Journal, KeyState, LockRequest, ReadView, Replicated, TableUse, Transactions, Whole,
     follower_tests::{apply, keep_all, lead, put, replica, simulate, user_key},
 };
 use crate::base::{
-    ids::{TabletId, TransactionId},
+    ids::{TableId, TabletId, TransactionId},
     lock_mode::RowLockMode,
     time::Timestamp,
     write::{Write, WriteKind},
@@ -57,6 +57,23 @@ fn a_lock_outlives_a_spill_and_the_rollback_of_later_statements() {
         let writer = transactions.begin(other, 3, before, Some(WAIT)).unwrap();
         assert_eq!(state(transactions.write(&writer, vec![lock("kept")], &[]).await), "ok", "a lock is no change");
         assert_eq!(state(transactions.write(&writer, vec![lock("long")], &[]).await), "40001");
+    });
+}
+
+#[test]
+fn a_statement_that_is_rolled_back_stops_waiting_for_a_table_lock() {
+    simulate(|env| async move {
+        let (common, follower) = replica(&env, "/node").await;
+        let (_, transactions) = lead(&env, &common, follower);
+        let [owner, other] = [(); 2].map(|()| TransactionId(transactions.draw().0));
+        let tables = [TableUse { table: TableId(7), version: 1 }];
+        transactions.fence(transactions.ask(TableId(7), owner).unwrap(), false).await.unwrap();
+        let writer = transactions.begin(other, 1, transactions.sequencer().last(), None).unwrap();
+        let mut writing = std::pin::pin!(transactions.write(&writer, vec![lock("row")], &tables));
+        assert!(env.timeout(WAIT, writing.as_mut()).await.is_none());
+        transactions.rollback(other, 1..=1, false);
+        assert_eq!(env.timeout(WAIT, writing).await.map(state).as_deref(), Some("40001"));
+        assert_eq!(transactions.0.sequencer.waits().len(), 0);
     });
 }
 
