@@ -200,12 +200,12 @@ pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: Tabl
 fn mark_stale(execution: &mut Execution<'_>, table: &Table, oid: u32, reason: &str) -> Result<()> {
     let place = place_of(table, oid)?;
     let index = &table.indexes[place];
-    let mut hint = "If the results of the function have changed, the owner of the table must run REINDEX.";
+    let mut hint = "If the keys of the index have changed, the owner of the table must run REINDEX.";
     if index.state.is_built() && execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks) {
         change_table(execution, table.id, |table| table.indexes[place].state = IndexState::Stale)?;
         hint = "Queries do not read the index until the owner of the table runs REINDEX.";
     }
-    let message = format!("index \"{}\" may call the function, and was not rebuilt", index.name);
+    let message = format!("index \"{}\" may use the function or configuration, and was not rebuilt", index.name);
     execution.connection.warning(Error::new(SqlState::WARNING, message).with_detail(reason).with_hint(hint));
     Ok(())
 }
