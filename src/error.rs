@@ -247,6 +247,12 @@ impl Error {
         self
     }
 
+    /// Takes that mark back, so that the statement is not planned again.
+    pub(crate) fn without_stale_catalog(mut self) -> Error {
+        self.0.stale_catalog = false;
+        self
+    }
+
     /// Whether the same statement may succeed when it is planned with the current catalog.
     pub(crate) fn is_stale_catalog(&self) -> bool {
         self.0.stale_catalog

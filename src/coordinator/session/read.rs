@@ -12,8 +12,9 @@ use crate::{
         read_ahead::plain_read,
         subplans::statement_context,
     },
-    error::Result,
+    error::{Error, Result},
     sql::plan::Statement,
+    txn::is_moved,
 };
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -86,26 +87,34 @@ fn few_rows(session: &Session, row: Option<Batch>) -> Result<Run> {
     Ok(Run::Rows { batches, tag })
 }
 
-/// SELECT. With `reads_ahead` it is a transaction of its own, and waits for the first rows, so that an error up to there can still be
-/// retried.
+/// SELECT. With `restarts` it is a transaction of its own, and waits for the first rows, so that an error up to there can still be
+/// retried. In a cluster every query waits for them, since a tablet may hear of a schema change first and reject the plan.
 pub(super) async fn attempt_read(
     session: &mut Session,
     prepared: &Prepared,
     statement: &Statement,
     values: Vec<Value>,
-    reads_ahead: bool,
+    restarts: bool,
 ) -> Result<Started> {
     let context = statement_context(&mut session.execution(), statement, values).await?;
     let rows = start_read(&mut session.execution(), statement, context).await?;
+    let mut reads_ahead = restarts;
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
         ReadRows::Streamed(mut query) => {
-            query.follows_moves = reads_ahead;
+            query.follows_moves = restarts;
+            if !restarts && session.connection.core.shard.router().has_other_nodes() {
+                reads_ahead = true;
+                // A portal may stay suspended for longer than a statement may take.
+                query.deadline = query.deadline.filter(|_| session.running_portal.is_none());
+            }
             Run::Query(query)
         }
     };
     if reads_ahead {
-        fetch_ahead(session).await?;
+        // A scan in a transaction block does not follow moved rows.
+        let ends = |error: &Error| !restarts && is_moved(error);
+        fetch_ahead(session).await.map_err(|error| if ends(&error) { error.without_stale_catalog() } else { error })?;
     }
     Ok(Started::Rows(prepared.fields_of(statement)))
 }

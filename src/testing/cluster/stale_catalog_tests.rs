@@ -79,6 +79,32 @@ fn a_cursor_from_before_a_schema_change_reads_on() {
     });
 }
 
+#[test]
+fn a_scan_in_a_transaction_block_survives_a_concurrent_index_build() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        ask(&mut session(&machines.all[0]), TABLE).await.unwrap();
+        for (changer, reader) in [(0, 1), (1, 2), (2, 0)] {
+            let (changer, reader) = (&mut session(&machines.all[changer]), &mut session(&machines.all[reader]));
+            let is_done = std::cell::Cell::new(false);
+            let changes = async {
+                for _ in 0..3 {
+                    ask(changer, "CREATE INDEX CONCURRENTLY ON d (id, a)").await.unwrap();
+                }
+                is_done.set(true);
+            };
+            let reads = async {
+                while !is_done.get() {
+                    ask(reader, "BEGIN").await.unwrap();
+                    assert_eq!(ask(reader, "SELECT count(*) FROM d").await.unwrap(), "Int8(20)\nSELECT 1");
+                    ask(reader, "ROLLBACK").await.unwrap();
+                }
+            };
+            futures_lite::future::zip(changes, reads).await;
+        }
+    });
+}
+
 /// The errors of statements on one table whose fragments read the catalog, while another node changes other tables.
 async fn errors_beside_schema_changes(Scenario { env, machines, .. }: &Scenario) -> Vec<String> {
     env.sleep(BALANCED).await;
