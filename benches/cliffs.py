@@ -5,7 +5,7 @@
 
 The larger size is four times the smaller. "Growth" is the factor between their times: 1 for a statement that reads few rows,
 and 4 for a linear one. The client pauses between statements, so that both servers sleep. With `--pause 0` the cores of
-distdb poll while they wait for the client, and their CPU time for a short statement is mostly the client's delay.
+distdb may poll while they wait for the client, which counts as CPU time.
 It starts both servers, fails if an answer differs, and needs psycopg 3.
 """
 
