@@ -104,7 +104,7 @@ pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr
     values_of_indexes(table, context, |_| true)
 }
 
-/// The same for a change of rows, with NULL for a stale index that enforces nothing. Nobody reads that, and its expressions may
+/// The same for a change of rows, with NULL for a stale index that enforces nothing. No query reads it, and its expressions may
 /// fail for the rows that must be changed before it can be rebuilt.
 pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
     values_of_indexes(table, context, |index| {
