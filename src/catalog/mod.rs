@@ -28,6 +28,7 @@ mod keyspace;
 mod map;
 mod multi;
 mod objects;
+mod own_entries;
 mod partitioner;
 pub mod past;
 mod rebase;
@@ -73,6 +74,7 @@ pub use header::{Header, IdKind, IdSlot};
 pub use index::{Index, IndexColumn, IndexExpression, IndexMethod, IndexState, KeyExpression, KeyOptions};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions, RowRules};
+pub(crate) use own_entries::put_own_entries_first;
 pub use partitioner::Partitioner;
 pub use rebase::{rebase, remove_unused_keyspaces};
 #[cfg(test)]

@@ -61,7 +61,8 @@ impl<'a> Layout<'a> {
 
     /// The writes that remove the row at `key`, which holds `old`.
     pub fn delete(&self, key: &[u8], old: &[Value]) -> Result<Vec<Write>> {
-        let mut writes = vec![Write { key: key.to_vec(), kind: WriteKind::Delete }];
+        let mut writes = Vec::with_capacity(1 + self.table.indexes.len());
+        writes.push(Write { key: key.to_vec(), kind: WriteKind::Delete });
         self.index_entries(key, old, |entry, _| writes.push(Write { key: entry, kind: WriteKind::Delete }))?;
         Ok(writes)
     }

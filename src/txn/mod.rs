@@ -14,7 +14,8 @@
 //! Invariants:
 //! - Between a transaction's write of a key and its commit nobody else commits the key: its lock keeps others off, and a
 //!   commit that takes none dooms it. Locks only spare conflicts; they may be lost.
-//! - The same holds for a key that a transaction has locked without writing it (`row_locks.rs`).
+//! - The same holds for a key that a transaction has locked without writing it (`row_locks.rs`), and for the entries of a complete
+//!   local index, which only the writer of their row writes (`entries.rs`).
 //! - Who commits gives its locks back in the step in which its keys become pending: the next holder waits for the commit
 //!   to be durable before it reads or writes the key. Only an autocommit change may build on it earlier (`row_commit.rs`).
 //! - Who changes a table waits for those who have written to it, and keeps others from beginning to (`fence.rs`).
@@ -45,6 +46,7 @@ mod confirmed;
 mod controls;
 mod delete_range;
 mod drain;
+mod entries;
 mod failure;
 mod fence;
 mod follower;

@@ -20,6 +20,16 @@ use crate::{
 };
 
 impl Transactions {
+    /// Whether a transaction's buffer is to be spilled, with so many bytes added.
+    pub(super) fn is_large(&self, transaction: TransactionId, added: usize) -> bool {
+        let (state, options) = (self.0.state.borrow(), &self.0.options);
+        let Some(open) = state.open.get(&transaction) else { return false };
+        let bytes = open.buffer.bytes() + added;
+        // Under pressure from all together, small ones are left alone: spilling them frees little.
+        bytes > options.buffer_bytes_max
+            || (state.buffered_bytes + added > options.buffers_bytes_max && bytes > options.buffer_bytes_max / 16)
+    }
+
     /// Moves a transaction's buffer into the tree.
     pub(super) async fn spill(&self, transaction: TransactionId) -> Result<(), Failure> {
         self.0.journal.room().await;

@@ -3,12 +3,13 @@
 //! A write is checked once, when it is made; from then on the transaction holds the key's lock, and whoever commits the key
 //! without taking locks dooms it. So commit reads nothing. A write of a key whose newest version is later than the
 //! transaction's snapshot is refused as *stale*: the lock is kept, so that the statement may be run again at a later
-//! snapshot and then meets nobody else. Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
+//! snapshot and then meets nobody else. A row's lock and check also cover its own index entries (`entries.rs`). Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
 
 use super::{
     Failure, TableUse, TableUses, Transactions,
     applying::Work,
     buffer::{Buffer, Own},
+    entries::{buffer_entries, own_entries},
     failure::{conflict, gone, stale, taken_over},
     gate::Gate,
     journal::leads_no_more,
@@ -30,7 +31,7 @@ use crate::{
     storage::lsm::{Newest, Resolution, View},
 };
 use hashbrown::hash_map::Entry;
-use std::{mem, ops::RangeInclusive, rc::Rc, time::Duration};
+use std::{mem, ops::RangeInclusive, rc::Rc, time::Duration, vec};
 
 /// Rows between two looks at the clock.
 const ROWS_BETWEEN_YIELDS: usize = 16;
@@ -173,13 +174,16 @@ impl Transactions {
         mut first: Newest,
     ) -> Result<(), Failure> {
         let mut done = 0;
-        for write in writes.iter_mut().take(ROWS_BETWEEN_YIELDS) {
+        while done < ROWS_BETWEEN_YIELDS
+            && let Some((write, following)) = writes[done..].split_first_mut()
+        {
             let bytes = Buffer::bytes_of(&write.key, write.value());
             if matches!(write.kind, WriteKind::Lock) || self.is_large(writer.transaction, bytes) {
                 break;
             }
+            let entries = own_entries(self, write, following);
             match self.try_write(writer, write, mem::replace(&mut first, Newest::Unknown)) {
-                Ok(Tried::Done(())) => done += 1,
+                Ok(Tried::Done(())) => done += 1 + buffer_entries(self, writer, entries),
                 Ok(Tried::Wait(_) | Tried::Read) => break,
                 Err(failure) => {
                     let failure = if done == 0 { failure } else { failure.interrupted() };
@@ -192,12 +196,14 @@ impl Transactions {
 
     /// Goes on after the writes that needed no wait.
     async fn write_rest(&self, writer: &Writer, writes: Vec<Write>, done: usize) -> Result<(), Failure> {
-        let mut writes = writes.into_iter().enumerate().skip(done).peekable();
-        while let Some((number, write)) = writes.next() {
-            if matches!(write.kind, WriteKind::Lock) && writes.peek().is_some_and(|(_, next)| next.key == write.key) {
+        let (count, mut writes) = (writes.len(), writes.into_iter());
+        writes.by_ref().take(done).for_each(drop);
+        while let Some(write) = writes.next() {
+            let (number, next) = (count - writes.len() - 1, writes.as_slice().first());
+            if matches!(write.kind, WriteKind::Lock) && next.is_some_and(|next| next.key == write.key) {
                 Box::pin(self.lock_for_key_change(writer, write.key)).await.map_err(Failure::interrupted)?;
-            } else if let Err(failure) = self.write_next(writer, number, write).await {
-                return Err(self.lock_ahead(writer, failure, writes.map(|(_, write)| write)));
+            } else if let Err(failure) = self.write_next(writer, number, write, &mut writes).await {
+                return Err(self.lock_ahead(writer, failure, writes));
             }
         }
         Ok(())
@@ -220,20 +226,30 @@ impl Transactions {
         self.check_space()?;
         self.0.lsm.throttle().await;
         for (number, entry) in pack.iter().enumerate() {
-            let written = self.write_next(writer, number, entry.to_write()).await;
+            let written = self.write_next(writer, number, entry.to_write(), &mut vec::IntoIter::default()).await;
             written.map_err(|failure| failure.of_row(entry.row))?;
         }
         Ok(())
     }
 
-    async fn write_next(&self, writer: &Writer, number: usize, write: Write) -> Result<(), Failure> {
+    /// Makes a write, and takes the entries that need no check of their own out of those that follow it.
+    async fn write_next(
+        &self,
+        writer: &Writer,
+        number: usize,
+        write: Write,
+        following: &mut vec::IntoIter<Write>,
+    ) -> Result<(), Failure> {
+        let entries = own_entries(self, &write, following.as_mut_slice());
         let written = self.write_one(writer, write).await;
         written.map_err(|failure| if number == 0 { failure } else { failure.interrupted() })?;
+        let buffered = buffer_entries(self, writer, entries);
+        following.by_ref().take(buffered).for_each(drop);
         if self.is_large(writer.transaction, 0) {
             self.spill(writer.transaction).await.map_err(Failure::interrupted)?;
             self.0.lsm.throttle().await;
         }
-        if number.is_multiple_of(ROWS_BETWEEN_YIELDS) {
+        if buffered > 0 || number.is_multiple_of(ROWS_BETWEEN_YIELDS) {
             self.0.env.yield_if_needed().await;
         }
         Ok(())
@@ -289,7 +305,7 @@ impl Transactions {
             if needs_lock && let Some(obstacle) = take_lock(&mut state, writer, &write.key, mode)? {
                 return Ok(Tried::Wait(obstacle));
             }
-            // It holds the locks of all keys in its buffer, so a new lock saves a search there.
+            // It holds the locks of all rows and unique keys in its buffer, so a new lock saves a search there.
             let is_new = |open: &mut Open| open.claims.len() > claims || open.buffer.newest(&write.key) == Own::Nothing;
             (if is_strongest { is_new(writer.open(&mut state)?) } else { needs_lock }, spilled)
         };
@@ -477,16 +493,6 @@ impl Transactions {
         if let Ok(end) = appended {
             self.0.state.borrow_mut().applying.push(end, Work::Nothing);
         }
-    }
-
-    /// Whether its buffer is to be spilled, with so many bytes added.
-    fn is_large(&self, transaction: TransactionId, added: usize) -> bool {
-        let (state, options) = (self.0.state.borrow(), &self.0.options);
-        let Some(open) = state.open.get(&transaction) else { return false };
-        let bytes = open.buffer.bytes() + added;
-        // Under pressure from all together, small ones are left alone: spilling them frees little.
-        bytes > options.buffer_bytes_max
-            || (state.buffered_bytes + added > options.buffers_bytes_max && bytes > options.buffer_bytes_max / 16)
     }
 
     pub(crate) fn row_bytes_max(&self) -> usize {

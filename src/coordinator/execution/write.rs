@@ -7,7 +7,7 @@ use crate::{
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Table, put_own_entries_first},
     coordinator::state::connection::Connection,
     error::{Error, Result},
     kv::{InFlight, Loader, WriteBatch},
@@ -25,9 +25,14 @@ pub fn batch_for(connection: &mut Connection, table: &Table) -> WriteBatch {
 
 /// Adds writes to a batch, and sends those for a tablet of which there are enough.
 pub async fn route_writes(execution: &mut Execution<'_>, batch: &mut WriteBatch, writes: Vec<Write>) -> Result<()> {
-    for write in writes {
-        if let Some(full) = batch.push(write)? {
-            send_writes(execution, batch, Some(full)).await?;
+    let mut writes = writes.into_iter();
+    while let Some(first) = writes.next() {
+        let (tablet, entries) =
+            (batch.tablet_of(&first)?, put_own_entries_first(batch.catalog(), &first, writes.as_mut_slice()));
+        for write in std::iter::once(first).chain(writes.by_ref().take(entries)) {
+            if batch.push_to(tablet, write) {
+                send_writes(execution, batch, Some(tablet)).await?;
+            }
         }
     }
     Ok(())

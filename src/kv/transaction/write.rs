@@ -74,7 +74,17 @@ impl WriteBatch {
 
     /// Adds a write. Returns its tablet if the writes for that one should be sent now.
     pub fn push(&mut self, write: Write) -> Result<Option<TabletId>> {
-        let tablet = route(&self.catalog, &write.key)?;
+        let tablet = self.tablet_of(&write)?;
+        Ok(self.push_to(tablet, write).then_some(tablet))
+    }
+
+    /// The tablet that owns the key of a write.
+    pub(crate) fn tablet_of(&self, write: &Write) -> Result<TabletId> {
+        route(&self.catalog, &write.key)
+    }
+
+    /// Adds a write whose tablet is known. Returns whether the writes for that one should be sent now.
+    pub(crate) fn push_to(&mut self, tablet: TabletId, write: Write) -> bool {
         let pending = self.pending.entry(tablet).or_default();
         pending.bytes += write.key.len() + write.value().map_or(0, <[u8]>::len);
         pending.writes.push(write);
@@ -82,7 +92,7 @@ impl WriteBatch {
         if self.pending.len() > 1 && !self.sent {
             self.order.push(tablet);
         }
-        Ok(is_full.then_some(tablet))
+        is_full
     }
 
     /// Adds writes that are sent together, however many a tablet gets.

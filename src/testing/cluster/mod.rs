@@ -79,6 +79,8 @@ mod outage_tests;
 #[cfg(test)]
 mod outcome_tests;
 #[cfg(test)]
+mod own_entry_tests;
+#[cfg(test)]
 mod page_tests;
 #[cfg(test)]
 mod participant_tests;

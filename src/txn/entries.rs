@@ -1,0 +1,39 @@
+//! Buffers the index entries of a row without locking or reading them (`catalog/own_entries.rs`).
+//!
+//! Invariant: they enter the buffer in the same step as their row, under its statement. So the row's checks of conflicts and of
+//! ownership hold for them, and a rollback takes both or neither. From then on the row's lock, or its open version, keeps others off.
+
+use super::{Transactions, buffer::Buffer, write::Writer};
+use crate::{
+    base::write::{Write, WriteKind},
+    catalog::put_own_entries_first,
+};
+use std::mem;
+
+/// The entries of `row` that its lock covers. They are moved to the front of `following`.
+#[inline]
+pub(super) fn own_entries<'w>(transactions: &Transactions, row: &Write, following: &'w mut [Write]) -> &'w mut [Write] {
+    let count = put_own_entries_first(&transactions.0.catalog.borrow(), row, following);
+    &mut following[..count]
+}
+
+/// Takes these entries right after their row was buffered, and returns their number. It takes none if they do not fit into the
+/// buffer: they are then written like any other key, with spills in between.
+#[inline]
+pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entries: &mut [Write]) -> usize {
+    let bytes = || entries.iter().map(|entry| Buffer::bytes_of(&entry.key, entry.value())).sum();
+    if entries.is_empty() || transactions.is_large(writer.transaction, bytes()) {
+        return 0;
+    }
+    let mut state = transactions.0.state.borrow_mut();
+    let Ok(open) = writer.open(&mut state) else { return 0 };
+    let before = open.buffer.bytes();
+    for entry in &mut *entries {
+        open.log_for_undo(writer.statement, &entry.key);
+        let value = if let WriteKind::Put(value) = &mut entry.kind { Some(mem::take(value)) } else { None };
+        open.buffer.put(mem::take(&mut entry.key), value, false, writer.statement);
+    }
+    let after = open.buffer.bytes();
+    state.buffered_bytes = state.buffered_bytes + after - before;
+    entries.len()
+}
