@@ -103,6 +103,7 @@ impl Registry {
         match request {
             Request::Tablet(request) => match request {
                 TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),
+                TabletRequest::TryWrites(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::Load(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::LockKeys(call) => mark_write(call.transaction, &mut call.expected),
                 TabletRequest::CheckOwnWrites(call) => mark_write(call.transaction, &mut call.expected),

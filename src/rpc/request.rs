@@ -120,6 +120,7 @@ impl Request {
     pub(super) fn writer(&self) -> Option<TransactionId> {
         match self {
             Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::TryWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::PrepareWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
@@ -138,6 +139,7 @@ impl Request {
     pub(super) fn opens(&self) -> Option<TransactionId> {
         match self {
             Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::TryWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
@@ -182,13 +184,13 @@ impl Request {
     /// Whether the receiver should run the call up to its first wait before it spawns a task.
     #[inline]
     pub(crate) fn seldom_waits(&self) -> bool {
-        use TabletRequest::{BufferWrites, GetMany, GetVouched, LockKeys};
+        use TabletRequest::{BufferWrites, GetMany, GetVouched, LockKeys, TryWrites};
         matches!(
             self,
             Request::Fragment(_)
                 | Request::Core(CoreRequest::ReadKeys(_))
                 | Request::Control(ControlRequest::AllocateEpochWith(_))
-                | Request::Tablet(BufferWrites(_) | LockKeys(_) | GetMany(_) | GetVouched(_))
+                | Request::Tablet(BufferWrites(_) | TryWrites(_) | LockKeys(_) | GetMany(_) | GetVouched(_))
         )
     }
 

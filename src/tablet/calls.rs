@@ -49,6 +49,17 @@ macro_rules! tablet_calls {
             /// Set by the router. It must be the last field: its default takes no bytes.
             expected: Expected,
         } -> (), once;
+        /// [`BufferWrites`] as the only call of its statement. A duplicate key that the snapshot sees rolls the statement back here,
+        /// which saves a [`Rollback`]. Needs the feature `row_programs`.
+        106 TryWrites {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            statement: u32,
+            writes: Vec<Write>,
+            tables: TableUses,
+            lock_timeout: Option<Duration>,
+            expected: Expected,
+        } -> (), once;
         /// Takes bulk writes of keys that nothing else in the statement writes. Any step may report duplicates and conflicts, and
         /// the last one does.
         5 Load {
@@ -253,6 +264,7 @@ impl TabletRequest {
             Self::ReserveCommit(call) => call.least,
             Self::ConfirmCommits(call) => Timestamp(call.commits.iter().map(|(id, _)| id.0).max().unwrap_or_default()),
             Self::BufferWrites(BufferWrites { transaction, .. })
+            | Self::TryWrites(TryWrites { transaction, .. })
             | Self::LockKeys(LockKeys { transaction, .. })
             | Self::PrepareWrites(PrepareWrites { transaction, .. })
             | Self::CommitMany(CommitMany { transaction, .. })
@@ -268,6 +280,7 @@ impl TabletRequest {
             Self::BufferWrites(BufferWrites { lock_timeout, .. }) | Self::Load(Load { lock_timeout, .. }) => {
                 *lock_timeout
             }
+            Self::TryWrites(call) => call.lock_timeout,
             Self::LockKeys(call) => call.lock_timeout,
             Self::LockTable(_) | Self::LockTableShared(_) => None,
             _ => Some(Duration::ZERO),

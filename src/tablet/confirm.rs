@@ -175,4 +175,20 @@ impl Tablet {
         }
         written
     }
+
+    /// The same for the only call of a statement, which is rolled back if it meets a duplicate key that its snapshot sees.
+    pub(super) async fn try_writes(
+        &self,
+        (writer, snapshot): (Writer, Timestamp),
+        writes: Vec<Write>,
+        tables: &[TableUse],
+    ) -> Result<(), Failure> {
+        let written = self.buffer_writes((writer, snapshot), writes, tables).await;
+        if matches!(written, Err(Failure::Duplicate { is_newer: false, .. })) {
+            // During the barrier the transaction may have gone to the next leader, with what the statement has written.
+            self.transactions.check_open(&writer).map_err(|failure| interrupted(self.error(failure)))?;
+            self.transactions.rollback(writer.transaction, writer.statement..=writer.statement, false);
+        }
+        written
+    }
 }

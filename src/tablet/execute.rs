@@ -26,6 +26,8 @@ pub enum Started {
     Waiting(TabletRequest),
     /// With the statement's snapshot.
     Writing((Writer, Timestamp), Vec<Write>, Vec<TableUse>),
+    /// The same for [`calls::TryWrites`].
+    Trying((Writer, Timestamp), Vec<Write>, Vec<TableUse>),
     Loading(Writer, Pack, Vec<TableUse>, LoadStep),
     /// With whether the lock is shared.
     LockingTable(Waiting, bool),
@@ -61,6 +63,11 @@ impl Tablet {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
                 Started::Writing((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
+            }
+            TabletRequest::TryWrites(call) => {
+                transactions.check_expected(call.transaction, call.expected)?;
+                let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                Started::Trying((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::Load(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
@@ -160,6 +167,9 @@ impl Tablet {
             Started::Writing(writer, writes, tables) => {
                 self.buffer_writes(writer, writes, &tables).await.map(TabletReply::BufferWrites)
             }
+            Started::Trying(writer, writes, tables) => {
+                Box::pin(self.try_writes(writer, writes, &tables)).await.map(TabletReply::TryWrites)
+            }
             Started::Waiting(TabletRequest::CommitOne(call)) => self.commit_one(call).await.map(TabletReply::CommitOne),
             Started::Waiting(TabletRequest::CommitTransaction(call)) => {
                 self.read_barrier_for(call.transaction).await?;
@@ -175,7 +185,9 @@ impl Tablet {
 
     async fn finish_other(&self, started: Started) -> Result<TabletReply> {
         let reply = match started {
-            Started::Done(_) | Started::Writing(..) => Err(Error::internal("a tablet call has no handler").into()),
+            Started::Done(_) | Started::Writing(..) | Started::Trying(..) => {
+                Err(Error::internal("a tablet call has no handler").into())
+            }
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
                 Box::pin(self.execute_in_sync(request)).await
             }

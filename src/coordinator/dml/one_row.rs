@@ -7,7 +7,7 @@ use super::{
     run_change, with_schema,
 };
 use crate::{
-    base::{batch::Batch, ids::TabletId, value::Value, write::Write},
+    base::{batch::Batch, features::Feature, ids::TabletId, sqlstate::SqlState, value::Value, write::Write},
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution, StatementState,
@@ -18,7 +18,7 @@ use crate::{
     },
     error::{Error, Result},
     kv::{DeferredRow, outcome_unknown},
-    rpc::calls::{BufferWrites, CommitOne, CommitResult},
+    rpc::calls::{BufferWrites, CommitOne, CommitResult, TryWrites},
     sql::{
         expr::{Context, Expr, constant},
         plan::{Body, Node, Statement},
@@ -176,13 +176,31 @@ async fn buffer(
     if may_defer && !tables.follows_locks && DeferredRow::keep(open, (catalog, table), tablet, &mut writes) {
         return Ok(());
     }
-    let call =
-        BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected: Expected::Nothing };
+    let expected = Expected::Nothing;
+    if open.has_savepoint() && execution.connection.core.shard.router().is_enabled(Feature::RowPrograms) {
+        let call = TryWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
+        return Box::pin(try_writes(execution, tablet, call)).await;
+    }
+    let call = BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
     let buffered = {
         let buffering = std::pin::pin!(execution.connection.core.shard.router().call(tablet, call));
         execution.connection.cancel.race(buffering).await
     };
-    buffered.inspect_err(|_| execution.transaction().note_only_call_failed(tablet))?;
+    buffered.inspect_err(|_| execution.transaction().note_only_call_failed(Some(tablet)))?;
+    execution.transaction().add_participants([tablet]);
+    Ok(())
+}
+
+/// The end of [`buffer`] under a savepoint, where a duplicate key may be expected. The tablet then undoes the statement at once.
+async fn try_writes(execution: &mut Execution<'_>, tablet: TabletId, call: TryWrites) -> Result<()> {
+    let tried = {
+        let trying = std::pin::pin!(execution.connection.core.shard.router().call(tablet, call));
+        execution.connection.cancel.race(trying).await
+    };
+    tried.inspect_err(|error| {
+        let is_undone = error.state() == SqlState::UNIQUE_VIOLATION && !error.is_stale_snapshot();
+        execution.transaction().note_only_call_failed((!is_undone).then_some(tablet));
+    })?;
     execution.transaction().add_participants([tablet]);
     Ok(())
 }

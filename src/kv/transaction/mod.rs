@@ -106,8 +106,8 @@ pub struct Transaction {
     statement: u32,
     /// Earlier attempts at that statement, by their numbers: rolled back but for their locks (`refresh.rs`).
     earlier_attempts: Option<RangeInclusive<u32>>,
-    /// A statement that has failed in its only call, and the tablet of that call.
-    failed_call: Option<(u32, TabletId)>,
+    /// A statement that has failed in its only call, and the tablet of that call unless it has undone the statement by itself.
+    failed_call: Option<(u32, Option<TabletId>)>,
     savepoints: Vec<Savepoint>,
     catalog_change: Option<CatalogCopy>,
     /// Holds the layout lock and the id slot of that change (`catalog_locks.rs`).
@@ -352,8 +352,13 @@ impl Transaction {
         self.participants.union(&self.contacted).copied().collect()
     }
 
-    /// Ends the running statement, which has called only this tablet. Undoing it then takes no call of the others.
-    pub(crate) fn note_only_call_failed(&mut self, tablet: TabletId) {
+    /// Whether it can go on after a failed statement.
+    pub(crate) fn has_savepoint(&self) -> bool {
+        !self.savepoints.is_empty()
+    }
+
+    /// Ends the running statement, which has left something on this tablet at most. Undoing it then takes no call of the others.
+    pub(crate) fn note_only_call_failed(&mut self, tablet: Option<TabletId>) {
         self.failed_call = Some((self.statement, tablet));
     }
 
@@ -363,7 +368,7 @@ impl Transaction {
         let call = || calls::Rollback { transaction: self.id, statements: statements.clone(), keep_locks };
         let tablets = match self.failed_call {
             _ if statements.is_empty() && !keep_locks => Vec::new(),
-            Some((statement, tablet)) if statements == (statement..=statement) => vec![tablet],
+            Some((statement, tablet)) if statements == (statement..=statement) => Vec::from_iter(tablet),
             _ => self.known_at(),
         };
         all(tablets.into_iter().map(|tablet| self.kv.router().call(tablet, call())).collect()).await.map(drop)

@@ -4,6 +4,7 @@
 use super::{
     Plan,
     cost::{Meter, Shape, with_meter, with_meter_of},
+    statement_tests::ask,
     tests::plan,
 };
 use crate::{base::steps, shard};
@@ -106,7 +107,27 @@ fn a_caught_error_calls_only_the_tablets_that_it_concerns() {
                 calls.push(cost_of(&meter, &script).await.1);
             }
             let rounds = Vec::from_iter(calls.iter().map(|all| (all + ROUNDS / 2 - calls[0]) / ROUNDS));
-            assert!(rounds[1] == 0 && rounds[2] == 2 && rounds[3] > 2, "{shape:?}: {calls:?}");
+            assert!(rounds[1] == 0 && rounds[2] == 1 && rounds[3] > 2, "{shape:?}: {calls:?}");
+        });
+    }
+}
+
+#[test]
+fn a_caught_duplicate_leaves_no_lock() {
+    for shape in SHAPES {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&["CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t SELECT generate_series(1, 9)"]).await;
+            let body = "BEGIN INSERT INTO t VALUES (i); EXCEPTION WHEN unique_violation THEN NULL; END;";
+            let (mut session, mut other) = (meter.session(0, 0), meter.session(0, 0));
+            // The tenth key is new, and is the control.
+            for (rounds, locks) in [(9, 0), (10, 1)] {
+                ask(&mut session, &format!("BEGIN; {}", loop_of("", rounds, body))).await.unwrap();
+                assert_eq!(meter.shards().map(|shard| shard.status().transactions.locks).sum::<usize>(), locks);
+                let locked = ask(&mut other, "BEGIN; SET LOCAL lock_timeout = '1s'; LOCK TABLE t").await;
+                assert_eq!(locked.is_ok(), locks == 0, "{shape:?}: {locked:?}");
+                ask(&mut other, "ROLLBACK").await.unwrap();
+                ask(&mut session, "ROLLBACK").await.unwrap();
+            }
         });
     }
 }
