@@ -5,6 +5,7 @@
 
 use super::{
     key_value::is_constant,
+    prefixes::is_starts_with,
     properties::is_widening,
     tree::{Operator, Plan},
 };
@@ -97,7 +98,7 @@ pub fn is_leakproof(condition: &Expr) -> bool {
             | Expr::InList { .. }
             | Expr::CompareRows { .. }
             | Expr::Call { function: Function::Quantified { .. }, .. }
-    );
+    ) || matches!(condition, Expr::Call { function, .. } if is_starts_with(*function));
     match is_comparison && !is_free_of_columns(condition) {
         true => condition.children().into_iter().all(|operand| is_constant(operand) || is_harmless(operand)),
         false => is_harmless(condition),

@@ -2,10 +2,11 @@
 
 use super::{
     key_value::{column_of, is_constant, key_value},
-    zoned_bounds,
+    narrowed_bounds, prefixes, zoned_bounds,
 };
 use crate::{
     base::{
+        fiber,
         types::{DataType, TextRules, TypeKind},
         value::Value,
     },
@@ -42,8 +43,8 @@ pub enum Kind<'f> {
     /// [`Kind::Less`] or [`Kind::Greater`] for the sort key of a text under a locale.
     Collated(TextRules, Box<Kind<'f>>),
     Null,
-    /// A local time that is compared so with a moment.
-    Zoned(Comparison, &'f Expr),
+    /// A column that is compared so in a wider type, such as a local time with a moment.
+    Widened(Comparison, &'f Expr),
 }
 
 /// All predicates of a filter (over `columns`) that an index could serve.
@@ -69,29 +70,13 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             Some((column_of(text)?, Kind::Collated(order, Box::new(kind))))
         }
         Expr::Compare { .. } if let Some((column, operator, moment)) = zoned_bounds::sides(part) => {
-            Some((column, Kind::Zoned(operator, moment)))
+            Some((column, Kind::Widened(operator, moment)))
         }
-        Expr::Compare { operator, left, right } => {
-            let (column, value, operator) = match (column_of(left), column_of(right)) {
-                (Some(column), _) if is_constant(right) => (column, &**right, *operator),
-                (_, Some(column)) if is_constant(left) => (column, &**left, mirrored(*operator)),
-                _ => return None,
-            };
-            let kind = match operator {
-                Comparison::Equal => Kind::Equal(value),
-                Comparison::NotDistinctFrom if !value.data_type().kind.is_row() => match value {
-                    Expr::Literal { value: Value::Null, .. } => Kind::Null,
-                    Expr::Literal { .. } => Kind::Equal(value),
-                    _ => return None,
-                },
-                Comparison::Less => Kind::Less(value, false),
-                Comparison::LessOrEqual => Kind::Less(value, true),
-                Comparison::Greater => Kind::Greater(value, false),
-                Comparison::GreaterOrEqual => Kind::Greater(value, true),
-                _ => return None,
-            };
-            Some((column, kind))
-        }
+        Expr::Compare { operator, left, right } => compared(*operator, left, right).or_else(|| {
+            // Query builders write `(a = 5) = true`.
+            let is_true = matches!(**right, Expr::Literal { value: Value::Bool(true), .. });
+            (is_true && *operator == Comparison::Equal).then(|| fiber::recurse(|| servable(left)))?
+        }),
         Expr::InList { operand, list, negated: false } if list.len() <= LIST_MAX && list.iter().all(is_constant) => {
             Some((column_of(operand)?, Kind::In(list.clone())))
         }
@@ -110,7 +95,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             [operand, array] if is_constant(array) => Some((column_of(operand)?, Kind::In(vec![array.clone()]))),
             _ => None,
         },
-        Expr::Call { function: Function::Like, arguments, .. } => like_prefix(arguments),
+        Expr::Call { function, arguments, .. } => text_prefix(*function, arguments),
         Expr::IsNull { operand, negated: true } => Some((column_of(operand)?, Kind::NotNull)),
         // A row whose fields are all NULL is NULL too, but has another key.
         Expr::IsNull { operand, negated: false } if !operand.data_type().kind.is_row() => {
@@ -121,6 +106,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         Expr::Column { position, data_type } if *data_type == BOOL => Some((*position, Kind::Is(true))),
         Expr::Not(operand) => match &**operand {
             Expr::Column { position, .. } => Some((*position, Kind::Is(false))),
+            Expr::Compare { operator, left, right } => compared(opposite(*operator), left, right),
             Expr::IsNull { operand, negated: true } if !operand.data_type().kind.is_row() => {
                 Some((column_of(operand)?, Kind::Null))
             }
@@ -130,15 +116,35 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
     }
 }
 
-/// The column of a LIKE with these arguments, and what its constant pattern begins with.
-pub(super) fn like_prefix(arguments: &[Expr]) -> Option<(usize, Kind<'_>)> {
-    let [operand, Expr::Literal { value: Value::Text(pattern), .. }, rest @ ..] = arguments else { return None };
-    let escape = match rest {
-        [] => Some('\\'),
-        [Expr::Literal { value: Value::Text(escape), .. }] if escape.chars().count() <= 1 => escape.chars().next(),
+/// The same for a comparison.
+fn compared<'f>(operator: Comparison, left: &'f Expr, right: &'f Expr) -> Option<(usize, Kind<'f>)> {
+    let (key, value, operator) =
+        if is_constant(right) { (left, right, operator) } else { (right, left, mirrored(operator)) };
+    if !is_constant(value) {
+        return None;
+    }
+    let kind = match operator {
+        Comparison::Equal => Kind::Equal(value),
+        Comparison::NotDistinctFrom if !value.data_type().kind.is_row() => match value {
+            Expr::Literal { value: Value::Null, .. } => Kind::Null,
+            Expr::Literal { .. } => Kind::Equal(value),
+            _ => return None,
+        },
+        Comparison::Less => Kind::Less(value, false),
+        Comparison::LessOrEqual => Kind::Less(value, true),
+        Comparison::Greater => Kind::Greater(value, false),
+        Comparison::GreaterOrEqual => Kind::Greater(value, true),
         _ => return None,
     };
-    let prefix = Some(beginning(pattern, escape)).filter(|prefix| !prefix.is_empty())?;
+    match narrowed_bounds::real_column(key) {
+        Some(column) if operator != Comparison::NotDistinctFrom => Some((column, Kind::Widened(operator, value))),
+        _ => Some((column_of(key)?, kind)),
+    }
+}
+
+/// The column of a match with a constant pattern, and what its values begin with.
+pub(super) fn text_prefix(function: Function, arguments: &[Expr]) -> Option<(usize, Kind<'_>)> {
+    let (operand, prefix) = prefixes::of_call(function, arguments)?;
     Some((super::selectivity::column_under_casts(operand)?, Kind::Begins(prefix)))
 }
 
@@ -182,6 +188,28 @@ pub fn mirrored(operator: Comparison) -> Comparison {
         Comparison::Greater => Comparison::Less,
         Comparison::GreaterOrEqual => Comparison::LessOrEqual,
         same => same,
+    }
+}
+
+/// The operator that is true where this one is false.
+fn opposite(operator: Comparison) -> Comparison {
+    match operator {
+        Comparison::Equal => Comparison::NotEqual,
+        Comparison::NotEqual => Comparison::Equal,
+        Comparison::Less => Comparison::GreaterOrEqual,
+        Comparison::LessOrEqual => Comparison::Greater,
+        Comparison::Greater => Comparison::LessOrEqual,
+        Comparison::GreaterOrEqual => Comparison::Less,
+        Comparison::DistinctFrom => Comparison::NotDistinctFrom,
+        Comparison::NotDistinctFrom => Comparison::DistinctFrom,
+    }
+}
+
+/// An included limit for a column that is compared with a value of a wider type. The comparison must still be checked.
+pub fn wider_limit(value: &Expr, column: DataType, is_upper: bool) -> Option<Expr> {
+    match zoned_bounds::is_widened(column, value.data_type().bare()) {
+        true => Some(zoned_bounds::limit(value, column, is_upper)),
+        false => narrowed_bounds::limit(value, column, is_upper),
     }
 }
 
@@ -246,25 +274,27 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
     let (mut low, mut high, mut from, mut whole) = (None, None, Vec::new(), Vec::new());
     let mut not_null = false;
     for candidate in candidates.iter().filter(|candidate| candidate.column == key) {
-        let (value, included, end) = match &candidate.kind {
-            Kind::Less(value, included) => (value, *included, &mut high),
-            Kind::Greater(value, included) => (value, *included, &mut low),
+        let (value, included, end, is_upper) = match &candidate.kind {
+            Kind::Less(value, included) => (value, *included, &mut high, true),
+            Kind::Greater(value, included) => (value, *included, &mut low, false),
             Kind::Begins(prefix) if low.is_none() && high.is_none() && is_text(data_type) => {
                 from.push(candidate.conjunct);
                 low = Some((text(prefix), true));
                 high = after(prefix).map(|after| (text(&after), false));
                 continue;
             }
-            Kind::Zoned(operator, moment) => {
+            Kind::Widened(operator, value) => {
                 let sets_low = low.is_none() && !matches!(operator, Comparison::Less | Comparison::LessOrEqual);
                 let sets_high = high.is_none() && !matches!(operator, Comparison::Greater | Comparison::GreaterOrEqual);
                 if sets_low {
-                    low = Some((zoned_bounds::limit(moment, data_type, false), true));
+                    low = wider_limit(value, data_type, false).map(|limit| (limit, true));
                 }
                 if sets_high {
-                    high = Some((zoned_bounds::limit(moment, data_type, true), true));
+                    high = wider_limit(value, data_type, true).map(|limit| (limit, true));
                 }
-                from.extend((sets_low || sets_high).then_some(candidate.conjunct));
+                from.extend(
+                    ((sets_low && low.is_some()) || (sets_high && high.is_some())).then_some(candidate.conjunct),
+                );
                 continue;
             }
             // What lies within limits is not NULL anyway.
@@ -277,13 +307,13 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
             _ => continue,
         };
         // The first limit becomes the bound, further ones stay in the filter.
-        if end.is_none()
-            && let Some(value) = key_value(value, data_type, false)
-        {
-            *end = Some((value, included));
-            from.push(candidate.conjunct);
-            whole.push(candidate.conjunct);
+        if end.is_some() {
+            continue;
         }
+        let exact = key_value(value, data_type, false).map(|value| (value, included));
+        whole.extend(exact.is_some().then_some(candidate.conjunct));
+        *end = exact.or_else(|| Some((narrowed_bounds::limit(value, data_type, is_upper)?, true)));
+        from.extend(end.is_some().then_some(candidate.conjunct));
     }
     (low.is_some() || high.is_some() || not_null).then_some(Served {
         bound: Bound::Range { low, high },
@@ -316,20 +346,6 @@ fn is_text(data_type: DataType) -> bool {
 
 fn text(text: &str) -> Expr {
     Expr::Literal { value: Value::text(text), data_type: DataType::of(TypeKind::Text) }
-}
-
-/// What a LIKE pattern begins with before its first wildcard.
-fn beginning(pattern: &str, escape: Option<char>) -> String {
-    let mut prefix = String::new();
-    let mut characters = pattern.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            _ if Some(character) == escape => prefix.extend(characters.next()),
-            '%' | '_' => break,
-            other => prefix.push(other),
-        }
-    }
-    prefix
 }
 
 /// The least text that is greater than all that begin with a prefix, in byte order; none for a prefix of the greatest

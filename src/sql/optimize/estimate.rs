@@ -43,6 +43,7 @@ const LOCKED_ROWS: f64 = 10.0;
 const ROWS_MAX: f64 = 1e100;
 
 /// Rows that the operators of a lowered plan put out: a tree of the same shape.
+#[derive(Clone)]
 pub struct Rows {
     pub rows: f64,
     pub inputs: Vec<Rows>,

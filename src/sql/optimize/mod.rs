@@ -41,12 +41,14 @@ mod limit_through_union;
 mod limits;
 mod lookup_keys;
 mod lower;
+mod narrowed_bounds;
 mod never_true;
 mod or_factors;
 mod or_restrictions;
 mod order;
 pub mod parameters;
 mod physical;
+mod prefixes;
 mod properties;
 mod push_down;
 pub(crate) mod row_bounds;
@@ -183,6 +185,7 @@ impl<'a> Planner<'a> {
         correlated::rule(plan, self);
         never_true::rule(plan, self);
         push_down::rule(plan);
+        never_true::in_unions(plan, self);
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Join { .. })) {
             barriers::remove_unneeded(plan);
             unused_joins::rule(plan, output, self.known);

@@ -14,15 +14,20 @@ use crate::sql::{
 /// Branches of an OR up to which it is looked at.
 const BRANCHES_MAX: usize = 32;
 
-/// Adds the conditions that inner joins imply for their sides, and pushes them down.
+/// Adds the conditions that joins imply for the sides whose unmatched rows they drop, and pushes them down.
 pub fn rule(plan: &mut Plan) {
     let mut has_added = false;
     plan.bottom_up(&mut |plan| {
-        if let Operator::Join { kind: JoinKind::Inner, condition } = &mut plan.operator
+        if let Operator::Join { kind, condition } = &mut plan.operator
+            && *kind != JoinKind::Full
             && condition.iter().any(|part| matches!(part, Expr::Or(_)))
         {
             let right = plan.inputs[1].defined();
-            let of_sides = |part: &Expr| [false, true].map(|side| implied(part, &|id| right.contains(&id) == side));
+            let is_inner = *kind == JoinKind::Inner;
+            let of_side = |part: &Expr, is_right: bool| {
+                implied(part, &|id| right.contains(&id) == is_right).filter(|_| is_right || is_inner)
+            };
+            let of_sides = |part: &Expr| [false, true].map(|is_right| of_side(part, is_right));
             let added: Vec<Expr> = condition.iter().flat_map(of_sides).flatten().collect();
             has_added |= !added.is_empty();
             condition.extend(added);

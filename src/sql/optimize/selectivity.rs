@@ -5,7 +5,7 @@
 //! its histogram, which are a sample of the others.
 
 use super::{
-    candidates::{Kind, like_prefix},
+    candidates::{Kind, text_prefix},
     current_time,
     key_value::{is_constant, key_value},
     zoned_bounds,
@@ -42,6 +42,8 @@ const MATCH: f64 = 0.1;
 const SEARCH: f64 = 0.005;
 /// Part of the rows that are NULL.
 const NULLS: f64 = 0.01;
+/// The most that a list of unknown values keeps. `NOT IN` would not be asked if it left no rows.
+const UNKNOWN_LIST_MAX: f64 = 0.9;
 /// Bounds of a histogram that make it a sample to try conditions on.
 const SAMPLE_BOUNDS_MIN: usize = 10;
 /// A sample cannot tell less, or more, than this.
@@ -270,7 +272,7 @@ fn any_of(arguments: &[Expr], known: Known<'_, '_>) -> Option<f64> {
             let each = array.values.iter().map(|value| Expr::Literal { value: value.clone(), data_type });
             each.map(|value| equal(&facts, &value)).sum()
         }
-        _ => super::candidates::ARRAY_GUESS / facts.distinct.max(1.0),
+        _ => (super::candidates::ARRAY_GUESS / facts.distinct.max(1.0)).min(UNKNOWN_LIST_MAX),
     };
     Some(found.min(1.0))
 }
@@ -398,9 +400,9 @@ fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
 fn key_beginning(part: &Expr, column: &ColumnStatistics) -> Vec<u8> {
     let data_type = column.data_type;
     let has_plain_keys = matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar) && data_type.rules().is_none();
-    if let Expr::Call { function: Function::Like, arguments, .. } = part
+    if let Expr::Call { function, arguments, .. } = part
         && has_plain_keys
-        && let Some((_, Kind::Begins(text))) = like_prefix(arguments)
+        && let Some((_, Kind::Begins(text))) = text_prefix(*function, arguments)
     {
         return [&[PRESENT], text.as_bytes()].concat();
     }

@@ -12,6 +12,7 @@ use super::{
     for_each::{Placeholders, as_key},
     key_value::is_constant,
     order::key_parts,
+    zoned_bounds::widened_column,
 };
 use crate::{
     base::{fiber, ids::IndexId, limits::PLAN_COPIED_NODES_MAX, value::Value},
@@ -32,6 +33,8 @@ const SHARED_NODES_MAX: usize = 128;
 const EXPANSIONS_MAX: usize = 16;
 /// Beyond so many alternatives, each first tries the index of the one before.
 const SEARCHED_MAX: usize = 16;
+/// Values in a list of times that become ranges.
+const TIMES_MAX: usize = 1000;
 /// Scans in one union.
 const SCANS_MAX: usize = 16;
 
@@ -74,11 +77,34 @@ pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
 
 fn has_alternatives(condition: &Expr) -> bool {
     match condition {
+        _ if listed_times(condition).is_some() => true,
         Expr::Let { body, .. } => matches!(**body, Expr::Or(_)),
         // `(a, b) = (SELECT …)` is a list of one row.
         Expr::Call { function: Function::QuantifiedRows { comparison: Comparison::Equal, all: false }, .. } => true,
         _ => matches!(condition, Expr::Or(_) | Expr::Call { function: Function::AmongRows { negated: false }, .. }),
     }
+}
+
+/// The converted column of `day IN (timestamps)` and the values. Each value gives a range of keys, and not one key.
+fn listed_times(condition: &Expr) -> Option<(&Expr, Vec<Expr>)> {
+    let (operand, list) = match condition {
+        Expr::InList { operand, list, negated: false } => {
+            widened_column(operand).map(|_| (&**operand, list.clone()))?
+        }
+        Expr::Call {
+            function: Function::Quantified { comparison: Comparison::Equal, all: false }, arguments, ..
+        } => match &arguments[..] {
+            [operand, _] if widened_column(operand).is_none() => return None,
+            [operand, Expr::Array { elements, .. }] => (operand, elements.clone()),
+            [operand, Expr::Literal { value: Value::Array(array), data_type }] if array.values.len() <= TIMES_MAX => {
+                let element = |value: &Value| Expr::Literal { value: value.clone(), data_type: data_type.element() };
+                (operand, array.values.iter().map(element).collect())
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    (list.len() <= TIMES_MAX && list.iter().all(|value| !value.data_type().array)).then_some((operand, list))
 }
 
 /// What a long list of alternatives adds to a way that tries them on each row. The way counts them as one condition.
@@ -104,7 +130,10 @@ fn alternatives(condition: &Expr) -> Option<Vec<Expr>> {
             list.iter_mut().for_each(|alternative| alternative.replace_locals(values));
             Some(list)
         }
-        _ => None,
+        _ => {
+            let (operand, list) = listed_times(condition)?;
+            Some(list.into_iter().rev().map(|value| equal(operand.clone(), value)).collect())
+        }
     }
 }
 
@@ -175,6 +204,10 @@ impl<'q, 'a> Split<'q, 'a> {
                 pending.extend(list.into_iter().rev());
                 continue;
             }
+            if listed_times(&alternative).is_some() {
+                pending.extend(alternatives(&alternative)?);
+                continue;
+            }
             let mut conditions = conjuncts(alternative);
             if conditions.iter().any(|it| matches!(it, Expr::Literal { value: Value::Null | Value::Bool(false), .. })) {
                 continue;
@@ -236,7 +269,7 @@ impl<'q, 'a> Split<'q, 'a> {
     /// A scan for each group. The replicas of a multi-leader table share no snapshot, so two scans could both find a row.
     fn scans(&self, groups: Vec<Vec<Arm>>) -> Option<Vec<Access>> {
         let Question { table, columns, filter: all, known, .. } = *self.question;
-        if table.is_multi() || all.iter().any(is_volatile) {
+        if table.is_multi() {
             return None;
         }
         let (mut scans, mut earlier) = (Vec::new(), Vec::<Expr>::new());

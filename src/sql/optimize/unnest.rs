@@ -15,6 +15,7 @@ use super::{
     import::import,
     in_subquery,
     lower::lower,
+    physical::sum_of_limits,
     properties::cannot_fail,
     scalar_subquery, scan_cost,
     tree::{Id, Operator, Plan},
@@ -24,8 +25,8 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            JoinKind, SubplanKind, SubplanRuns,
-            expressions::{columns_of, is_volatile},
+            JoinKind, SortKey, SubplanKind, SubplanRuns,
+            expressions::{calls_volatile, columns_of, is_volatile},
             logical::{BoundSubplan, Logical, with_plan_stack},
             statistics::Statistics,
         },
@@ -63,7 +64,8 @@ pub fn rule(mut statement: Option<&mut Logical>, subplans: &mut [BoundSubplan], 
         let mut planner = Planner::new(known);
         let (mut plan, output) = import(plan, &mut planner);
         fold::rule(&mut plan);
-        Joining { subplans, planner: &mut planner, joined: &mut joined, budget: &mut budget }.plan(&mut plan, false);
+        Joining { subplans, planner: &mut planner, joined: &mut joined, budget: &mut budget }
+            .plan(&mut plan, false, None);
         lower(plan, &output, &planner).0
     };
     // Those within others come before them.
@@ -97,6 +99,27 @@ fn add_run(plan: &Logical, numbers: &mut BTreeSet<usize>) {
     });
 }
 
+/// The rows that a limit takes.
+#[derive(Clone)]
+struct First {
+    count: Expr,
+    keys: Vec<SortKey>,
+}
+
+impl First {
+    /// Those of the input of an operator.
+    fn below(operator: &Operator, above: Option<&First>) -> Option<First> {
+        match operator {
+            Operator::Limit { limit, offset } => {
+                Some(First { count: sum_of_limits(limit.as_ref(), offset.as_ref())?, keys: Vec::new() })
+            }
+            Operator::Sort(keys) => above.map(|above| First { count: above.count.clone(), keys: keys.clone() }),
+            Operator::Compute(_) | Operator::Filter(_) => above.cloned(),
+            _ => None,
+        }
+    }
+}
+
 struct Joining<'a, 'k> {
     subplans: &'a [BoundSubplan],
     planner: &'a mut Planner<'k>,
@@ -108,8 +131,8 @@ struct Joining<'a, 'k> {
 }
 
 impl Joining<'_, '_> {
-    /// With `is_limited`, only the first rows of the plan may be read.
-    fn plan(&mut self, plan: &mut Plan, is_limited: bool) {
+    /// With `is_limited`, only the first rows of the plan may be read. `first` tells which, if that is known.
+    fn plan(&mut self, plan: &mut Plan, is_limited: bool, first: Option<&First>) {
         let known = self.planner.known;
         let limits_inputs = match &plan.operator {
             Operator::Limit { limit: Some(_), .. } => true,
@@ -120,9 +143,13 @@ impl Joining<'_, '_> {
             Operator::Aggregate { .. } => false,
             _ => is_limited,
         };
-        plan.inputs.iter_mut().for_each(|input| descend(|| self.plan(input, limits_inputs)));
+        let of_inputs = First::below(&plan.operator, first).filter(|_| limits_inputs);
+        plan.inputs.iter_mut().for_each(|input| descend(|| self.plan(input, limits_inputs, of_inputs.as_ref())));
         // A join would not keep an order.
         let is_sorted = |plan: &Plan| plan.operators().any(|plan| matches!(plan.operator, Operator::Sort(_)));
+        if let Some(first) = first.filter(|_| matches!(plan.operator, Operator::Filter(_)) && !is_sorted(plan)) {
+            with_plan_stack(|| self.join_long_list(plan, first));
+        }
         let may_join = |part: &Expr| holds_subquery(part) || !is_limited && in_subquery::operands(part).is_some();
         match &mut plan.operator {
             Operator::Filter(list) | Operator::Join { kind: JoinKind::Inner, condition: list } => {
@@ -143,6 +170,35 @@ impl Joining<'_, '_> {
             }
             _ => {}
         }
+    }
+
+    /// Joins one uncorrelated IN subquery of a filter, if the first rows of that join cost less than the subquery's list.
+    fn join_long_list(&mut self, plan: &mut Plan, first: &First) -> Option<()> {
+        let Operator::Filter(list) = &plan.operator else { return None };
+        let is_list =
+            |part: &Expr| matches!(in_subquery::operands(part), Some((_, Expr::Subplan { .. }, JoinKind::Semi)));
+        let places: Vec<usize> = (0..list.len()).filter(|&place| is_list(&list[place])).collect();
+        if places.is_empty() || list.iter().any(calls_volatile) {
+            return None;
+        }
+        let read: BTreeSet<Id> = first.keys.iter().flat_map(|key| columns_of(&key.expression)).collect();
+        read.is_subset(&plan.defined()).then_some(())?;
+        let (number, joined) = places.into_iter().find_map(|place| {
+            let mut others = list.clone();
+            let part = others.remove(place);
+            let (value, tested, kind) = in_subquery::operands(&part).filter(|(value, ..)| !holds_subquery(value))?;
+            let (number, subquery) = (use_of(tested)?.0, self.subquery(tested, plan)?);
+            let join = in_subquery::join(value, subquery, kind, self.planner).filter(has_key)?;
+            let (_, of_list) = super::query(self.subplans[number].plan.clone(), self.planner.known);
+            (of_list.rows > LIST_ROWS_MAX).then_some(())?;
+            let joined = plan.inputs[0].clone().joined(join.right, kind, join.condition).filtered(others);
+            let limited = joined.clone().first_rows(first.keys.clone(), first.count.clone());
+            let (estimate, _) = self.planner.expected(limited, &Vec::from_iter(read.iter().copied()));
+            (cost::LOOKUP_MARGIN * estimate.cost < of_list.cost).then_some((number, joined))
+        })?;
+        self.joined.push((number, Vec::new()));
+        *plan = joined;
+        Some(())
     }
 
     /// Puts conditions with subqueries on a plan.

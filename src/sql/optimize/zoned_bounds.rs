@@ -24,13 +24,20 @@ const AROUND: i64 = 2 * MICROS_PER_DAY;
 /// A moment that is further from the year 2000 sets no limit, so that computing one cannot overflow.
 const DISTANCE_MAX: i64 = 1_000_000 * MICROS_PER_DAY;
 /// A bound has five copies of the moment.
-const MOMENT_NODES_MAX: usize = 32;
+pub const MOMENT_NODES_MAX: usize = 32;
 
 /// Whether a comparison with a value of this type converts such a column.
 pub fn is_widened(column: DataType, value: DataType) -> bool {
     use TypeKind::{Date, Timestamp, Timestamptz};
     value == DataType::of(value.kind)
         && matches!((column.kind, value.kind), (Timestamp | Date, Timestamptz) | (Date, Timestamp))
+}
+
+/// The column that an expression converts so.
+pub fn widened_column(expr: &Expr) -> Option<usize> {
+    let Expr::Cast { operand, to, .. } = expr else { return None };
+    let Expr::Column { position, data_type } = **operand else { return None };
+    is_widened(data_type, *to).then_some(position)
 }
 
 /// The column of such a comparison, the operator with the column on its left, and the moment.
@@ -43,10 +50,8 @@ pub fn sides(part: &Expr) -> Option<(usize, Comparison, &Expr)> {
     };
     [(&**left, &**right, *operator), (&**right, &**left, mirrored(*operator))].into_iter().find_map(
         |(cast, moment, operator)| {
-            let Expr::Cast { operand, to, .. } = cast else { return None };
-            let Expr::Column { position, data_type } = &**operand else { return None };
-            (is_widened(*data_type, *to) && is_constant(moment) && size(moment) <= MOMENT_NODES_MAX)
-                .then_some((*position, operator, moment))
+            let position = widened_column(cast)?;
+            (is_constant(moment) && size(moment) <= MOMENT_NODES_MAX).then_some((position, operator, moment))
         },
     )
 }

@@ -59,6 +59,9 @@ impl<'e> Condition<'e> {
                 (&**left, std::slice::from_ref(&**right), "=")
             }
             Expr::InList { operand, list, negated: false } => (&**operand, list.as_slice(), "IN"),
+            Expr::Call { function, arguments, .. } if let Some(operator) = any_pattern(*function, arguments) => {
+                (&arguments[2], &arguments[3..], operator)
+            }
             Expr::Call { function, arguments, .. } if arguments.len() == 2 => {
                 (&arguments[0], &arguments[1..], name_of(*function))
             }
@@ -107,6 +110,7 @@ impl<'e> Condition<'e> {
         let present = || elements.iter().filter(|element| !element.is_null());
         let items = || present().map(|element| Search::Item(self.key.item(element)));
         let keys = || present().filter_map(Value::as_text).map(inverted::json::having_key);
+        let patterns = || present().map(Value::as_text).collect::<Option<Vec<&str>>>();
         let no_elements = || Search::Item(NO_ELEMENTS.to_vec());
         Some(match (self.key.class, self.test) {
             (Class::Json { has_members }, Test::Contains) => {
@@ -124,8 +128,8 @@ impl<'e> Condition<'e> {
                 Value::Bytea(bytes) => inverted::lexemes::matching(&Query::decode(bytes).ok()?)?,
                 _ => return None,
             },
-            (_, Test::Like) => trigram::like(argument.as_text()?),
-            (_, Test::Regex) => regexp::search::search(argument.as_text()?),
+            (_, Test::Like) => Search::any_of(patterns()?.into_iter().map(trigram::like)),
+            (_, Test::Regex) => Search::any_of(patterns()?.into_iter().map(regexp::search::search)),
             (_, Test::Similar(operator)) => {
                 let text = argument.as_text().filter(|text| text.len() <= trigram::TEXT_BYTES_MAX)?;
                 trigram::sharing(text, text_search::threshold_of(operator, context).ok()?)
@@ -136,6 +140,18 @@ impl<'e> Condition<'e> {
             (Class::Elements | Class::Whole, _) => Search::any_of(items()),
             _ => return None,
         })
+    }
+}
+
+/// The match that `text LIKE ANY (patterns)` or a relative makes with each pattern. The operands are the last two arguments.
+fn any_pattern(function: Function, arguments: &[Expr]) -> Option<&'static str> {
+    let [Expr::Literal { value: symbol, .. }, Expr::Literal { value: Value::Bool(false), .. }, _, _] = arguments else {
+        return None;
+    };
+    match (name_of(function), symbol.as_text()?) {
+        ("quantified_operator", "~~" | "~~*") => Some("Like"),
+        ("quantified_operator", "~" | "~*") => Some("Matches"),
+        _ => None,
     }
 }
 

@@ -15,16 +15,19 @@ use crate::{
             collation_key::{collation_key, without_collations},
             function::AggregateFunction,
         },
-        optimize::{cost, estimate::Rows},
+        optimize::{cost, descend, estimate::Rows},
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
             estimate::Estimate,
-            expressions::{columns, data_type, is_volatile, needs_coordinator, of_aggregate},
+            expressions::{columns, data_type, is_volatile, needs_coordinator, of_aggregate, size, substitute},
             logical::Logical,
             statistics::Statistics,
         },
     },
 };
+
+/// Nodes of the argument of `min` or `max`, once it is written over a scan.
+const VALUE_NODES_MAX: usize = 64;
 
 /// An aggregate over a plan; `rows` of it come out.
 pub fn placed(
@@ -35,7 +38,12 @@ pub fn placed(
     rows: f64,
     known: &dyn Statistics,
 ) -> Placed {
-    let ends = if groups.is_empty() { ends(&input, &aggregates, known) } else { None };
+    // Without rows there is nothing to gain.
+    let ends = if groups.is_empty() && !matches!(input, Logical::Values { .. }) {
+        ends(&input, &aggregates, known)
+    } else {
+        None
+    };
     let mut straight = super::placed_in_order(input, expected, known);
     if let Place::Fragment(part) = &mut straight.place
         && !part.order.is_empty()
@@ -71,7 +79,7 @@ fn ends(input: &Logical, aggregates: &[Aggregate], known: &dyn Statistics) -> Op
     })
 }
 
-/// The one row that has the least or greatest value, by an index.
+/// Rows among which is the one with the least or greatest value, by an index.
 fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics) -> Option<Placed> {
     let descending = match aggregate.function {
         AggregateFunction::Minimum => false,
@@ -80,23 +88,54 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
     };
     let [argument] = aggregate.arguments.as_slice() else { return None };
     let (order, argument) = (Order::of(argument.data_type()), without_collations(argument));
-    if aggregate.filter.is_some() || !matches!(argument, Expr::Column { .. }) {
+    if aggregate.filter.is_some() || is_volatile(argument) || needs_coordinator(argument) {
         return None;
     }
     let expression = match order {
         Order::Collated { rules, .. } => collation_key(argument.clone(), rules).ok()?,
         _ => argument.clone(),
     };
-    let not_null = Expr::IsNull { operand: Box::new(argument.clone()), negated: true };
-    let Logical::Scan { table, columns, filter, with_key } = input else { return None };
+    first_present(input, argument.clone(), SortKey { expression, descending, nulls_first: descending }, known)
+}
+
+/// The first row of each scan in the order of a key, among those in which `value` is not NULL.
+fn first_present(input: &Logical, value: Expr, key: SortKey, known: &dyn Statistics) -> Option<Placed> {
     // Each aggregate gets a scan of its own, and all must see the same rows.
-    if filter.iter().any(is_volatile) {
+    if input.expressions().into_iter().any(|expr| is_volatile(expr) || needs_coordinator(expr)) {
         return None;
     }
-    let filter = filter.iter().cloned().chain([not_null]).collect();
-    let input = Logical::Scan { table: table.clone(), columns: columns.clone(), filter, with_key: *with_key };
-    let key = SortKey { expression, descending, nulls_first: descending };
-    sort::first_by_index(input, &[key], 1, known)
+    let present = |scan: &Logical, value: Expr| {
+        let Logical::Scan { table, columns, filter, with_key } = scan else { return None };
+        // A row with a NULL field fails that test.
+        let value = Some(without_collations(&value).clone()).filter(|value| !value.data_type().kind.is_row())?;
+        let filter = filter.iter().cloned().chain([Expr::IsNull { operand: Box::new(value), negated: true }]).collect();
+        Some(Logical::Scan { table: table.clone(), columns: columns.clone(), filter, with_key: *with_key })
+    };
+    match input {
+        Logical::Project { input: below, expressions } => {
+            let (mut value, mut key_below) = (value, key.clone());
+            substitute(&mut value, expressions);
+            substitute(&mut key_below.expression, expressions);
+            match **below {
+                _ if size(&value) > VALUE_NODES_MAX => None,
+                Logical::Scan { .. } => {
+                    sort::first_by_index(present(below, value)?.projected(expressions.clone()), &[key], 1, known)
+                }
+                _ => Some(super::project(
+                    descend(|| first_present(below, value, key_below, known))?,
+                    expressions.clone(),
+                )),
+            }
+        }
+        Logical::Append { inputs } if !inputs.is_empty() => {
+            let each = inputs.iter().map(|input| descend(|| first_present(input, value.clone(), key.clone(), known)));
+            Some(super::appended(each.collect::<Option<_>>()?, inputs.len() as f64))
+        }
+        Logical::Values { rows, types } if rows.is_empty() => {
+            Some(super::leaf(Node::Values { rows: Vec::new(), types: types.clone() }, types.clone(), 0.0))
+        }
+        scan => sort::first_by_index(present(scan, value)?, &[key], 1, known),
+    }
 }
 
 /// An aggregate without groups. The different values of a lone `count(DISTINCT x)` are found on all cores, if they are many.
@@ -178,7 +217,7 @@ fn grouped(below: Placed, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f
 }
 
 /// An aggregate that ends in one place.
-fn of_rows(below: Placed, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f64) -> Placed {
+pub fn of_rows(below: Placed, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f64) -> Placed {
     if !is_partial(&below.place) || !aggregates.iter().all(Aggregate::is_splittable) {
         // One fragment over one partition may find no partition (a NULL key): a result without groups must come all
         // the same, so it is made above.

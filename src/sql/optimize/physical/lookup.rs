@@ -3,7 +3,7 @@
 //! The join keeps the order of its outer rows and reads them as it needs them. So under ORDER BY and LIMIT it is chosen by the
 //! outer rows that the first results take, if an index has those in order.
 
-use super::{Place, Placed, gathered, join::equi_keys, project, scan, search, sort};
+use super::{Place, Placed, gathered, join::equi_keys, project, scan, search, streaming};
 use crate::{
     base::{ids::IndexId, limits::BATCH_ROWS},
     sql::{
@@ -59,7 +59,13 @@ impl Join<'_> {
     }
 
     /// A lookup for so many rows of one side, if it costs less than reading the other side. Stopping early saves `saved` more.
-    fn starting_from(&self, outer: usize, outer_rows: f64, saved: f64, known: &dyn Statistics) -> Option<Choice> {
+    pub(super) fn starting_from(
+        &self,
+        outer: usize,
+        outer_rows: f64,
+        saved: f64,
+        known: &dyn Statistics,
+    ) -> Option<Choice> {
         match (self.by_keys(outer, outer_rows, saved, known), search::choice(self, outer, outer_rows, saved, known)) {
             // Only the first can become a row program.
             (Some(by_keys), Some(other)) if other.cost * cost::LOOKUP_MARGIN < by_keys.cost => Some(other),
@@ -232,8 +238,8 @@ pub fn in_order(
             let (outer, keys) = side_of(keys, left.width())?;
             let needed = (wanted * side_rows[outer] / join.rows.max(1.0)).min(side_rows[outer]).max(1.0);
             let mut choice = join.starting_from(outer, needed, (side_rows[outer] - needed) * cost::ROW, known)?;
-            let ordered = sort::streamed_by_index(sides[outer], &keys, needed, known)
-                .or_else(|| descend(|| in_order(sides[outer], &expected.inputs[outer], &keys, needed, known)))?;
+            let ordered =
+                descend(|| streaming::unsorted((sides[outer], &expected.inputs[outer]), &keys, needed, known))?;
             (choice.lookup.order, choice.lookup.first_rows) = (keys, needed.ceil() as usize);
             Some(choice.placed(ordered, join.rows.min(wanted)))
         }

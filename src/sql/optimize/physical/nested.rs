@@ -48,6 +48,16 @@ pub fn placed(
         running = running.min(batched.estimate.cost * (runs / BATCH_ROWS as f64).max(1.0));
         lateral.batching = Batching::Planned(batched);
     }
+    joined([outer, inner], nesting, rows, running)
+}
+
+/// A dependent join with one outer row, whose inner plan is made already.
+pub fn once(outer: Placed, inner: Placed, nesting: Box<Nesting>, rows: f64) -> Placed {
+    joined([gathered(outer, None), gathered(inner, None)], nesting, rows, 0.0)
+}
+
+/// `running` is the cost of the runs after the first.
+fn joined([outer, inner]: [Placed; 2], nesting: Box<Nesting>, rows: f64, running: f64) -> Placed {
     let mut types = outer.types;
     types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
     let estimate = Estimate::over(vec![outer.estimate, inner.estimate], rows, running + rows * cost::PASSED);

@@ -1,12 +1,12 @@
 //! Index lookup joins beyond equal columns of one scan: by a range or a list of values for each outer row, through an index on an
-//! expression, and in each input of a `UNION ALL`.
+//! expression, in each input of a `UNION ALL`, and below groups or another join.
 //!
 //! The slot gets a record for each outer row, and each scan takes the fields that its index can use ([`for_each`]).
 //!
 //! [`for_each`]: crate::sql::optimize::for_each
 
 use super::{
-    Placed, appended, gathered,
+    Placed, aggregate, appended, gathered,
     join::equi_keys,
     lookup::{Choice, Join},
     project, scan,
@@ -27,9 +27,10 @@ use crate::{
             for_each::{Placeholders, as_key},
             key_value::{column_of, is_integer, key_value},
             logical,
+            zoned_bounds::widened_column,
         },
         plan::{
-            Bound, Targets,
+            Bound, JoinKind, Node, Targets,
             coordinated::{Lookup, Search},
             expressions::{
                 BOOL, columns_of, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute,
@@ -43,18 +44,28 @@ use std::collections::BTreeSet;
 
 /// Conditions of a join that are offered to its indexes.
 const CONDITIONS_MAX: usize = 32;
+/// Operators of a side with groups or joins. It is planned once more, to learn what it costs without lookups.
+const OPERATORS_MAX: usize = 16;
 
 /// A lookup for so many rows of one side, if it costs less than reading the other side. Stopping early saves `saved` more.
 pub fn choice(join: &Join<'_>, outer: usize, outer_rows: f64, saved: f64, known: &dyn Statistics) -> Option<Choice> {
     let (kind, side, width) = (join.kind_from(outer)?, join.sides[1 - outer], join.sides[outer].width());
     let source = below_projections(side);
-    if !matches!(source, Logical::Scan { .. } | Logical::Append { .. }) || !known.has_index_plans() {
+    let is_derived = match source {
+        // The order of inner joins has been weighed already.
+        Logical::Join { .. } if kind == JoinKind::Inner => return None,
+        Logical::Join { .. } | Logical::Aggregate { .. } | Logical::Filter { .. } => true,
+        Logical::Scan { .. } | Logical::Append { .. } => false,
+        _ => return None,
+    };
+    if !known.has_index_plans() || (is_derived && side.operators().nth(OPERATORS_MAX).is_some()) {
         return None;
     }
     let (keys, mut rest) = equi_keys(join.condition_from(outer), width);
     let mut searches: Vec<Search> = rest.iter().filter_map(|part| search_of(part, width)).collect();
     let has_expressions = matches!(source, Logical::Scan { table, .. } if table.index_expressions().next().is_some());
-    let is_by_keys = searches.is_empty() && !has_expressions && matches!(source, Logical::Scan { .. });
+    let converts = keys.iter().any(|(_, key)| widened_column(key).is_some());
+    let is_by_keys = searches.is_empty() && !has_expressions && !converts && matches!(source, Logical::Scan { .. });
     if is_by_keys || !is_repeatable(side) {
         return None;
     }
@@ -66,15 +77,21 @@ pub fn choice(join: &Join<'_>, outer: usize, outer_rows: f64, saved: f64, known:
     let mut inner =
         Inner { slot, outer_rows, is_union, known, fields: Vec::new(), cost: 0.0, whole_cost: 0.0, found: 0.0 };
     let plan = gathered(inner.plan(side, &offered)?, None);
-    let pays = if keys.is_empty() {
+    let pays = |whole_cost: f64| {
+        if !keys.is_empty() {
+            return cost::LOOKUP_MARGIN * inner.cost < cost::long_scan(whole_cost) + saved;
+        }
         // A loop may share its pairs among the cores.
         let pairing = outer_rows * cost::PAIR_BESIDE_SCANS;
         let own = inner.cost + pairing * inner.found * known.cores() as f64;
-        own < inner.whole_cost + saved + pairing * join.side_rows[1 - outer]
-    } else {
-        cost::LOOKUP_MARGIN * inner.cost < cost::long_scan(inner.whole_cost) + saved
+        own < whole_cost + saved + pairing * join.side_rows[1 - outer]
     };
-    if inner.fields.is_empty() || !pays {
+    if inner.fields.is_empty() || !pays(inner.whole_cost) {
+        return None;
+    }
+    // Joins within the side may spare it the whole scan.
+    let has_joins = is_derived && side.operators().any(|(operator, _)| matches!(operator, Logical::Join { .. }));
+    if has_joins && whole_input(side, known).is_some_and(|whole| !pays(whole.estimate.cost)) {
         return None;
     }
     // A hash join has the equalities of any type, and checks the rest. Without keys it would try all pairs.
@@ -208,13 +225,57 @@ impl Inner<'_> {
                 Some(appended(inputs, rows))
             }
             Logical::Scan { .. } if let Some(found) = self.through_index(side, conditions) => Some(found),
-            _ if !self.is_union => None,
+            _ if !self.is_union => descend(|| self.derived(side, conditions)),
             _ => {
                 let whole = whole_input(side, self.known)?;
                 self.cost += self.batches() * (cost::FRAGMENT + whole.estimate.cost + whole.rows() * cost::SENT);
                 self.whole_cost += whole.estimate.cost;
                 Some(whole)
             }
+        }
+    }
+
+    /// The same for groups and joins, by the conditions that can be asked of one input.
+    fn derived(&mut self, side: &Logical, conditions: &[Search]) -> Option<Placed> {
+        match side {
+            Logical::Filter { input, predicate } => {
+                let (below, predicate) = (self.plan(input, conditions)?, conjunction(predicate.clone())?);
+                let rows = below.rows();
+                Some(below.over(rows, rows * cost::CHECK, |input| Node::Filter { input, predicate }))
+            }
+            Logical::Aggregate { input, groups, aggregates } => {
+                // Only a condition on a group itself holds for all its rows or for none.
+                let of_input = |condition: &Search| {
+                    column_of(&condition.operand).filter(|position| *position < groups.len())?;
+                    let mut condition = condition.clone();
+                    substitute(&mut condition.operand, groups);
+                    Some(condition)
+                };
+                let below = gathered(self.plan(input, &Vec::from_iter(conditions.iter().filter_map(of_input)))?, None);
+                let rows = below.rows();
+                Some(aggregate::of_rows(below, groups.clone(), aggregates.clone(), rows))
+            }
+            Logical::Join { left, right, kind, condition } => {
+                let (sides, widths) = ([&**left, &**right], [0, left.width(), usize::MAX]);
+                let mut join = Join { sides, kind: *kind, condition, rows: 1.0, side_rows: [1.0; 2] };
+                let of_side = |side: usize| -> Vec<Search> {
+                    let within = widths[side]..widths[side + 1];
+                    let is_own = |it: &&Search| columns_of(&it.operand).iter().all(|at| within.contains(at));
+                    let mut own: Vec<Search> = conditions.iter().filter(is_own).cloned().collect();
+                    own.iter_mut().for_each(|it| move_columns(&mut it.operand, &|position| position - within.start));
+                    own
+                };
+                let mut each = (0..2).filter(|&side| join.kind_from(side).is_some());
+                let (outer, first) = each.find_map(|side| Some((side, self.plan(sides[side], &of_side(side))?)))?;
+                // Not the single row for which a lookup is chosen at any cost.
+                let rows = (self.outer_rows * self.found).max(2.0);
+                join.side_rows = [rows; 2];
+                let choice = join.starting_from(outer, rows, self.whole_cost, self.known)?;
+                self.cost += choice.cost;
+                let rows = first.rows();
+                Some(choice.placed(first, rows))
+            }
+            _ => None,
         }
     }
 

@@ -1,26 +1,30 @@
 //! Plans that stop reading when a LIMIT has its rows, although operators of the coordinator lie between it and the scan.
 //!
-//! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates and lookup joins,
-//! to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
+//! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates, lookups and
+//! dependent joins, to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
 //! limit of its own, because the planner cannot know how many rows the operators above will need: it gets only an estimate.
 
-use super::{Placed, lookup, project, run_condition::RunCondition, sort, ties::tied_rows};
+use super::{Placed, lookup, nested, project, run_condition::RunCondition, sort, ties::tied_rows};
 use crate::{
     base::types::{DataType, TypeKind},
     sql::{
         expr::{
             Aggregate, Expr,
-            functions::locks::{locks_or_notifies, skips_locked},
+            function::{Volatility, volatility},
+            functions::{
+                locks::{locks_or_notifies, skips_locked},
+                subquery::needed_by,
+            },
         },
         optimize::{cost, descend, estimate::Rows},
         plan::{
             Node, SortKey,
-            coordinated::{Incremental, Operation},
+            coordinated::{Batching, Incremental, Nesting, Operation, SetCall, SetFunction},
             expressions::{
-                any, column, columns, columns_of, conjunction, effects, is_volatile, needs_coordinator, of_aggregate,
-                size, substitute,
+                any, column, columns, columns_of, conjunction, effects, is_volatile, move_columns, needs_coordinator,
+                of_aggregate, size, substitute, walk,
             },
-            logical::Logical,
+            logical::{Logical, with_plan_stack},
             statistics::Statistics,
             window::{Computed, FrameBound, FrameUnits, Window, WindowCall, WindowFunction},
         },
@@ -34,6 +38,8 @@ const STEPS_MAX: usize = 64;
 const PREFIX_KEYS_MAX: usize = 4;
 /// Nodes of a sort key that is rewritten for the input of an operator.
 const KEY_NODES_MAX: usize = 64;
+/// Dependent joins within the inner plan of one. That plan is made twice, and so for each level.
+const INNER_JOINS_MAX: usize = 2;
 /// Rows that SKIP LOCKED is expected to pass over.
 const SKIPPED_GUESS: f64 = 8.0;
 
@@ -56,6 +62,14 @@ pub fn first_in_order(
     Search::new(known).sorted((plan, expected), keys, wanted, Some(limit))
 }
 
+/// The rows of a side of a join in exactly this order, if that takes no sort.
+pub fn unsorted(source: Source<'_>, keys: &[SortKey], wanted: f64, known: &dyn Statistics) -> Option<Placed> {
+    if is_scan(source.0) {
+        return sort::streamed_by_index(source.0, keys, wanted, known);
+    }
+    Search { may_sort: false, ..Search::new(known) }.streamed(source, keys, wanted)
+}
+
 /// Such a plan, unless the ordinary one costs less. At about the same cost it is safer: there may be more rows than expected.
 pub fn unless_dearer(streamed: Option<Placed>, ordinary: &Placed) -> Option<Placed> {
     streamed.filter(|streamed| streamed.estimate.cost <= ordinary.estimate.cost + cost::FRAGMENT)
@@ -64,11 +78,13 @@ pub fn unless_dearer(streamed: Option<Placed>, ordinary: &Placed) -> Option<Plac
 struct Search<'a> {
     known: &'a dyn Statistics,
     steps_left: Cell<usize>,
+    /// Each join starts a search of its own. Without sorts that one follows a single path.
+    may_sort: bool,
 }
 
 impl<'a> Search<'a> {
     fn new(known: &'a dyn Statistics) -> Search<'a> {
-        Search { known, steps_left: Cell::new(STEPS_MAX) }
+        Search { known, steps_left: Cell::new(STEPS_MAX), may_sort: true }
     }
 
     /// The rows in an order, of which the plan gives at least the first key.
@@ -85,7 +101,8 @@ impl<'a> Search<'a> {
 
     /// The rows in the order of the longest prefix of `keys` that can be had, and that prefix.
     fn presorted(&self, source: Source<'_>, keys: &[SortKey], wanted: f64) -> Option<(Placed, Vec<SortKey>)> {
-        (1..=keys.len().min(PREFIX_KEYS_MAX)).rev().find_map(|count| {
+        let longest = if self.may_sort { keys.len().min(PREFIX_KEYS_MAX) } else { 0 };
+        (1..=longest).rev().find_map(|count| {
             let prefix = &keys[..count];
             Some((self.streamed(source, prefix, self.with_ties(source, prefix, wanted))?, prefix.to_vec()))
         })
@@ -101,9 +118,8 @@ impl<'a> Search<'a> {
         self.steps_left.set(self.steps_left.get().checked_sub(1)?);
         let (plan, expected) = source;
         // With a sort above it, a function with effects is called for all rows.
-        // A condition that tries an advisory lock is how some queues take a job, so it must see only the first rows.
-        let tries_lock = |expr: &Expr| matches!(plan, Logical::Filter { .. }) && locks_or_notifies(expr);
-        let has_effects = |expr: &Expr| effects(expr) > usize::from(tries_lock(expr));
+        let is_filter = matches!(plan, Logical::Filter { .. });
+        let has_effects = |expr: &Expr| effects(expr) > if is_filter { effects_of_queues(expr) } else { 0 };
         if !keys.is_empty() && plan.expressions().into_iter().any(has_effects) {
             return None;
         }
@@ -114,8 +130,39 @@ impl<'a> Search<'a> {
             }
             _ if is_scan(plan) => sort::streamed_by_index(plan, keys, wanted.ceil(), self.known),
             Logical::Join { .. } => lookup::in_order(plan, expected, keys, wanted, self.known),
+            Logical::Nested { .. } => descend(|| self.dependent(source, keys, wanted)),
             _ => descend(|| self.over_input(source, keys, wanted)),
         }
+    }
+
+    /// The same for a dependent join. It keeps the order of its outer rows, and for a single outer row that of the inner ones.
+    fn dependent(&self, (plan, expected): Source<'_>, keys: &[SortKey], wanted: f64) -> Option<Placed> {
+        let (Logical::Nested { outer, inner, nesting }, [of_outer, of_inner]) = (plan, &expected.inputs[..]) else {
+            return None;
+        };
+        let is_lateral = matches!(&**nesting, Nesting::Lateral(it) if !matches!(it.batching, Batching::FirstRows));
+        let joins = inner.operators().filter(|(operator, _)| matches!(operator, Logical::Nested { .. })).count();
+        let has_effects = inner.any_expression(&|expr| effects(expr) > 0) || inner.calls_set_routine();
+        if !is_lateral || joins > INNER_JOINS_MAX || (has_effects && !keys.is_empty()) {
+            return None;
+        }
+        let copy = |plan: &Logical, expected: &Rows| with_plan_stack(|| (plan.clone(), expected.clone()));
+        let (width, rows) = (outer.width(), expected.rows.min(wanted));
+        if is_one_row(outer)
+            && !keys.is_empty()
+            && keys.iter().flat_map(|key| columns_of(&key.expression)).all(|at| at >= width)
+        {
+            let mut keys = keys.to_vec();
+            keys.iter_mut().for_each(|key| move_columns(&mut key.expression, &|position| position - width));
+            let (inner, (outer, of_outer)) = (self.streamed((inner, of_inner), &keys, wanted)?, copy(outer, of_outer));
+            return Some(nested::once(super::placed(outer, of_outer, self.known), inner, nesting.clone(), rows));
+        }
+        if !are_within(keys, width) {
+            return None;
+        }
+        let needed = (wanted * of_outer.rows / expected.rows.max(1.0)).ceil().max(1.0);
+        let first = self.streamed((outer, of_outer), keys, needed)?;
+        Some(nested::placed(first, copy(inner, of_inner), nesting.clone(), rows, self.known))
     }
 
     /// The same for an operator with one input.
@@ -137,14 +184,17 @@ impl<'a> Search<'a> {
             }
             Logical::Sort { input, keys: own } => self.sorted((input, below), longer_order(own, keys)?, wanted, None),
             Logical::Sequential { input, operation } => {
-                let Operation::Window(window) = &**operation else { return None };
-                let (source, width) = ((&**input, below), input.width());
-                if keys.iter().any(|key| columns_of(&key.expression).last().is_some_and(|&last| last >= width)) {
-                    return None;
-                }
-                let needed = awaited_keys(window).map_or(wanted, |awaited| self.with_ties(source, &awaited, wanted));
+                let source = Some((&**input, below)).filter(|_| are_within(keys, input.width()))?;
+                let (needed, calls) = match &**operation {
+                    Operation::Window(window) => {
+                        let with_ties = |awaited: Vec<SortKey>| self.with_ties(source, &awaited, wanted);
+                        (awaited_keys(window).map_or(wanted, with_ties), window.calls.len())
+                    }
+                    Operation::SetFunctions(it) if !it.calls.iter().any(is_volatile_call) => (wanted, it.calls.len()),
+                    _ => return None,
+                };
                 let (mut below, operation) = (self.streamed(source, keys, needed)?, operation.clone());
-                let own_cost = below.rows() * window.calls.len() as f64 * cost::PROBED;
+                let own_cost = below.rows() * calls as f64 * cost::PROBED;
                 below.types.extend(operation.added_types());
                 Some(below.over(rows, own_cost, |input| Node::Sequential { input, operation }))
             }
@@ -191,6 +241,30 @@ impl<'a> Search<'a> {
         let incremental = Box::new(Incremental { presorted, aggregation, keys, limit: None });
         Some(Placed { types, ..below.over(rows, own_cost, |input| Node::Incremental { input, incremental }) })
     }
+}
+
+/// The effects of a condition by which a queue takes a job, and that must see only the first rows: one advisory lock, and subqueries
+/// that run once in any order of the rows.
+fn effects_of_queues(condition: &Expr) -> usize {
+    let mut count = usize::from(locks_or_notifies(condition));
+    walk(condition, &mut |part| count += needed_by(part).map_or(0, |_| effects(part)));
+    count
+}
+
+fn is_volatile_call(call: &SetCall) -> bool {
+    matches!(call.function, SetFunction::Registered(function) if volatility(function) == Volatility::Volatile)
+}
+
+/// Whether keys read only the first so many columns.
+fn are_within(keys: &[SortKey], width: usize) -> bool {
+    keys.iter().all(|key| columns_of(&key.expression).last().is_none_or(|&last| last < width))
+}
+
+fn is_one_row(mut plan: &Logical) -> bool {
+    while let Logical::Project { input, .. } = plan {
+        plan = input;
+    }
+    matches!(plan, Logical::Values { rows, .. } if rows.len() == 1)
 }
 
 /// Whether a plan is a scan, perhaps with a projection that runs in its fragments.

@@ -36,13 +36,15 @@ fn tied_part(plan: &Logical, expected: &Rows, mut read: BTreeSet<usize>, known: 
             (input, 0, behind(expressions))
         }
         Logical::Filter { input, .. } | Logical::Sort { input, .. } | Logical::Distinct { input } => (input, 0, read),
-        Logical::Join { left, right, .. } if read.first().is_some_and(|&first| first >= left.width()) => {
+        Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. }
+            if read.first().is_some_and(|&first| first >= left.width()) =>
+        {
             let width = left.width();
             (right, 1, read.into_iter().map(|position| position - width).collect())
         }
-        Logical::Join { left: input, .. } | Logical::Sequential { input, .. } => {
-            (input, 0, read.range(..input.width()).copied().collect())
-        }
+        Logical::Join { left: input, .. }
+        | Logical::Nested { outer: input, .. }
+        | Logical::Sequential { input, .. } => (input, 0, read.range(..input.width()).copied().collect()),
         _ => return 1.0,
     };
     expected.inputs.get(place).map_or(1.0, |below| descend(|| tied_part(input, below, read, known)))
