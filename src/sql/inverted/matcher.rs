@@ -41,6 +41,18 @@ pub struct List {
     moves: usize,
 }
 
+impl List {
+    /// Drops the keys below a target.
+    #[inline]
+    fn skip_to(&mut self, target: &[u8]) {
+        let before = self.keys.len();
+        while self.keys.front().is_some_and(|first| first.as_slice() < target) {
+            self.keys.pop_front();
+        }
+        self.moves += usize::from(self.keys.len() < before);
+    }
+}
+
 enum Node {
     List(usize),
     AtLeast(usize, Vec<Node>),
@@ -59,7 +71,10 @@ pub enum Step<'m> {
 /// Merges the posting lists of a search into the keys that match it, in ascending order.
 pub struct Matcher {
     root: Node,
+    /// The last one has the rows with too many tokens.
     lists: Vec<List>,
+    /// The lists that every other match is in.
+    required: Vec<usize>,
     /// All matches below it were given.
     target: Vec<u8>,
     /// Empty lists are read in turn, so that two common tokens cannot keep a rare one waiting.
@@ -75,9 +90,14 @@ impl Matcher {
             origins.clear();
             found = node(search, DEPTH_MAX, &mut origins);
         }
+        let number = |part: &Node| if let Node::List(number) = part { Some(*number) } else { None };
+        let required = match &found {
+            Node::AtLeast(needed, parts) if *needed == parts.len() => parts.iter().filter_map(number).collect(),
+            _ => Vec::new(),
+        };
         let root = Node::AtLeast(1, vec![found, node(&Search::Item(Vec::new()), 0, &mut origins)]);
         let list = |origin| List { origin, keys: VecDeque::new(), is_ended: false, portion: PORTION_MIN, moves: 0 };
-        Matcher { root, lists: origins.into_iter().map(list).collect(), target: Vec::new(), last_read: 0 }
+        Matcher { root, required, lists: origins.into_iter().map(list).collect(), target: Vec::new(), last_read: 0 }
     }
 
     /// Starts again, for the entries of another bucket or tablet.
@@ -87,6 +107,9 @@ impl Matcher {
     }
 
     pub fn step(&mut self) -> Step<'_> {
+        if self.required.len() > 1 && self.lists.last().is_some_and(|list| list.is_ended && list.keys.is_empty()) {
+            self.align_required();
+        }
         let Some(least) = self.least(&self.root).map(<[u8]>::to_vec) else { return Step::End };
         let has_skipped = least > self.target;
         if has_skipped {
@@ -108,18 +131,28 @@ impl Matcher {
         Step::Read(list, &self.target)
     }
 
+    /// Skips until each required list is empty or stands on the target. Most keys are passed here, without a walk over the nodes.
+    fn align_required(&mut self) {
+        let mut has_moved = true;
+        while std::mem::take(&mut has_moved) {
+            for number in &self.required {
+                let list = &mut self.lists[*number];
+                list.skip_to(&self.target);
+                if let Some(first) = list.keys.front().filter(|first| **first != self.target) {
+                    self.target.clone_from(first);
+                    has_moved = true;
+                }
+            }
+        }
+        self.lists.iter_mut().for_each(|list| list.skip_to(&self.target));
+    }
+
     /// Goes to a key, or just behind it.
     fn skip_to(&mut self, key: &[u8], is_behind: bool) {
         self.target.clear();
         self.target.extend_from_slice(key);
         self.target.extend(is_behind.then_some(0));
-        for list in &mut self.lists {
-            if list.keys.front().is_some_and(|first| *first < self.target) {
-                let passed = list.keys.partition_point(|key| *key < self.target);
-                list.keys.drain(..passed);
-                list.moves += 1;
-            }
-        }
+        self.lists.iter_mut().for_each(|list| list.skip_to(&self.target));
     }
 
     /// No match of a node is below this; `None` if it has no more.
@@ -130,6 +163,9 @@ impl Matcher {
                 list.keys.front().or((!list.is_ended).then_some(&self.target)).map(Vec::as_slice)
             }
             Node::AtLeast(1, parts) => parts.iter().filter_map(|part| self.least(part)).min(),
+            Node::AtLeast(needed, parts) if *needed == parts.len() => {
+                parts.iter().try_fold(self.target.as_slice(), |most, part| Some(most.max(self.least(part)?)))
+            }
             Node::AtLeast(needed, parts) => {
                 let mut keys = Vec::from_iter(parts.iter().filter_map(|part| self.least(part)));
                 (keys.len() >= *needed).then(|| *keys.select_nth_unstable(needed - 1).1)
