@@ -27,6 +27,8 @@ pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 pub const PRESENT: u8 = 0x01;
 /// About what a range of short keys takes.
 const RANGE_BYTES: usize = 128;
+/// Room for most encoded values.
+const VALUE_BYTES_USUAL: usize = 16;
 
 /// A column of the index that is scanned.
 #[derive(Clone, Debug)]
@@ -348,7 +350,7 @@ fn encode_value(value: &Value, column: &KeyColumn) -> Encoded {
     if let Some(outside) = column.outside(value) {
         return outside;
     }
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
     key::encode_value(value, column.data_type, column.descending, column.nulls_first, &mut bytes);
     Encoded::Value(bytes)
 }

@@ -4,6 +4,7 @@ use super::encode::{
     ESCAPED_ZERO, NULL_FIRST, NULL_LAST, NUMERIC_INFINITY, NUMERIC_NAN, NUMERIC_NEGATIVE, NUMERIC_NEGATIVE_INFINITY,
     NUMERIC_POSITIVE, NUMERIC_ZERO, PRESENT, SEQUENCE_END, TERMINATOR, has_jsonb_keys,
 };
+use crate::base::batch::{Column, ColumnData};
 use crate::base::numeric::Numeric;
 use crate::base::types::{DataType, TypeKind};
 use crate::base::value::{Array, Interval, Value};
@@ -36,6 +37,19 @@ pub fn decode_value(input: &mut &[u8], data_type: DataType, descending: bool) ->
     let value = value.ok_or_else(|| broken(data_type))?;
     *input = reader.bytes;
     Ok(value)
+}
+
+/// Like [`decode_value`], but adds the value to a column. Common types go there without becoming a [`Value`].
+#[inline]
+pub fn decode_into(input: &mut &[u8], data_type: DataType, descending: bool, column: &mut Column) -> Result<()> {
+    if let Some((&PRESENT, bytes)) = input.split_first().filter(|_| !data_type.array) {
+        let mut reader = Reader { bytes, mask: if descending { 0xFF } else { 0x00 } };
+        if reader.push_common(data_type, column).is_some() {
+            *input = reader.bytes;
+            return Ok(());
+        }
+    }
+    decode_value(input, data_type, descending).map(|value| column.push(value))
 }
 
 /// The bytes after the first key column of `input`; `None` if that is not a valid one. Common types are not decoded.
@@ -90,6 +104,28 @@ impl Reader<'_> {
 
     fn signed_64(&mut self) -> Option<i64> {
         self.fixed().map(|bytes| (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64)
+    }
+
+    /// `None` leaves the column as it was, and the value to [`Reader::value`].
+    #[inline]
+    fn push_common(&mut self, data_type: DataType, column: &mut Column) -> Option<()> {
+        match (data_type.kind, &mut column.data) {
+            (TypeKind::Int4, ColumnData::Int4(numbers)) | (TypeKind::Date, ColumnData::Date(numbers)) => {
+                numbers.push(self.signed_32()?)
+            }
+            (TypeKind::Int8, ColumnData::Int8(numbers))
+            | (TypeKind::Timestamp, ColumnData::Timestamp(numbers))
+            | (TypeKind::Timestamptz, ColumnData::Timestamptz(numbers)) => numbers.push(self.signed_64()?),
+            (TypeKind::Text | TypeKind::Varchar, ColumnData::Text(_)) if self.mask == 0 && data_type.rules().is_none() => {
+                let (text, rest) = self.bytes.split_at(memchr::memchr(0, self.bytes)?);
+                self.bytes = rest.strip_prefix(&TERMINATOR[..])?;
+                column.push_text(std::str::from_utf8(text).ok()?);
+                return Some(());
+            }
+            _ => return None,
+        }
+        column.mark_valid();
+        Some(())
     }
 
     pub fn value(&mut self, data_type: DataType) -> Option<Value> {

@@ -26,7 +26,7 @@ mod row;
 #[cfg(test)]
 mod tests;
 
-pub use decode::{decode_value, skip_value};
+pub use decode::{decode_into, decode_value, skip_value};
 pub use encode::{encode_column_value, encode_text, encode_value, write_bytes};
 
 use super::ids::{IndexId, PartitionId, StorageId};

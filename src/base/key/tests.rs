@@ -1,4 +1,5 @@
 use super::*;
+use crate::base::batch::Column;
 use crate::base::generate::{Generator, column_types};
 use crate::base::golden;
 use crate::base::text;
@@ -28,6 +29,9 @@ fn order_is_that_of_values() {
                 let back = decode_value(&mut input, data_type, descending).unwrap();
                 assert!(input.is_empty());
                 assert!(compare(&back, &a).is_eq(), "{data_type} {a:?} {back:?}");
+                let (mut input, mut column) = (key_a.as_slice(), Column::new(data_type));
+                decode_into(&mut input, data_type, descending, &mut column).unwrap();
+                assert!(input.is_empty() && compare(&column.value(0), &a).is_eq(), "{data_type} {a:?} {column:?}");
             }
         }
     }

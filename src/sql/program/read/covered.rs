@@ -15,7 +15,7 @@ use std::sync::Arc;
 type Parts = Vec<(KeyColumn, Vec<usize>)>;
 
 /// Decodes the columns of a scan from index entries.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Covered {
     key: Parts,
     /// `None` if no value is read.
@@ -23,7 +23,7 @@ pub struct Covered {
 }
 
 /// What is read of the value of an entry.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct EntryValue {
     table: Arc<Table>,
     index: IndexId,
@@ -103,6 +103,12 @@ fn decode(parts: &Parts, mut bytes: &[u8], batch: &mut Batch) -> Result<()> {
         if places.is_empty() {
             let rest = key::skip_value(bytes, column.data_type, column.descending);
             bytes = rest.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
+            continue;
+        }
+        if let [place] = places[..]
+            && let Some(target) = batch.columns.get_mut(place)
+        {
+            key::decode_into(&mut bytes, column.data_type, column.descending, target)?;
             continue;
         }
         let value = key::decode_value(&mut bytes, column.data_type, column.descending)?;
