@@ -7,7 +7,7 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
-    sql::spans::{KeyColumn, key_columns},
+    sql::{inverted::behind_token, spans::{KeyColumn, key_columns}},
 };
 
 /// Makes the user keys of rows, one at a time in the same memory.
@@ -35,10 +35,12 @@ impl RowKeys {
         let Some((.., columns)) = key::split(entry) else {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
-        let primary_key = match table.index(self.index).filter(|index| index.unique) {
-            Some(unique) => table.entry_row_key(unique, value),
-            None => self.behind_columns(columns).ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?,
+        let primary_key = match table.index(self.index) {
+            Some(index) if index.unique => Some(table.entry_row_key(index, value)),
+            Some(index) if index.is_inverted() => behind_token(columns),
+            _ => self.behind_columns(columns),
         };
+        let primary_key = primary_key.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
         let position = keyspace.partitioner().position(table.partition_key(primary_key));
         // A follower is sent only scans whose rows are in its own tablet.
         let is_elsewhere = table.is_placed_by_own_columns(self.index) && own.as_follower().is_none();

@@ -21,10 +21,10 @@ use crate::{
         position::Intervals,
         time::Timestamp,
     },
-    catalog::{Keyspace, Table},
+    catalog::{Index, Keyspace, Table},
     error::{Error, Result},
     rpc::calls::ReadRange,
-    sql::spans::Range,
+    sql::{inverted::key_column, spans::Range},
     txn::{Broken, Look, ReadView},
 };
 use std::ops::Bound;
@@ -180,7 +180,27 @@ async fn load_row(tablet: &TabletContext, view: &ReadView, key: &[u8], reply: &m
 
 /// The ranges of stored keys, as [`Position::new`] takes them.
 fn ranges(parts: &[Part], (table, keyspace): (&Table, &Keyspace), call: &ReadRange) -> Vec<(usize, Range)> {
-    let (partitioner, mut ranges) = (keyspace.partitioner(), Vec::with_capacity(parts.len()));
+    let mut ranges = Vec::with_capacity(parts.len());
+    if table.index(call.index).is_some_and(Index::is_inverted) {
+        // The rows that have too many tokens may meet any search.
+        let start = key_column(&[]);
+        add_ranges(parts, (table, keyspace), (call.index, &start, key::prefix_end(&start).as_deref()), &mut ranges);
+    }
+    add_ranges(parts, (table, keyspace), (call.index, &call.start, call.end.as_deref()), &mut ranges);
+    if call.reverse {
+        ranges.reverse();
+    }
+    ranges
+}
+
+/// Adds those of the entries of an index between some encoded columns.
+fn add_ranges(
+    parts: &[Part],
+    (table, keyspace): (&Table, &Keyspace),
+    (index, start, end): (IndexId, &[u8], Option<&[u8]>),
+    ranges: &mut Vec<(usize, Range)>,
+) {
+    let partitioner = keyspace.partitioner();
     let mut add = |part, low: Vec<u8>, high: Vec<u8>| {
         if low < high {
             ranges.push((part, (Bound::Included(low), Bound::Excluded(high))));
@@ -188,19 +208,15 @@ fn ranges(parts: &[Part], (table, keyspace): (&Table, &Keyspace), call: &ReadRan
     };
     for (number, part) in parts.iter().enumerate() {
         // Hashed rows in one bucket have the same key ranges at any positions.
-        if let Some(end) = call.end.as_ref().filter(|_| !partitioner.is_ordered() && partitioner.buckets() == 1) {
-            let prefix = key::prefix(table.storage, call.index, PartitionId(0));
-            add(number, [&prefix[..], &call.start[..]].concat(), [&prefix[..], &end[..]].concat());
+        if let Some(end) = end.filter(|_| !partitioner.is_ordered() && partitioner.buckets() == 1) {
+            let prefix = key::prefix(table.storage, index, PartitionId(0));
+            add(number, [&prefix[..], start].concat(), [&prefix[..], end].concat());
             continue;
         }
-        for keys in partitioner.key_ranges(table, call.index, &part.positions) {
+        for keys in partitioner.key_ranges(table, index, &part.positions) {
             let key = |columns: &[u8]| [&keys.start[..PREFIX_BYTES], columns].concat();
-            let (low, high) = (key(&call.start), call.end.as_deref().map(key));
+            let (low, high) = (key(start), end.map(key));
             add(number, low.max(keys.start), high.filter(|high| *high < keys.end).unwrap_or(keys.end));
         }
     }
-    if call.reverse {
-        ranges.reverse();
-    }
-    ranges
 }

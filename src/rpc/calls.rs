@@ -143,6 +143,7 @@ family! {
     /// [`ScanFirst`] for a row program, in either direction. With `wants_rows` each entry of a local index has its row as its value.
     /// The reply has all entries up to the limit (`fragment/range.rs`), or is `None`. Needs the feature `row_programs`.
     /// With `must_be_latest` it is also `None` if what it reads may have changed after the snapshot.
+    /// A GIN index is read forward, and its entries of the empty token come first.
     80 ReadRange {
         view: ReadView,
         storage: StorageId,

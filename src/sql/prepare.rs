@@ -68,6 +68,9 @@ pub fn prepare_with_own_rows(
         let mut statement = whole.statement(bound, known)?;
         if (given.values.is_empty() || given.only_nulls) && !statement.parameters.is_empty() {
             statement.sensitivity = sensitivity(&statement, has_switches, given.only_nulls).map(Arc::new);
+        } else if !given.values.is_empty() {
+            // A plan for one run cannot learn that its range is long, and its estimate is based on the values.
+            statement.program.take_if(|program| matches!(program, Program::Read(read) if read.is_doubtful()));
         }
         Ok(statement)
     })

@@ -42,13 +42,13 @@ pub fn is_read(statement: &Statement) -> bool {
 /// The rows of a program that needs no context, if they are in the memory of this core. A batch without rows may have any columns.
 /// After `None` the statement has to go through [`start_read`], which also reports any error.
 pub fn try_read(execution: &mut Execution<'_>, statement: &Statement, parameters: &[Value]) -> Option<Batch> {
-    let program = program::of(statement).filter(|program| program.is_plain && !program.evaluates)?;
+    let program = program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists)?;
     let (core, state) = (execution.connection.core.clone(), &*execution.state);
     let is_alone = is_alone(execution, program);
     let is_possible = !state.reads_followers
         && !state.ahead.has_expected()
         && (is_alone || !program.has_scans && core.shard.control().is_clock_current())
-        && program.range().is_none_or(|range| !range.is_paused() && may_read_ranges(execution));
+        && (!program.may_prove_long() || !program.is_paused() && may_read_ranges(execution));
     if !is_possible {
         return None;
     }
@@ -82,8 +82,8 @@ pub async fn start_read(
     let Body::Query(node) = &statement.body else { return Err(Error::internal("a read has no plan")) };
     let fibers = execution.connection.preemptible();
     let mut query = fibers.run(|| execution.query(node, context).map(Box::new)).await?;
-    // A program that has given up has made the same reads.
-    query.reads_directly &= program::of(statement).is_none();
+    // A program that has given up has made the same reads. Of several lists, only one may have been long.
+    query.reads_directly &= program::of(statement).is_none_or(|program| program.reads_lists);
     Ok(ReadRows::Streamed(query))
 }
 
@@ -110,7 +110,7 @@ pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool 
     let has_one_snapshot = program.is_point || !execution.state.reads_followers || execution.state.closed.is_some();
     has_one_snapshot
         && !program.locks
-        && program.range().is_none_or(|range| may_read_ranges(execution) && range.is_due())
+        && (!program.may_prove_long() || may_read_ranges(execution) && program.is_due())
 }
 
 /// Whether the short scans of a query with operators may read as programs do (`program/scan.rs`).
@@ -213,6 +213,8 @@ pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool
         && program::of(statement).is_some_and(|program| {
             !program.is_point
                 && program.is_plain
+                && !program.reads_lists
+                && !program.is_paused()
                 && !kv.control().is_clock_current()
                 && program.range().is_none_or(|range| range.may_skip_oracle() && may_read_ranges(execution))
         })

@@ -126,7 +126,7 @@ fn write_token(place: usize, item: &[u8], is_prefix: bool, token: &mut Vec<u8>) 
 }
 
 /// A token as the first column of a key.
-fn key_column(token: &[u8]) -> Vec<u8> {
+pub(crate) fn key_column(token: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; 2 * token.len() + 3];
     let length = key::write_bytes(token, &mut bytes);
     bytes.truncate(length);

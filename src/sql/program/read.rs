@@ -1,13 +1,15 @@
-//! Programs that read: one row by a unique key or a short range of an index, and steps that turn those rows into the result.
+//! Programs that read: rows by unique keys or short ranges of indexes, and steps that turn those rows into the result.
 //!
 //! Every step works on all rows at once, which are few. `coordinator/execution/program` runs them.
 
 mod compile;
 pub(crate) mod covered;
+mod key_list;
 mod one_row;
 mod range;
 
 pub(crate) use compile::{NODES_MAX, distinct_columns, plain_query, term};
+pub(crate) use key_list::KeyList;
 pub(crate) use one_row::OneRow;
 pub(crate) use range::{KeyBounds, RangeRead, Route};
 
@@ -29,7 +31,13 @@ use crate::{
     },
 };
 use covered::Covered;
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering::Relaxed},
+};
+
+/// How often a statement runs the general way after its rows have proved many. That bounds the work that is done twice.
+const PAUSE_RUNS: u32 = 32;
 
 /// A compiled query.
 #[derive(Debug)]
@@ -47,11 +55,16 @@ pub struct ReadProgram {
     pub(crate) locks: bool,
     /// For FOR UPDATE by primary key: what the batch of a pipeline runs in its place.
     pub(crate) lock: Option<Arc<super::ChangeProgram>>,
+    /// It reads a list of keys, a token or a union. That takes a snapshot, and may prove long.
+    pub(crate) reads_lists: bool,
+    /// The runs that are left to the general plan.
+    pause: AtomicU32,
 }
 
 /// Rows of one table, and what is done with them.
 #[derive(Debug)]
 pub(crate) struct Chain {
+    /// For a union, that of its first part.
     pub source: Source,
     pub access: Access,
     pub steps: Vec<Step>,
@@ -60,6 +73,22 @@ pub(crate) struct Chain {
 impl Chain {
     fn has_join(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Join(_)))
+    }
+
+    /// Whether one of its joins may repeat a row.
+    fn repeats_rows(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Join(join) if join.has_several_partners))
+    }
+
+    /// Whether it reads only by primary keys that the enclosing join gives.
+    fn reads_joined_keys(&self) -> bool {
+        !self.has_join()
+            && match &self.access {
+                Access::Key(key) => self.source.index == IndexId::PRIMARY && key.inputs.iter().any(Input::is_joined),
+                Access::Keys(list) => list.is_joined,
+                Access::Union(parts) => parts.iter().all(Chain::reads_joined_keys),
+                Access::Range(_) | Access::Token(_) => false,
+            }
     }
 }
 
@@ -76,7 +105,7 @@ pub(crate) struct Term {
 }
 
 /// The index that is read, and how its entries become rows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub table: Arc<Table>,
     pub index: IndexId,
@@ -98,6 +127,11 @@ pub(crate) struct Source {
 pub(crate) enum Access {
     Key(KeyRead),
     Range(Box<RangeRead>),
+    Keys(Box<KeyList>),
+    /// Those of a GIN index for this condition.
+    Token(Box<Expr>),
+    /// The rows of each part, of which there are some.
+    Union(Vec<Chain>),
 }
 
 /// One entry of the primary key or of a unique index.
@@ -144,7 +178,7 @@ pub(crate) struct Limit {
     offset: Option<Operand>,
 }
 
-/// A join that finds few partners for each row: one at most, unless it has an `index_slot`.
+/// A join that finds few partners for each row.
 #[derive(Debug)]
 pub(crate) struct Join {
     pub right: Chain,
@@ -154,6 +188,10 @@ pub(crate) struct Join {
     /// Only in a recursive term: `right` is no read by primary key. It is read for one key at a time, and its scan has that key in
     /// this slot.
     pub index_slot: Option<usize>,
+    /// A row may have more than one.
+    pub has_several_partners: bool,
+    /// An operand over the right row, which must equal one of some values over the left row. An array stands for its elements.
+    pub among: Option<(Expr, Vec<Expr>)>,
     /// Inner, left, semi or anti.
     pub kind: JoinKind,
     pub keys: Vec<(Expr, Expr)>,
@@ -175,6 +213,10 @@ impl ReadProgram {
     pub(super) fn name(&self) -> &'static str {
         match (self.range().map(|range| range.limit.is_some()), self.chain.has_join()) {
             _ if self.locks => "lock by key",
+            _ if matches!(self.chain.access, Access::Token(_)) => "read by token",
+            _ if matches!(self.chain.access, Access::Union(_)) => "union",
+            (None, false) if self.reads_lists => "read by keys",
+            (None, true) if self.reads_lists => "join by keys",
             (None, true) => "join by key",
             (None, false) if self.chain.source.index == IndexId::PRIMARY => "read by key",
             (None, false) => "read by unique index",
@@ -190,7 +232,35 @@ impl ReadProgram {
         !self.chain.steps.iter().any(|step| matches!(step, Step::Limit(limit) if limit.rows(parameters).is_none()))
     }
 
-    /// The range that it begins with. Without one it gives one row at most.
+    /// Whether it may read too many rows for a program. If not, it gives one at most.
+    #[inline]
+    pub(crate) fn may_prove_long(&self) -> bool {
+        self.reads_lists || self.range().is_some()
+    }
+
+    /// Whether it has proved long a short time ago.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pause.load(Relaxed) > 0
+    }
+
+    /// Counts a run of the statement, and tells whether it is to use the program.
+    pub(crate) fn is_due(&self) -> bool {
+        self.range().into_iter().for_each(RangeRead::count_run);
+        self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
+    }
+
+    /// Notes that it has proved long.
+    pub(crate) fn pause(&self) {
+        self.pause.store(PAUSE_RUNS, Relaxed);
+        self.range().into_iter().for_each(RangeRead::narrow);
+    }
+
+    /// Whether it reads a whole range that the planner does not expect to be short.
+    pub(crate) fn is_doubtful(&self) -> bool {
+        self.range().is_some_and(|range| !range.reads_few && range.limit.is_none())
+    }
+
+    /// The range that it begins with.
     #[inline]
     pub(crate) fn range(&self) -> Option<&RangeRead> {
         if let Access::Range(range) = &self.chain.access { Some(range) } else { None }
@@ -262,6 +332,10 @@ impl KeyRead {
 }
 
 impl Input {
+    fn is_joined(&self) -> bool {
+        matches!(self, Input::Joined(_))
+    }
+
     #[inline]
     fn value<'a>(&'a self, arguments: Arguments<'a>) -> &'a Value {
         match (self, arguments.joined) {

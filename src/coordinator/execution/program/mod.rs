@@ -5,6 +5,7 @@
 //! exception is a program that locks its row, which never stops.
 
 mod keys;
+mod lists;
 mod neighbours;
 mod range;
 pub(super) mod scan;
@@ -21,7 +22,7 @@ use crate::{
     shard::Shard,
     sql::{
         expr::Context,
-        program::{Program, ReadProgram, read::Source},
+        program::{Program, ReadProgram, read::{RangeRead, Source}},
         statement::Statement,
     },
     txn::ReadView,
@@ -108,18 +109,20 @@ enum Read {
 impl<'a> Run<'a> {
     /// All rows of a program. A batch without rows may have any columns.
     pub async fn rows(&mut self, program: &'a ReadProgram) -> Flow<Batch> {
-        let Some(range) = program.range() else { return Ok(steps::chain(self, &program.chain, &[]).await?.batch) };
+        if !program.may_prove_long() {
+            return Ok(steps::chain(self, &program.chain, &[]).await?.batch);
+        }
         for _ in 0..ATTEMPTS_MAX {
             match steps::chain(self, &program.chain, &[]).await {
                 // A longer result goes out in several batches.
                 Ok(rows) if !rows.is_partial && rows.batch.bytes() <= BATCH_BYTES => return Ok(rows.batch),
-                Err(Stop::TooFew) if range.widen() => self.reads.0.clear(),
+                Err(Stop::TooFew) if program.range().is_some_and(RangeRead::widen) => self.reads.0.clear(),
                 // The general plan may never come to the row that has failed, and it searches for leaders.
                 Err(Stop::Declined | Stop::Failed(_)) => return Err(Stop::Declined),
                 _ => break,
             }
         }
-        range.pause();
+        program.pause();
         Err(Stop::Declined)
     }
 

@@ -1,11 +1,12 @@
 //! The steps of a program, each over all rows so far.
 
-use super::{Flow, Read, Run, Stop, keys, range};
+use super::{Flow, Read, Run, Stop, keys, lists, range};
 use crate::{
     base::{
-        batch::{Batch, Column},
+        batch::{Batch, Column, selected},
         ids::IndexId,
         limits::{BATCH_BYTES, BATCH_ROWS},
+        types::Order,
         value::Value,
     },
     error::Result,
@@ -62,6 +63,9 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
     // Boxed, here and below: every read by key would have to have room for them.
     let rows = match &chain.access {
         Access::Range(range) => Box::pin(range::read(run, (source, range), arguments)).await?,
+        Access::Keys(list) => Box::pin(lists::keys(run, (source, list), arguments, joined)).await?,
+        Access::Token(condition) => Box::pin(lists::token(run, source, condition)).await?,
+        Access::Union(parts) => Box::pin(lists::union(run, parts, joined)).await?,
         Access::Key(key) if joined.len() > 1 => Box::pin(keys::partners(run, (source, key), arguments, joined)).await?,
         Access::Key(key) => match key.locate(arguments, run.keyspace(&source.table)?) {
             None => Rows::default(),
@@ -178,8 +182,12 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
             right.keep(&equal);
         }
     }
+    if let Some(among) = join.among.as_ref().filter(|_| right.batch.rows > 0) {
+        let listed = listed_rows(run, among, &left.batch, &right).await?;
+        right.keep(&listed);
+    }
     // A left row is there once for each of its partners.
-    if join.index_slot.is_some() && right.batch.rows * left.batch.bytes() > left.batch.rows * BATCH_BYTES {
+    if join.has_several_partners && right.batch.rows * left.batch.bytes() > left.batch.rows * BATCH_BYTES {
         return Err(Stop::TooLong);
     }
     let origins = |right: &Rows| Vec::from_iter((0..right.batch.rows as u32).map(|row| right.origin(row)));
@@ -189,7 +197,7 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
         right.keep(&run.evaluate(|context| select_at_once(condition, &pairs, context)).await?);
     }
     let mut matched = origins(&right);
-    if join.index_slot.is_some() {
+    if join.has_several_partners {
         repeat_left_rows(join.kind, &mut left.batch, &mut matched);
     }
     let all = 0..left.batch.rows as u32;
@@ -208,6 +216,25 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
         }
     }
     Ok(())
+}
+
+/// The right rows that meet [`Join::among`].
+async fn listed_rows(run: &Run<'_>, (operand, values): &(Expr, Vec<Expr>), left: &Batch, right: &Rows) -> Flow<Vec<u32>> {
+    let (order, operands) = (Order::uncollated(operand.data_type()), column(run, operand, &right.batch).await?);
+    let mut is_listed = vec![false; right.batch.rows];
+    for expr in values {
+        let lists = column(run, expr, left).await?;
+        for (row, is_listed) in is_listed.iter_mut().enumerate() {
+            let (own, list) = (operands.value(row), lists.value(right.origin(row as u32) as usize));
+            let elements = if let Value::Array(array) = &list { &array.values[..] } else { std::slice::from_ref(&list) };
+            if elements.len() > BATCH_ROWS {
+                return Err(Stop::TooLong);
+            }
+            let is_equal = |element: &Value| !element.is_null() && order.compare_values(&own, element).is_eq();
+            *is_listed |= !own.is_null() && elements.iter().any(is_equal);
+        }
+    }
+    Ok(selected(&is_listed))
 }
 
 /// Gives each left row one partner at most. `matched` has the left row of each partner, in ascending order.

@@ -1,7 +1,7 @@
 //! From a physical plan to a program. Where an operator would run makes no difference for a few rows, so gathers are left out.
 
 use super::{
-    Access, Chain, Input, Join, KeyRead, Limit, OneRow, RangeRead, ReadProgram, Route, Source, Step, Term,
+    Access, Chain, Input, Join, KeyList, KeyRead, Limit, OneRow, RangeRead, ReadProgram, Route, Source, Step, Term,
     range::{End, PartitionKey},
 };
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
         actor::Need,
         execute::output_types,
         expr::{Expr, functions::locks::locked_table},
+        inverted::{Class, Key},
         plan::{
             Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting,
         },
@@ -58,14 +59,14 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
         }
         _ => return None,
     };
-    let Compiler { evaluates, has_scans, is_plain, locks, .. } = compiler;
+    let Compiler { evaluates, has_scans, is_plain, locks, reads_lists, .. } = compiler;
     if locks && chain.has_join() || !is_point && locks == plain_query(statement).is_some() {
         return None;
     }
     let is_plain = is_plain && reads_only_tables(statement);
     let is_bounded = match &chain.access {
         Access::Range(range) => range.is_closed || range.limit.is_some(),
-        Access::Key(_) => true,
+        Access::Key(_) | Access::Keys(_) | Access::Token(_) | Access::Union(_) => true,
     };
     let lock = if locks { crate::sql::program::compile_write::lock(statement) } else { None };
     (is_point || is_plain && is_bounded).then_some(ReadProgram {
@@ -76,6 +77,8 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
         is_point,
         is_plain: is_plain && !locks,
         locks,
+        reads_lists,
+        pause: 0.into(),
     })
 }
 
@@ -84,7 +87,7 @@ pub(crate) fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> 
     let mut compiler = Compiler { is_term: true, ..Compiler::new(catalog) };
     let (types, steps) = compiler.term(plan, slot)?;
     // Its rows are the next work table as they are.
-    let is_fit = compiler.is_plain && !compiler.locks && output_types(plan).len() == types.len();
+    let is_fit = compiler.is_plain && !compiler.locks && !compiler.reads_lists && output_types(plan).len() == types.len();
     let reads_index = steps.iter().any(|step| matches!(step, Step::Join(join) if join.index_slot.is_some()));
     is_fit.then(|| Term { types, one_row: OneRow::of(&steps), steps, reads_index })
 }
@@ -96,6 +99,7 @@ struct Compiler<'a> {
     has_scans: bool,
     is_plain: bool,
     locks: bool,
+    reads_lists: bool,
     /// A join may look its keys up in any index.
     is_term: bool,
 }
@@ -126,6 +130,8 @@ impl JoinedKey {
 struct Above<'p> {
     /// Those of the fragment that it is in.
     targets: Option<&'p Targets>,
+    /// That fragment is expected to read few rows.
+    reads_few: bool,
     /// That of the lookup whose inner side it is.
     slot: Option<usize>,
     /// Its rows go straight to a limit on the coordinator, which makes that of a fragment needless.
@@ -143,6 +149,7 @@ impl<'a> Compiler<'a> {
             has_scans: false,
             is_plain: true,
             locks: false,
+            reads_lists: false,
             is_term: false,
         }
     }
@@ -163,7 +170,10 @@ impl<'a> Compiler<'a> {
         let unlimited = Above { is_limited: false, ..above };
         match node {
             Node::Scan(scan) => self.scan(scan, above),
-            Node::Gather(gather) => self.chain(&gather.input, Above { targets: Some(&gather.targets), ..above }),
+            Node::Gather(gather) => {
+                self.chain(&gather.input, Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above })
+            }
+            Node::Append { inputs } if above.targets.is_none() => self.union(inputs, above.slot),
             Node::Filter { input, predicate } if locked_table(predicate).is_some() => {
                 let mut chain =
                     self.chain(input, Above { is_locked: true, ..unlimited }).filter(|it| it.source.with_key)?;
@@ -195,6 +205,20 @@ impl<'a> Compiler<'a> {
         }
     }
 
+    /// All parts are read, also under a limit. So each must be short.
+    fn union(&mut self, inputs: &[Node], slot: Option<usize>) -> Option<Chain> {
+        let is_short = |part: &Chain| match &part.access {
+            Access::Range(range) => range.is_closed && range.reads_few && range.limit.is_none(),
+            _ => true,
+        };
+        let parts = inputs.iter().map(|input| self.chain(input, Above { slot, ..Above::default() }).filter(is_short));
+        let parts: Vec<Chain> = parts.collect::<Option<_>>()?;
+        let source = Source { computed: Vec::new(), ..parts.first()?.source.clone() };
+        self.reads_lists = true;
+        parts.iter().all(|part| has_short_defaults(&part.source)).then_some(())?;
+        Some(Chain { source, access: Access::Union(parts), steps: Vec::new() })
+    }
+
     /// The types of the work table in a slot, and the steps of a plan that starts from it.
     fn term(&mut self, node: &Node, slot: usize) -> Option<(Vec<DataType>, Vec<Step>)> {
         self.nodes_left = self.nodes_left.checked_sub(1)?;
@@ -219,8 +243,10 @@ impl<'a> Compiler<'a> {
     fn join<'p>(&mut self, node: &'p Node, above: Above<'p>) -> Option<Chain> {
         let (left, join) = self.join_step(node, above)?;
         let mut chain = self.chain(left, above)?;
-        if let Access::Range(range) = &mut chain.access {
+        if !matches!(chain.access, Access::Key(_)) || chain.repeats_rows() {
             join.takes_several_rows().then_some(())?;
+        }
+        if let Access::Range(range) = &mut chain.access {
             range.has_lookups = true;
         }
         chain.steps.push(Step::Join(join));
@@ -241,23 +267,32 @@ impl<'a> Compiler<'a> {
         if matches!(kind, JoinKind::Right | JoinKind::Full) {
             return None;
         }
+        let search = lookup.and_then(|it| it.search.as_ref());
         let partner = self.chain(right, Above { slot: lookup.map(|it| it.slot), ..above })?;
-        let is_joined = |input: &Input| matches!(input, Input::Joined(_));
         let (lookup, is_by_row_key) = match &partner.access {
+            _ if partner.repeats_rows() => return None,
             Access::Key(key) => {
-                (lookup.filter(|_| key.inputs.iter().any(is_joined)), partner.source.index == IndexId::PRIMARY)
+                (lookup.filter(|_| key.inputs.iter().any(Input::is_joined)), partner.source.index == IndexId::PRIMARY)
             }
-            Access::Range(range) if range.equal.iter().any(|(_, input)| is_joined(input)) => (lookup, false),
-            Access::Range(_) => return None,
+            Access::Range(range) if range.equal.iter().any(|(_, input)| input.is_joined()) => (lookup, false),
+            Access::Keys(_) | Access::Union(_) if partner.reads_joined_keys() => (lookup, true),
+            _ => return None,
         };
-        if lookup.is_some_and(|it| it.search.is_some()) {
-            return None;
-        }
+        let among = match search.map(|search| (&search.operand, &search.among)) {
+            None => None,
+            Some((operand, Bound::In(values))) => {
+                Some((self.column(operand), values.iter().map(|value| self.column(value)).collect()))
+            }
+            Some(_) => return None,
+        };
+        let index_slot = lookup.filter(|_| !is_by_row_key).map(|it| it.slot);
         let join = Join {
+            has_several_partners: index_slot.is_some() || !matches!(partner.access, Access::Key(_)),
             right: partner,
             right_types: output_types(right),
             lookup: lookup.map(|it| self.column(&it.key)),
-            index_slot: lookup.filter(|_| !is_by_row_key).map(|it| it.slot),
+            index_slot,
+            among,
             kind,
             keys: keys.iter().map(|(one, other)| (self.column(one), self.column(other))).collect(),
             residual: residual.as_ref().map(|condition| self.evaluated(condition)),
@@ -273,22 +308,40 @@ impl<'a> Compiler<'a> {
         let joined = |is_row_key: bool| JoinedKey::new(scan, above.slot.filter(|_| is_row_key || self.is_term));
         let (of_key, of_range) = (joined(index == IndexId::PRIMARY), joined(false));
         let access = match KeyFormat::new(table, index) {
+            _ if scan.bounds.iter().any(is_list) => self.list(scan, above, &mut computed)?,
             Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
                 Access::Key(KeyRead { format, inputs: self.key(scan, of_key, &mut computed)? })
             }
-            _ => Access::Range(Box::new(self.range((scan, of_range), above.targets?, &mut computed)?)),
+            _ => Access::Range(Box::new(self.range((scan, of_range), above, &mut computed)?)),
         };
-        let is_range = matches!(access, Access::Range(_));
-        let (with_key, is_row) = (scan.with_key, !is_range && index == IndexId::PRIMARY);
+        let is_one = matches!(access, Access::Key(_));
+        let (with_key, is_row) = (scan.with_key, is_one && index == IndexId::PRIMARY);
         if with_key && !(above.is_locked && is_row) {
             return None;
         }
         let steps = Vec::from_iter(scan.filter.iter().map(|filter| Step::Filter(self.evaluated(filter))));
         self.is_plain.then_some(())?;
-        let reread = (!is_row || with_key).then(|| Arc::new(Node::Scan(scan.clone())));
+        let is_by_keys = is_row && !with_key || matches!(&access, Access::Keys(list) if list.is_joined);
+        let reread = (!is_by_keys).then(|| Arc::new(Node::Scan(scan.clone())));
         self.has_scans |= reread.is_some();
         let source = Source { computed, reread, ..Source::of(scan)? };
-        (!is_range || has_short_defaults(&source)).then_some(Chain { source, access, steps })
+        (is_one || has_short_defaults(&source)).then_some(Chain { source, access, steps })
+    }
+
+    /// The access of a scan with a list or a search among its bounds.
+    fn list(&mut self, scan: &Scan, above: Above<'_>, computed: &mut Vec<Expr>) -> Option<Access> {
+        if scan.table.id.is_temporary() || scan.covered || scan.rows_per_key.is_some() {
+            return None;
+        }
+        self.reads_lists = true;
+        let [Bound::Search(condition)] = &scan.bounds[..] else {
+            let list = KeyList::of(scan, above.slot, &mut |value| self.input(value, computed))?;
+            return Some(Access::Keys(Box::new(list)));
+        };
+        // A search for trigrams hardly ever has only one.
+        let has_trigrams = Key::all(&scan.table, scan.table.index(scan.index)?).any(|key| key.class == Class::Trigrams);
+        (!has_trigrams && matches!(above.targets, Some(Targets::All)))
+            .then(|| Access::Token(Box::new(self.evaluated(condition))))
     }
 
     fn key(&mut self, scan: &Scan, mut joined: JoinedKey, computed: &mut Vec<Expr>) -> Option<Vec<Input>> {
@@ -303,7 +356,7 @@ impl<'a> Compiler<'a> {
     fn range(
         &mut self,
         (scan, joined): (&Scan, JoinedKey),
-        targets: &Targets,
+        above: Above<'_>,
         computed: &mut Vec<Expr>,
     ) -> Option<RangeRead> {
         // Other cores do not have a temporary table in their catalogs.
@@ -328,12 +381,12 @@ impl<'a> Compiler<'a> {
             is_closed: !equal.is_empty() || matches!(ranges.first(), Some((_, [Some(_), Some(_)]))),
             equal,
             ranges,
-            route: self.route((scan, joined), targets, computed)?,
+            route: self.route((scan, joined), above.targets?, computed)?,
             reverse: scan.reverse,
             limit: None,
             has_filter: scan.filter.is_some(),
             has_lookups: !scan.covered && scan.table.index(scan.index).is_some_and(Index::is_global),
-            pause: 0.into(),
+            reads_few: above.reads_few,
             oracle_runs: 0.into(),
             doublings: 0.into(),
         })
@@ -388,6 +441,15 @@ impl<'a> Compiler<'a> {
         self.evaluates = true;
         self.is_plain &= is_plain(expr);
         expr.clone()
+    }
+}
+
+/// Whether a bound gives several values. A slot alone gives one for each row of a join.
+fn is_list(bound: &Bound) -> bool {
+    match bound {
+        Bound::In(values) => !matches!(values[..], [Expr::Subplan { .. }]),
+        Bound::Any(_) | Bound::ForEach { .. } | Bound::Search(_) => true,
+        Bound::Equal(_) | Bound::Range { .. } | Bound::Null => false,
     }
 }
 

@@ -7,9 +7,7 @@ use crate::{
 };
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// How often a statement runs the general way after its range has proved long. That bounds the work that is done twice.
-const PAUSE_RUNS: u32 = 32;
-/// How often it asks the oracle after a run without one has failed.
+/// How often a statement asks the oracle after a run without one has failed.
 const ORACLE_RUNS: u32 = 16;
 /// How often the number of entries that are read for a page may be doubled.
 const DOUBLINGS_MAX: u32 = 3;
@@ -32,7 +30,8 @@ pub(crate) struct RangeRead {
     pub has_filter: bool,
     /// Each entry leads to a read by key, which may go to another core.
     pub has_lookups: bool,
-    pub(super) pause: AtomicU32,
+    /// See [`Gather::reads_few`](crate::sql::plan::Gather::reads_few).
+    pub(super) reads_few: bool,
     pub(super) oracle_runs: AtomicU32,
     pub(super) doublings: AtomicU32,
 }
@@ -101,20 +100,14 @@ impl RangeRead {
         Some((bytes, *is_included))
     }
 
-    /// Whether the range has proved long a short time ago.
-    pub fn is_paused(&self) -> bool {
-        self.pause.load(Relaxed) > 0
-    }
-
-    /// Counts a run of the statement, and tells whether it is to use the program.
-    pub fn is_due(&self) -> bool {
+    /// Counts a run of the statement.
+    pub(super) fn count_run(&self) {
         let _ = self.oracle_runs.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1));
-        self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
     }
 
     /// Whether a run without the oracle is possible, and likely to succeed.
     pub fn may_skip_oracle(&self) -> bool {
-        !self.has_lookups && !self.is_paused() && self.oracle_runs.load(Relaxed) == 0
+        !self.has_lookups && self.oracle_runs.load(Relaxed) == 0
     }
 
     /// Notes that such a run has failed, as a rule because the range has just changed.
@@ -122,9 +115,8 @@ impl RangeRead {
         self.oracle_runs.store(ORACLE_RUNS, Relaxed);
     }
 
-    /// Notes that the range has proved long.
-    pub fn pause(&self) {
-        self.pause.store(PAUSE_RUNS, Relaxed);
+    /// Forgets how often a page was widened.
+    pub(super) fn narrow(&self) {
         self.doublings.store(0, Relaxed);
     }
 
