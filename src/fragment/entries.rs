@@ -7,7 +7,10 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
-    sql::{inverted::behind_token, spans::{KeyColumn, key_columns}},
+    sql::{
+        inverted::behind_token,
+        spans::{KeyColumn, key_columns},
+    },
 };
 
 /// Makes the user keys of rows, one at a time in the same memory.

@@ -116,7 +116,9 @@ impl Reader<'_> {
             (TypeKind::Int8, ColumnData::Int8(numbers))
             | (TypeKind::Timestamp, ColumnData::Timestamp(numbers))
             | (TypeKind::Timestamptz, ColumnData::Timestamptz(numbers)) => numbers.push(self.signed_64()?),
-            (TypeKind::Text | TypeKind::Varchar, ColumnData::Text(_)) if self.mask == 0 && data_type.rules().is_none() => {
+            (TypeKind::Text | TypeKind::Varchar, ColumnData::Text(_))
+                if self.mask == 0 && data_type.rules().is_none() =>
+            {
                 let (text, rest) = self.bytes.split_at(memchr::memchr(0, self.bytes)?);
                 self.bytes = rest.strip_prefix(&TERMINATOR[..])?;
                 column.push_text(std::str::from_utf8(text).ok()?);

@@ -42,7 +42,8 @@ pub fn is_read(statement: &Statement) -> bool {
 /// The rows of a program that needs no context, if they are in the memory of this core. A batch without rows may have any columns.
 /// After `None` the statement has to go through [`start_read`], which also reports any error.
 pub fn try_read(execution: &mut Execution<'_>, statement: &Statement, parameters: &[Value]) -> Option<Batch> {
-    let program = program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists)?;
+    let program =
+        program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists)?;
     let (core, state) = (execution.connection.core.clone(), &*execution.state);
     let is_alone = is_alone(execution, program);
     let is_possible = !state.reads_followers
@@ -108,9 +109,7 @@ pub(super) fn locking_program<'s>(
 pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool {
     // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
     let has_one_snapshot = program.is_point || !execution.state.reads_followers || execution.state.closed.is_some();
-    has_one_snapshot
-        && !program.locks
-        && (!program.may_prove_long() || may_read_ranges(execution) && program.is_due())
+    has_one_snapshot && !program.locks && (!program.may_prove_long() || may_read_ranges(execution) && program.is_due())
 }
 
 /// Whether the short scans of a query with operators may read as programs do (`program/scan.rs`).

@@ -22,7 +22,10 @@ use crate::{
     shard::Shard,
     sql::{
         expr::Context,
-        program::{Program, ReadProgram, read::{RangeRead, Source}},
+        program::{
+            Program, ReadProgram,
+            read::{RangeRead, Source},
+        },
         statement::Statement,
     },
     txn::ReadView,

@@ -219,14 +219,20 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
 }
 
 /// The right rows that meet [`Join::among`].
-async fn listed_rows(run: &Run<'_>, (operand, values): &(Expr, Vec<Expr>), left: &Batch, right: &Rows) -> Flow<Vec<u32>> {
+async fn listed_rows(
+    run: &Run<'_>,
+    (operand, values): &(Expr, Vec<Expr>),
+    left: &Batch,
+    right: &Rows,
+) -> Flow<Vec<u32>> {
     let (order, operands) = (Order::uncollated(operand.data_type()), column(run, operand, &right.batch).await?);
     let mut is_listed = vec![false; right.batch.rows];
     for expr in values {
         let lists = column(run, expr, left).await?;
         for (row, is_listed) in is_listed.iter_mut().enumerate() {
             let (own, list) = (operands.value(row), lists.value(right.origin(row as u32) as usize));
-            let elements = if let Value::Array(array) = &list { &array.values[..] } else { std::slice::from_ref(&list) };
+            let elements =
+                if let Value::Array(array) = &list { &array.values[..] } else { std::slice::from_ref(&list) };
             if elements.len() > BATCH_ROWS {
                 return Err(Stop::TooLong);
             }

@@ -87,7 +87,8 @@ pub(crate) fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> 
     let mut compiler = Compiler { is_term: true, ..Compiler::new(catalog) };
     let (types, steps) = compiler.term(plan, slot)?;
     // Its rows are the next work table as they are.
-    let is_fit = compiler.is_plain && !compiler.locks && !compiler.reads_lists && output_types(plan).len() == types.len();
+    let is_fit =
+        compiler.is_plain && !compiler.locks && !compiler.reads_lists && output_types(plan).len() == types.len();
     let reads_index = steps.iter().any(|step| matches!(step, Step::Join(join) if join.index_slot.is_some()));
     is_fit.then(|| Term { types, one_row: OneRow::of(&steps), steps, reads_index })
 }
@@ -170,9 +171,8 @@ impl<'a> Compiler<'a> {
         let unlimited = Above { is_limited: false, ..above };
         match node {
             Node::Scan(scan) => self.scan(scan, above),
-            Node::Gather(gather) => {
-                self.chain(&gather.input, Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above })
-            }
+            Node::Gather(gather) => self
+                .chain(&gather.input, Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above }),
             Node::Append { inputs } if above.targets.is_none() => self.union(inputs, above.slot),
             Node::Filter { input, predicate } if locked_table(predicate).is_some() => {
                 let mut chain =

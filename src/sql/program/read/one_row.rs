@@ -87,7 +87,8 @@ fn collect<'a>(steps: &'a [Step], expressions: &mut Vec<&'a Expr>) -> Option<()>
             Step::Pick(_) => {}
             Step::Sort(_) | Step::Limit(_) => return None,
             Step::Join(join) => {
-                let is_by_key = matches!(join.right.access, Access::Key(_)) && join.index_slot.is_none() && join.among.is_none();
+                let is_by_key =
+                    matches!(join.right.access, Access::Key(_)) && join.index_slot.is_none() && join.among.is_none();
                 (is_by_key && join.right.source.computed.is_empty() && !join.right.has_join()).then_some(())?;
                 expressions.extend(join.lookup.iter().chain(&join.residual));
                 expressions.extend(join.keys.iter().flat_map(|(one, other)| [one, other]));
