@@ -42,5 +42,6 @@ pub mod time;
 pub mod types;
 pub mod value;
 pub(crate) mod varint;
+pub(crate) mod wall_clock;
 pub mod write;
 pub mod zone;

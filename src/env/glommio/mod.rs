@@ -68,9 +68,15 @@ struct Core {
     network: Rc<Network>,
 }
 
+fn wall_micros() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+}
+
 impl Handle {
     /// Must be called inside the chosen executor, once. Fails when there are no descriptors or threads left.
     fn new(choice: Choice, glommio_rings: &[RawFd], is_pinned: bool) -> io::Result<Handle> {
+        crate::base::wall_clock::install(wall_micros);
         Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice, glommio_rings, is_pinned)? })))
     }
 
@@ -89,8 +95,7 @@ impl Handle {
     }
 
     pub(super) fn wall_micros(&self) -> i64 {
-        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+        wall_micros()
     }
 
     pub(super) fn usage(&self) -> super::usage::CoreUsage {

@@ -11,6 +11,7 @@ use crate::{
         text::Style,
         types::TypeKind,
         value::Value,
+        wall_clock,
     },
     catalog::{Catalog, Keyspace},
     error::{Error, Result},
@@ -120,7 +121,7 @@ pub struct Context {
     pub transaction_micros: i64,
     /// When the statement came, likewise.
     pub statement_micros: i64,
-    /// When this context was made, likewise: `clock_timestamp()`.
+    /// When this context was made, likewise.
     pub clock_micros: i64,
     /// Seed of `random()` and `gen_random_uuid()`.
     pub seed: u64,
@@ -260,8 +261,16 @@ impl Context {
         since_2000(self.statement_micros)
     }
 
-    /// `clock_timestamp()`.
+    /// `clock_timestamp()`. It is never before the statement began, also on a node whose clock is behind.
     pub fn clock_timestamp(&self) -> i64 {
+        // The statement sleeps only after its expressions are computed, and not at all for a copy.
+        let slept = if self.is_copy() { 0 } else { self.effects.sleep_micros.load(Ordering::Relaxed) };
+        let now = wall_clock::micros().map_or(self.clock_micros, |now| now.max(self.clock_micros));
+        since_2000(now.saturating_add_unsigned(slept))
+    }
+
+    /// When this context was made, as a timestamptz value.
+    pub(super) fn start_timestamp(&self) -> i64 {
         since_2000(self.clock_micros)
     }
 

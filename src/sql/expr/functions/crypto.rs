@@ -108,7 +108,7 @@ fn random(call: &Call<'_>, _: &[Value]) -> Result<Value> {
 
 /// The node is random, with the multicast bit set, so that no hardware address is given away.
 fn time_based(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    let ticks = call.context.clock_timestamp().saturating_mul(10).saturating_add(TICKS_BEFORE_2000) as u64;
+    let ticks = call.context.start_timestamp().saturating_mul(10).saturating_add(TICKS_BEFORE_2000) as u64;
     let [a, b, c, d, e, f, g, h, ..] = call.context.draw().to_le_bytes();
     uuid(Builder::from_gregorian_timestamp(ticks, u16::from_le_bytes([g, h]), &[a | 1, b, c, d, e, f]).into_uuid())
 }

@@ -57,9 +57,9 @@ fn time(uuid: Uuid) -> Option<i64> {
     }
 }
 
-/// The clock stands still within a statement, so each value is a step of the fraction later than the one before.
+/// The clock may stand still or go back, so it is read once. Each value is a step of the fraction later than the one before.
 fn time_ordered(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut now = Value::Timestamptz(call.context.clock_timestamp());
+    let mut now = Value::Timestamptz(call.context.start_timestamp());
     if let [shift] = arguments {
         let data_type = DataType::of(TypeKind::Timestamptz);
         let shift = Expr::Literal { value: shift.clone(), data_type: DataType::of(TypeKind::Interval) };
