@@ -67,6 +67,8 @@ pub enum Broken {
     SplitsMovingLoad,
     /// A leader serves reads whatever schema they were planned with.
     TrustsReadSchemas,
+    /// A leader refuses a read that was planned before its table got another index.
+    ForgetsReadableVersions,
     /// A request is not sent again with its catalog when the receiver has another version.
     KeepsCatalogBack,
     /// A tablet neither checks nor takes explicit row locks.

@@ -323,6 +323,7 @@ impl Follower {
             snapshots: common.snapshots.clone(),
             catalog: common.catalog.clone(),
             moves: common.moves.clone(),
+            readable: common.readable.clone(),
             state: RefCell::new(State::new(
                 journal.durable_end(),
                 common.sequencer.clone(),

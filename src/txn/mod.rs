@@ -265,6 +265,7 @@ pub struct Common {
     /// The newest catalog the core knows.
     pub catalog: Rc<RefCell<Arc<Catalog>>>,
     moves: Rc<partition_maps::Moves>,
+    readable: Rc<schema::ReadableVersions>,
     /// Of all tablets together, so that the counts outlast a change of leaders.
     counters: Rc<state::Counters>,
 }
@@ -281,6 +282,7 @@ impl Common {
             snapshots,
             catalog: Rc::new(RefCell::new(catalog)),
             moves: Rc::default(),
+            readable: Rc::default(),
             counters: Rc::default(),
         }
     }
@@ -307,6 +309,7 @@ struct Inner {
     retained: Rc<Retained>,
     catalog: Rc<RefCell<Arc<Catalog>>>,
     moves: Rc<partition_maps::Moves>,
+    readable: Rc<schema::ReadableVersions>,
     state: RefCell<State>,
     /// Where log records are put together.
     record: RefCell<Vec<u8>>,
@@ -401,6 +404,7 @@ impl Transactions {
             // count them in the same cache line.
             let before = std::mem::replace(&mut *current, Arc::new(Catalog::clone(&catalog)));
             self.0.moves.note(&before, &catalog);
+            self.0.readable.note(&before, &catalog);
             // A storage keeps its engine, and its number is never used again: only the new ones need a look.
             let memory = self.0.lsm.memory();
             let new = catalog

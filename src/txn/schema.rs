@@ -8,18 +8,24 @@
 //! before the change drained the table's writers: whatever is written with the new version gets a later timestamp. It remembers
 //! these times in memory only; without one, the read is rejected.
 //!
+//! That leaves the statements that begin while a change commits. They go on too if it has only added or completed indexes, which
+//! the old plan does not read.
+//!
 //! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.
 
 use super::{Broken, Failure, ReadView, TableUse, Transactions, failure::table_changed};
 use crate::{
     base::{ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
-    catalog::Table,
+    catalog::{Catalog, Index, IndexState, Table},
     error::Error,
 };
-use std::{collections::VecDeque, time::Duration};
+use std::{cell::RefCell, collections::{BTreeMap, VecDeque}, time::Duration};
 
 /// How long a read waits for a new leader to learn the outcome of a schema change.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Earlier versions of one table that a core remembers as readable.
+const READABLE_VERSIONS_MAX: usize = 64;
 
 /// No table has this version. The encoding of calls uses the bit above it.
 const KEY_SHARE_VERSION: u32 = (1 << 31) - 1;
@@ -36,6 +42,45 @@ pub struct SchemaVersion {
 /// Table versions that a schema change has locked, newest last, each with the time up to which it was certainly current.
 #[derive(Default)]
 pub struct Superseded(VecDeque<(TableUse, Timestamp)>);
+
+/// For each table, the earlier versions whose plans read the same rows as those of the current one. Newest first.
+#[derive(Default)]
+pub(super) struct ReadableVersions(RefCell<BTreeMap<TableId, VecDeque<u32>>>);
+
+impl ReadableVersions {
+    /// Follows the installation of a catalog.
+    pub fn note(&self, before: &Catalog, now: &Catalog) {
+        let mut readable = self.0.borrow_mut();
+        for id in now.tables_changed_since(before) {
+            let (mut versions, both) = (readable.remove(&id).unwrap_or_default(), before.table(id).zip(now.table(id)));
+            if let Some((old, new)) = both
+                && has_only_gained_indexes(old, new)
+                && before.keyspace(old.keyspace) == now.keyspace(old.keyspace)
+            {
+                versions.push_front(old.version);
+                versions.truncate(READABLE_VERSIONS_MAX);
+                readable.insert(id, versions);
+            }
+        }
+    }
+
+    fn contains(&self, used: &TableUse) -> bool {
+        self.0.borrow().get(&used.table).is_some_and(|versions| versions.contains(&used.version))
+    }
+}
+
+/// False also if nothing but the version differs, since that is how a change of another object outdates the plans of a table.
+fn has_only_gained_indexes(old: &Table, new: &Table) -> bool {
+    let is_kept = |index: &Index| {
+        let is_unfinished = matches!(index.state, IndexState::Building | IndexState::Filling);
+        new.index(index.id).is_some_and(|now| {
+            now == index || is_unfinished && *now == Index { state: now.state, completed: now.completed, ..index.clone() }
+        })
+    };
+    old.indexes != new.indexes
+        && old.indexes.iter().all(is_kept)
+        && *old == Table { version: old.version, indexes: old.indexes.clone(), next_index: old.next_index, ..new.clone() }
+}
 
 impl TableUse {
     /// The version that a descriptor has.
@@ -115,6 +160,7 @@ impl Transactions {
             used.table.is_temporary()
                 || !catalog.header().has_issued_oid(used.table.0)
                 || catalog.table(used.table).is_some_and(|table| table.version <= used.version)
+                || self.0.readable.contains(used) && !self.is_broken(Broken::ForgetsReadableVersions)
                 || state.superseded.0.iter().any(|(old, until)| old == used && view.snapshot < *until)
         };
         match schema.table.iter().chain(scanned).find(|used| !is_valid(used)) {

@@ -105,6 +105,52 @@ fn a_scan_in_a_transaction_block_survives_a_concurrent_index_build() {
     });
 }
 
+/// The errors of cursors that are declared and read while another session runs `change` a few times.
+async fn errors_of_cursors(Scenario { env, machines, .. }: &Scenario, change: &str) -> Vec<String> {
+    env.sleep(BALANCED).await;
+    let (is_done, mut errors) = (std::cell::Cell::new(false), Vec::new());
+    for (changer, reader) in [(0, 1), (1, 2), (2, 2)] {
+        let (changer, reader) = (&mut session(&machines.all[changer]), &mut session(&machines.all[reader]));
+        ask(changer, TABLE).await.unwrap();
+        let changes = async {
+            for _ in 0..3 {
+                ask(changer, change).await.unwrap();
+            }
+            is_done.set(true);
+        };
+        let reads = async {
+            while !is_done.take() {
+                match ask(reader, "BEGIN; DECLARE c CURSOR FOR SELECT count(*) FROM d; FETCH c").await {
+                    Ok(answer) => assert_eq!(answer, "Int8(20)\nFETCH 1"),
+                    Err(error) => errors.push(error.to_string()),
+                }
+                ask(reader, "ROLLBACK").await.unwrap();
+            }
+        };
+        futures_lite::future::zip(changes, reads).await;
+    }
+    errors
+}
+
+const NEW_INDEXES: [&str; 2] = ["CREATE INDEX CONCURRENTLY ON d (id, a)", "CREATE INDEX ON d (id, a)"];
+
+#[test]
+fn a_cursor_survives_new_indexes_and_statistics_of_its_table() {
+    with_table(|scenario| async move {
+        for change in NEW_INDEXES.into_iter().chain(["ANALYZE d"]) {
+            assert_eq!(errors_of_cursors(&scenario, change).await, [""; 0], "{change}");
+        }
+    });
+}
+
+#[test]
+fn a_tablet_that_takes_a_new_index_for_another_table_is_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsReadableVersions);
+    with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
+        assert!(!errors_of_cursors(&scenario, NEW_INDEXES[0]).await.is_empty());
+    });
+}
+
 /// The errors of statements on one table whose fragments read the catalog, while another node changes other tables.
 async fn errors_beside_schema_changes(Scenario { env, machines, .. }: &Scenario) -> Vec<String> {
     env.sleep(BALANCED).await;
