@@ -13,6 +13,7 @@ use crate::{
     kv::{InFlight, Loader, WriteBatch},
     sql::modify::Layout,
 };
+use std::collections::BTreeMap;
 
 /// Rows made between two chances for others.
 pub const ROWS_BETWEEN_YIELDS: usize = 16;
@@ -58,6 +59,16 @@ pub async fn send_in_row_order(execution: &mut Execution<'_>, batch: &mut WriteB
     // Boxed: every statement would have to have room for it.
     let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
     sent.map_err(|error| execution.connection.named(error))
+}
+
+/// The same, where an error about one of these keys names its line of the input.
+pub async fn send_lines(execution: &mut Execution<'_>, batch: &mut WriteBatch, lines: &BTreeMap<Vec<u8>, u64>) -> Result<()> {
+    let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+    let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
+    sent.map_err(|error| match error.key().and_then(|key| lines.get(key)) {
+        Some(line) => execution.connection.named(error.with_row(*line)),
+        None => execution.connection.named(error),
+    })
 }
 
 /// Sends the writes for one tablet, or for all.

@@ -2,24 +2,29 @@
 
 use super::row_locks::may_come_from_old_values;
 use crate::{
-    base::{ids::TableId, time::Timestamp, write::Write},
+    base::{ids::TableId, time::Timestamp, write::{Write, WriteKind}},
     catalog::Table,
     coordinator::{
         dml::insert::Outlet,
         execution::{
             Execution,
-            write::{batch_for, deliver_writes, end_load, fail_load, route_writes, send_in_row_order, send_packs},
+            write::{batch_for, deliver_writes, end_load, fail_load, route_writes, send_lines, send_packs},
         },
     },
     error::{Error, Result},
     kv::Level,
     txn::{ReadView, Snapshot},
 };
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
+
+/// The keys whose lines are kept at a time.
+const LINES_MAX: usize = 2048;
 
 /// Collects writes, for one table at a time.
 pub struct Output {
     pending: Option<(TableId, Outlet)>,
+    /// The line of a COPY for each key that a pending batch inserts. A load knows its lines itself.
+    lines: BTreeMap<Vec<u8>, u64>,
     /// The pipeline's latest statement number. Any later one belongs to a nested statement.
     statement: u32,
     /// How often nested statements were found to have written.
@@ -50,6 +55,7 @@ impl Output {
     pub(super) fn new(execution: &mut Execution<'_>) -> Output {
         let mut output = Output {
             pending: None,
+            lines: BTreeMap::new(),
             statement: 0,
             nested_writes: 0,
             retries_duplicates: false,
@@ -104,6 +110,9 @@ impl Output {
         if self.pending.as_ref().is_some_and(|(other, _)| *other != table.id) {
             self.flush(execution).await?;
         }
+        if line > 0 && !may_load {
+            Box::pin(self.note_line(execution, &writes, line)).await?;
+        }
         self.claim(execution);
         let (_, outlet) = self.pending.get_or_insert_with(|| {
             let mut batch = batch_for(execution.connection, table);
@@ -111,6 +120,13 @@ impl Output {
             (table.id, Outlet::Few(batch))
         });
         let sent = match outlet {
+            Outlet::Few(batch) if !may_load && line > 0 => {
+                let mut is_full = false;
+                for write in writes {
+                    is_full |= batch.push(write)?.is_some();
+                }
+                return if is_full { Box::pin(self.flush(execution)).await } else { Ok(()) };
+            }
             Outlet::Few(batch) if !may_load => route_writes(execution, batch, writes).await,
             _ => {
                 // A load tells the line of a duplicate key.
@@ -127,13 +143,23 @@ impl Output {
         sent.map_err(|error| self.explained(error))
     }
 
+    async fn note_line(&mut self, execution: &mut Execution<'_>, writes: &[Write], line: u64) -> Result<()> {
+        let keys = writes.iter().filter(|write| matches!(write.kind, WriteKind::Insert(_))).map(|write| &write.key);
+        // If a batch had a key twice, its error would not tell which of the two has failed.
+        if self.lines.len() >= LINES_MAX || keys.clone().any(|key| self.lines.contains_key(key)) {
+            self.flush(execution).await?;
+        }
+        self.lines.extend(keys.map(|key| (key.clone(), line)));
+        Ok(())
+    }
+
     /// Sends all writes, and waits until they are checked.
     pub async fn flush(&mut self, execution: &mut Execution<'_>) -> Result<()> {
         self.claim(execution);
         match &mut self.pending {
             None => return Ok(()),
             Some((_, Outlet::Few(batch))) => {
-                let sent = send_in_row_order(execution, batch).await;
+                let sent = send_lines(execution, batch, &self.lines).await;
                 self.statement = execution.connection.open_transaction().kv.statement();
                 sent.map_err(|error| self.explained(error))?;
             }
@@ -144,6 +170,7 @@ impl Output {
             }
         }
         self.pending = None;
+        self.lines.clear();
         Ok(())
     }
 
