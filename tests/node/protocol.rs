@@ -91,19 +91,18 @@ fn rows_are_described_before_they_come() {
 }
 
 #[test]
-fn a_parameter_that_is_compared_with_ctid_takes_a_tid_or_a_key() {
+fn a_parameter_that_is_compared_with_ctid_takes_a_key_unless_it_is_cast() {
     let folder = Folder::new();
     let node = folder.start();
     let (mut wire, _) = Wire::open(&node, "");
     wire.query("CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (3), (-4)");
-    assert_eq!(wire.batch(&[parse("s", "SELECT k FROM t WHERE ctid = $1")]), "1");
-    let mut run = |value: &str| {
-        let body = [&b"\0s\0\0\0\0\x01\0\0\0"[..], &[value.len() as u8], value.as_bytes(), b"\0\0"].concat();
-        wire.batch(&[message(b'B', &body), execute("", 0)])
+    let mut run = |condition: &str, value: &str| {
+        let body = [&b"\0\0\0\0\0\x01\0\0\0"[..], &[value.len() as u8], value.as_bytes(), b"\0\0"].concat();
+        wire.batch(&[parse("", &format!("SELECT k FROM t WHERE {condition}")), message(b'B', &body), execute("", 0)])
     };
-    assert_eq!(run("-4"), "2 D(-4) C(SELECT 1)");
-    assert_eq!(run("(0,4)"), "2 D(3) C(SELECT 1)");
-    assert_eq!(run("neither"), "E(22P02)");
+    assert_eq!(run("ctid = $1", "-4"), "1 2 D(-4) C(SELECT 1)");
+    assert_eq!(run("ctid = $1", "(0,4)"), "1 E(22P02)");
+    assert_eq!(run("ctid = $1::tid", "(0,4)"), "1 2 D(3) C(SELECT 1)");
 }
 
 #[test]

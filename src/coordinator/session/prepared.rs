@@ -4,7 +4,7 @@ use super::{Session, statements::Definition};
 use crate::{
     base::{
         sqlstate::SqlState,
-        types::{DataType, TypeCatalog, TypeKind},
+        types::{DataType, TypeCatalog},
     },
     coordinator::{
         execution::{
@@ -55,18 +55,6 @@ impl Prepared {
         let mut prepared = Prepared::of(session, plan)?;
         prepared.declare(session, parameter_oids);
         Ok(prepared)
-    }
-
-    /// For values that do not fit its parameters: the same statement with keys in place of those of type `tid`, if that returns the
-    /// same columns. Programs for earlier releases compare `ctid` with the primary key.
-    pub async fn for_keys(&self, session: &Session) -> Option<Rc<Prepared>> {
-        let is_tid = |parameter: &DataType| parameter.kind == TypeKind::Tid;
-        self.parameters().iter().find(|it| is_tid(it))?;
-        let mut oids = Vec::from_iter(self.parameters().iter().map(|it| if is_tid(it) { 0 } else { it.oid() }));
-        self.user_types.iter().for_each(|&(number, oid)| oids[number] = oid);
-        let parsed = session.parse_one(&self.parsed().text).await.ok()?.with_ctid_as_key()?;
-        let other = Prepared::new(session, parsed, &oids).await.ok()?;
-        other.check_fields(&self.fields).is_ok().then(|| Rc::new(other))
     }
 
     /// The client has declared these parameter types, and may learn the columns before the statement runs.

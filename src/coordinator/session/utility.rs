@@ -354,14 +354,7 @@ async fn execute_prepared(
         return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
     }
     let context = session.execution().context(parameters);
-    let mut values = session.execution().evaluate(|| argument_values(arguments, &prepared, &context)).await;
-    if values.is_err()
-        && let Some(other) = Box::pin(prepared.for_keys(session)).await
-        && let Ok(keys) = session.execution().evaluate(|| argument_values(arguments, &other, &context)).await
-    {
-        (prepared, values) = (other, Ok(keys));
-    }
-    let values = values?;
+    let values = session.execution().evaluate(|| argument_values(arguments, &prepared, &context)).await?;
     session.execution().apply_effects().await?;
     Box::pin(run::start(session, prepared, values)).await
 }

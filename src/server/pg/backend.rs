@@ -126,10 +126,6 @@ pub(super) trait Backend {
     async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()>;
     /// 26000 when there is none of that name.
     async fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
-    /// For values that do not fit its parameters: the same statement with keys in place of those of type `tid`.
-    async fn statement_for_keys(&self, _statement: &Self::Prepared) -> Option<Rc<Self::Prepared>> {
-        None
-    }
     /// Runs work that may take long, so that other connections are served meanwhile and a timeout or a cancel request stops it.
     async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T>;
     async fn bind(&mut self, portal: &str, statement: Rc<Self::Prepared>, values: Vec<Value>) -> Result<()>;

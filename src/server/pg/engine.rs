@@ -199,10 +199,6 @@ impl Backend for Session {
         Session::bind_prepared(self, portal, statement, values)
     }
 
-    async fn statement_for_keys(&self, statement: &Prepared) -> Option<Rc<Prepared>> {
-        statement.for_keys(self).await
-    }
-
     async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         Session::run_long(self, work).await
     }

@@ -12,24 +12,13 @@ use super::{
     session::{Done, Session},
     values::{self, ResultFormats},
 };
-use crate::base::{limits, text::Style, value::Value};
+use crate::base::{limits, text::Style};
 use futures_lite::{AsyncRead, AsyncWrite};
-use std::{pin::pin, rc::Rc};
+use std::pin::pin;
 
 /// The parameters of a Bind of up to this length are read without giving other connections a turn.
 pub(super) const SHORT_BIND_BYTES: usize = 1 << 10;
 pub(super) const TEXT: ResultFormats = ResultFormats::All(Format::Text);
-
-/// The statement and the values of a Bind that has keys for parameters of type `tid`.
-async fn with_keys<B: Backend>(
-    backend: &mut B,
-    prepared: &B::Prepared,
-    bind: &message::Bind<'_>,
-) -> Option<(Rc<B::Prepared>, Vec<Value>)> {
-    let (other, style) = (backend.statement_for_keys(prepared).await?, backend.style());
-    let values = backend.run_long(|| values::parameters(bind, other.parameters(), &style)).await.ok()?;
-    Some((other, values))
-}
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     pub(super) async fn parse(&mut self, frame: &Frame) -> Result<(), Failure> {
@@ -68,12 +57,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         let is_plain = prepared.parameters().iter().all(|data_type| values::needs_no_style(*data_type));
         let style = if is_plain { Style::default() } else { self.backend.style() };
         let decode = || values::parameters(&bind, prepared.parameters(), &style);
-        let decoded =
-            if body.len() <= SHORT_BIND_BYTES { decode() } else { Box::pin(self.backend.run_long(decode)).await };
-        let (prepared, values) = match decoded {
-            Ok(values) => (prepared, values),
-            Err(error) => Box::pin(with_keys(&mut self.backend, &prepared, &bind)).await.ok_or(error)?,
-        };
+        let values =
+            if body.len() <= SHORT_BIND_BYTES { decode()? } else { Box::pin(self.backend.run_long(decode)).await? };
         self.backend.bind(bind.portal, prepared, values).await?;
         if self.formats.len() > 2 * limits::SESSION_PORTALS_MAX {
             // SQL closes portals too, and a transaction may go on for ever.

@@ -17,7 +17,7 @@ use crate::{
     sql::{
         expr::{
             Expr,
-            cast::{CastContext, cast_context, is_relabel, is_tid_to_key},
+            cast::{CastContext, cast_context, is_relabel},
             function::type_name,
             resolve::{common_type, is_unknown},
         },
@@ -41,7 +41,7 @@ impl Binder<'_> {
             // An empty array must get a type here, if not before.
             return if to.array { self.settle(expr, span) } else { Ok(expr) };
         }
-        self.row_identity.note_use(&[from, to]);
+        self.row_identity.note_conversion(from, to);
         match expr {
             Expr::Literal { value: Value::Null, .. } => Ok(Expr::Literal { value: Value::Null, data_type: to }),
             Expr::Literal { value: Value::Text(written), .. } if is_unknown(from) => {
@@ -52,8 +52,6 @@ impl Binder<'_> {
                 self.convert(decided, to, explicit, span)
             }
             expr if to.kind == TypeKind::Record && from.kind.is_row() && from.array == to.array => Ok(expr),
-            // The statement is bound again with the key, which is exact also where the `tid` is a hash.
-            _ if is_tid_to_key(from, to) => Err(no_cast(self.source, from, to, span)),
             Expr::Row(fields) if to.kind.is_row() && !to.array => self.composite_of(fields, to, explicit, span),
             Expr::Array { elements, .. } if from.kind == TypeKind::Record && to.kind.is_row() && to.array => {
                 self.array_of(elements, to, explicit, span)

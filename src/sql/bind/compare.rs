@@ -6,6 +6,7 @@ use super::{
     collation::collated_sides,
     expression::operator_symbol,
     position::Start,
+    row_identity_texts::checked_sides,
     scope::Scope,
     share::{Shared, repeat},
 };
@@ -68,7 +69,8 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<(Expr, Expr)> {
         fiber::charge(RESOLVE_UNITS);
-        self.row_identity.note_comparison([data_type(&left.0), data_type(&right.0)]);
+        let [checked_left, checked_right] = checked_sides(self, [left.0, right.0], span)?;
+        let (left, right) = ((checked_left, left.1), (checked_right, right.1));
         let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
         let common = common.map_err(|error| self.at(error, span))?;
         let mut sides = [self.side(left, common)?, self.side(right, common)?];
@@ -142,7 +144,11 @@ impl Binder<'_> {
         let mut items = Vec::with_capacity(list.len());
         for item in crate::sql::parse::items(self.source, list) {
             let item = item?;
-            items.push((self.expression(&item, scope)?, item.start()));
+            let mut value = self.expression(&item, scope)?;
+            if self.source.names_row_identity() {
+                [_, value] = checked_sides(self, [bound.clone(), value], item.start())?;
+            }
+            items.push((value, item.start()));
         }
         let Some(operand_type) = self.list_type(&bound, &items) else {
             let found = self.equals_one((bound, span), items)?;
@@ -248,6 +254,7 @@ impl Binder<'_> {
         }
         let right_bound = self.expression(right, scope)?;
         let left_bound = self.expression(left, scope)?;
+        let [left_bound, right_bound] = checked_sides(self, [left_bound, right_bound], span)?;
         self.quantified_over((left_bound, span), (right_bound, right.start()), comparison, all)
     }
 
@@ -268,7 +275,6 @@ impl Binder<'_> {
         // As an anonymous row it is converted to the type of the elements, whose dropped fields may be others.
         let is_other_row = is_named_row(element) && element != left_type;
         let bound = if is_other_row { live_fields(bound, self.context.catalog)? } else { bound };
-        self.row_identity.note_comparison([left_type, element]);
         let common = operator::comparison(symbol(comparison), data_type(&bound), element);
         let common = common.map_err(|error| self.at(error, span))?;
         let left = self.side((bound, span), common)?;

@@ -75,6 +75,7 @@ mod result_fields;
 pub(crate) mod routine;
 pub(crate) mod routine_sql;
 pub(crate) mod row_identity;
+mod row_identity_texts;
 pub(crate) mod rows;
 mod scope;
 mod select;
@@ -235,7 +236,6 @@ pub fn statement(
     if parsed.source.has_recent_spelling() {
         context.statistics.require_recent_sql()?;
     }
-    let means_keys = parsed.source.has_ctid_as_key();
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
     let bind = |row_identity| {
@@ -248,8 +248,7 @@ pub fn statement(
         (bound.and_then(|(bound, needs)| binder.finish(bound, needs)), found)
     };
     match parsed.source.names_row_identity() {
-        true if means_keys => bind(row_identity::RowIdentity::as_key(false)).0,
-        true => row_identity::bind_either_way(bind),
+        true => row_identity::bind_either_way(context, bind),
         false => bind(Default::default()).0,
     }
 }

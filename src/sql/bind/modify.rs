@@ -266,7 +266,7 @@ impl Binder<'_> {
             change.filter_below_barrier();
         }
         let table = target.table.clone();
-        if let Some(ctid) = picking_hash(self, &namespace, &change.condition) {
+        if let Some(ctid) = picking_hash(&namespace, &change.condition) {
             change.rows =
                 without_collisions(change.rows.filtered(std::mem::take(&mut change.condition)), &table, ctid)?;
         }

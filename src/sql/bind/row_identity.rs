@@ -1,15 +1,20 @@
 //! The hidden column `ctid`, with which a statement tells rows apart or divides a table.
 //!
 //! Rows have no physical place here, so the `tid` is [computed](crate::sql::expr::functions::row_identity) from the key. It has only
-//! 48 bits, and no index finds a hash. So a statement that only compares one `ctid` with another, as one that deletes duplicates
-//! does, is bound a second time with the key itself in its place: the primary key if that has one column, else the stored key as text.
-//! Earlier releases also let programs keep it in a text. A statement that compares it with one is bound with the `tid` as text.
+//! 48 bits, and no index finds a hash. So a statement may be bound a second time with the key itself in its place: the primary key
+//! if that has one column, else the stored key as text.
+//!
+//! - Earlier releases had only the key, and programs have stored it. So a database with their defaults uses it in every statement
+//!   that has no `tid` of its own.
+//! - With PostgreSQL's defaults the key is used where nobody can tell, as in a statement that deletes duplicates.
+//!
 //! A change that picks its rows by hashes fails if two of them have the same.
 
 use super::{
-    Binder, Bound, BoundStatement,
+    BindContext, Binder, Bound, BoundStatement,
     from::Source,
     lookup::Mode,
+    row_identity_texts::Texts,
     scope::{Namespace, ScopeColumn, plain},
     window::numbered,
 };
@@ -18,13 +23,13 @@ use crate::{
         fiber,
         types::{DataType, TypeKind},
     },
-    catalog::Table,
+    catalog::{Table, defaults::Defaults},
     error::Result,
     sql::{
         expr::{
             Comparison, Expr,
             functions::row_identity::{
-                INTEGER_BOUNDS, IS_ONLY_ROW, ROW_IDENTITY, TID_BESIDE_KEY, TID_OF_INTEGER, TID_OF_STORED_KEY,
+                INTEGER_BOUNDS, IS_ONLY_ROW, ROW_IDENTITY, TID_OF_INTEGER, TID_OF_STORED_KEY, starts_like_tid,
             },
             registry::find_internal,
         },
@@ -46,39 +51,32 @@ const TEXT: DataType = DataType::of(TypeKind::Text);
 #[derive(Default)]
 pub(super) struct RowIdentity {
     /// The key stands for it.
-    is_key: bool,
-    /// Where that would be a string, the text of the `tid` stands for it.
-    is_text: bool,
+    pub is_key: bool,
+    pub texts: Texts,
     /// A `tid` is converted, or passed to a function.
-    is_exposed: Cell<bool>,
-    /// A literal is meant to be a `tid`.
-    has_literal: Cell<bool>,
-    /// One that is compared with a `tid` is meant to be a key.
+    pub is_exposed: Cell<bool>,
+    /// The text has a `tid` of its own: a literal, or a cast from a string.
+    pub means_tid: Cell<bool>,
+    /// A literal that is compared with a `tid` is meant to be a key.
     has_key_literal: Cell<bool>,
-    /// A `tid` is compared with a string.
-    meets_string: Cell<bool>,
 }
 
 impl RowIdentity {
-    pub fn as_key(is_text: bool) -> RowIdentity {
-        RowIdentity { is_key: true, is_text, ..RowIdentity::default() }
-    }
-
-    /// Is shown the types of the sides of a comparison.
-    pub fn note_comparison(&self, types: [DataType; 2]) {
-        if types.contains(&TID) && types.into_iter().any(is_string) {
-            self.meets_string.set(true);
+    /// Is shown the types of a conversion.
+    pub fn note_conversion(&self, from: DataType, to: DataType) {
+        self.note_use(&[from, to]);
+        if to.kind == TypeKind::Tid && is_string(from) {
+            self.means_tid.set(true);
         }
     }
 
-    /// Is shown the types of a conversion or of a call's arguments.
-    pub fn note_use(&self, types: &[DataType]) {
+    fn note_use(&self, types: &[DataType]) {
         if types.iter().any(|data_type| data_type.kind == TypeKind::Tid) {
             self.is_exposed.set(true);
         }
     }
 
-    /// The same for a function. Keys serve some as well, where the hashes of many rows would collide.
+    /// Is shown the arguments of a call. Keys serve some functions as well, where the hashes of many rows would collide.
     pub fn note_call(&self, name: &str, types: &[DataType]) {
         if !matches!(name, "unnest" | "array_length" | "cardinality") {
             self.note_use(types);
@@ -87,27 +85,35 @@ impl RowIdentity {
 
     pub fn note_literal(&self, written: &str, to: DataType) {
         if to.kind == TypeKind::Tid {
-            let start = written.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '{' | '"'));
-            let found = if start.starts_with('(') { &self.has_literal } else { &self.has_key_literal };
+            let found = if starts_like_tid(written) { &self.means_tid } else { &self.has_key_literal };
             found.set(true);
         }
     }
 }
 
-/// Binds a text that names `ctid`. Programs for earlier releases compare it with keys, which binds only the second way.
+/// Binds a text that names `ctid`.
 pub(super) fn bind_either_way(
+    context: &BindContext<'_>,
     bind: impl Fn(RowIdentity) -> (Result<BoundStatement>, RowIdentity),
 ) -> Result<BoundStatement> {
-    let by_key = |is_text: bool| bind(RowIdentity::as_key(is_text)).0;
-    match bind(RowIdentity::default()) {
-        (Err(error), found) if found.has_literal.get() => Err(error),
-        (Err(error), found) => by_key(found.meets_string.get() && !found.has_key_literal.get()).map_err(|_| error),
-        (Ok(statement), found) if found.is_exposed.get() => Ok(statement),
-        (Ok(statement), _) => {
+    let (by_tid, found) = bind(RowIdentity::default());
+    if found.means_tid.get() {
+        return by_tid;
+    }
+    let texts = found.texts.for_second_binding();
+    let by_key = || bind(RowIdentity { is_key: true, texts, ..RowIdentity::default() }).0;
+    if context.catalog.database_by_id(context.database).is_none_or(|database| database.defaults == Defaults::Distdb) {
+        return by_key().or_else(|error| by_tid.map_err(|_| error));
+    }
+    match by_tid {
+        // Reports of damaged rows name them by their keys.
+        Err(error) if found.has_key_literal.get() => by_key().map_err(|_| error),
+        Ok(statement) if !found.is_exposed.get() => {
             let types = |it: &BoundStatement| Some(Vec::from_iter(fields(&it.bound)?.iter().map(|it| it.data_type)));
             let shown = types(&statement);
-            Ok(by_key(false).ok().filter(|other| shown.is_some() && types(other) == shown).unwrap_or(statement))
+            Ok(by_key().ok().filter(|other| shown.is_some() && types(other) == shown).unwrap_or(statement))
         }
+        other => other,
     }
 }
 
@@ -135,34 +141,21 @@ pub(super) fn with_row_identity(
     if !is_wanted || table.is_multi() {
         return Ok((plan, namespace));
     }
-    let (key, has_tids) = (key_column(table), binder.context.statistics.require_recent_sql().is_ok());
-    let is_written = key.as_ref().is_none_or(|key| is_string(key.expression.data_type()));
-    let is_text = has_tids && binder.row_identity.is_text && is_written;
-    let is_key = !has_tids || binder.row_identity.is_key && !is_text;
-    let column = match key {
+    let is_key = binder.row_identity.is_key || binder.context.statistics.require_recent_sql().is_err();
+    let column = match key_column(table) {
         Some(column) if is_key => column,
         Some(column) if is_integer(&column.expression) => {
             ScopeColumn { expression: call(TID_OF_INTEGER, column.expression, TID)?, ..column }
         }
-        key => {
+        _ => {
             let Logical::Scan { with_key, .. } = plan.below_policies_mut() else { return Ok((plan, namespace)) };
             *with_key = true;
             let (name, data_type) = if is_key { (ROW_IDENTITY, TEXT) } else { (TID_OF_STORED_KEY, TID) };
             let mut expressions = columns(plan.types());
             let position = expressions.len();
-            let mut identity = call(name, expressions[position - 1].clone(), data_type)?;
-            if is_text {
-                identity = as_text(identity);
-            }
-            let data_type = identity.data_type();
-            expressions.push(identity);
+            expressions.push(call(name, expressions[position - 1].clone(), data_type)?);
             plan = plan.projected(expressions);
-            let mut column = plain(SourceText::ROW_IDENTITY, position, data_type, None);
-            if let Some(key) = key.filter(|_| is_text) {
-                let arguments = vec![column.expression, as_text(key.expression)];
-                column.expression = Expr::Call { function: find_internal(TID_BESIDE_KEY)?, arguments, data_type };
-            }
-            column
+            plain(SourceText::ROW_IDENTITY, position, data_type, None)
         }
     };
     if let Some(own) = namespace.tables.first_mut() {
@@ -171,19 +164,16 @@ pub(super) fn with_row_identity(
     Ok((plan, namespace))
 }
 
-fn as_text(value: Expr) -> Expr {
-    Expr::Cast { operand: Box::new(value), to: TEXT, explicit: false }
-}
-
-fn is_string(key: DataType) -> bool {
-    !key.array && (key.kind.is_collatable() || key.kind.is_citext())
+/// Whether it is a string, or an array of strings.
+pub(super) fn is_string(data_type: DataType) -> bool {
+    data_type.kind.is_collatable() || data_type.kind.is_citext()
 }
 
 fn is_integer(key: &Expr) -> bool {
     key.data_type().kind.is_integer() && !key.data_type().array
 }
 
-fn call(name: &str, argument: Expr, data_type: DataType) -> Result<Expr> {
+pub(super) fn call(name: &str, argument: Expr, data_type: DataType) -> Result<Expr> {
     Ok(Expr::Call { function: find_internal(name)?, arguments: vec![argument], data_type })
 }
 
@@ -194,17 +184,13 @@ fn key_column(table: &Table) -> Option<ScopeColumn> {
     Some(plain(SourceText::ROW_IDENTITY, place, column.data_type, None))
 }
 
-/// Brings the key into `ctid = value`. An integer key gets bounds, so that the row is looked up. A string may also be the key itself.
+/// Gives `ctid = value` bounds on an integer key, so that the row is looked up.
 pub(super) fn with_key(comparison: Expr) -> Result<Expr> {
     let Expr::Compare { operator: Comparison::Equal, left, right } = &comparison else { return Ok(comparison) };
     let Expr::Call { function, arguments, .. } = &**left else { return Ok(comparison) };
     let name = function.implementation().signature.name;
-    if ![TID_OF_INTEGER, TID_BESIDE_KEY].contains(&name) || !is_free_of_columns(right) || is_volatile(right) {
+    if name != TID_OF_INTEGER || !is_free_of_columns(right) || is_volatile(right) {
         return Ok(comparison);
-    }
-    if name == TID_BESIDE_KEY {
-        let (left, right) = (Box::new(arguments[1].clone()), right.clone());
-        return Ok(Expr::Or(vec![comparison, Expr::Compare { operator: Comparison::Equal, left, right }]));
     }
     let mut parts = Vec::new();
     for (name, operator) in INTEGER_BOUNDS.into_iter().zip([Comparison::GreaterOrEqual, Comparison::LessOrEqual]) {
@@ -216,10 +202,9 @@ pub(super) fn with_key(comparison: Expr) -> Result<Expr> {
 }
 
 /// The `ctid` of the table that a change names first, if it may be a hash and the conditions pick rows by its value.
-pub(super) fn picking_hash(binder: &Binder<'_>, namespace: &Namespace, conditions: &[Expr]) -> Option<Expr> {
+pub(super) fn picking_hash(namespace: &Namespace, conditions: &[Expr]) -> Option<Expr> {
     let ctid = &namespace.tables.first()?.hidden.iter().find(|it| it.name == SourceText::ROW_IDENTITY)?.expression;
-    let is_hash = ctid.data_type() == TID || binder.row_identity.is_text && ctid.data_type() == TEXT;
-    (is_hash && conditions.iter().any(|condition| picks_by(condition, ctid))).then(|| ctid.clone())
+    (ctid.data_type() == TID && conditions.iter().any(|condition| picks_by(condition, ctid))).then(|| ctid.clone())
 }
 
 /// Ranges and exclusions are not meant to name rows, and in a large table they take in some that share a hash.

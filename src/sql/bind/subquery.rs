@@ -11,6 +11,7 @@ use super::{
     compare::symbol,
     position::Start,
     query::subquery_columns,
+    row_identity_texts::{checked_query, checked_sides},
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
@@ -158,12 +159,14 @@ impl Binder<'_> {
         all: bool,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let inner = self.inner_query(query, scope)?;
+        let mut inner = self.inner_query(query, scope)?;
         let fields = match self.expression(operand, scope)? {
             Expr::Row(fields) => fields,
             // There are no arrays of arrays, but an array can be the only field of a row.
             value if matches!(&inner.query.fields[..], [only] if only.data_type.array) => vec![value],
             value => {
+                let (value, checked) = checked_query(self, value, inner.query, operand.start())?;
+                inner.query = checked;
                 let array = self.array_of_column(inner, query)?;
                 return self.quantified_over((value, operand.start()), (array, query.start()), comparison, all);
             }
@@ -208,11 +211,11 @@ impl Binder<'_> {
         }
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
         for (place, (left, data_type)) in fields.into_iter().zip(types).enumerate() {
-            self.row_identity.note_comparison([left.data_type(), data_type]);
-            let common = operator::comparison(symbol(comparison), left.data_type(), data_type);
+            let [left, right] = checked_sides(self, [left, expressions::column(place, data_type)], span)?;
+            let common = operator::comparison(symbol(comparison), left.data_type(), right.data_type());
             let common = common.map_err(|error| self.at(error, span))?;
             let mut left = self.implicit(left, common, span)?;
-            let mut right = self.implicit(expressions::column(place, data_type), common, span)?;
+            let mut right = self.implicit(right, common, span)?;
             if common == DataType::of(TypeKind::Bpchar) {
                 // As text they are without the blanks at the end, which do not count.
                 let text = DataType::of(TypeKind::Text);

@@ -60,6 +60,10 @@ pub(super) fn inlined(binder: &mut Binder<'_>, call: &SetCall, columns: &[DataTy
     if !matches!(parsed.with_unicode_folding(|name| is_stored_in_lower_case(context, name)), Ok(None)) {
         return Ok(None);
     }
+    // What `ctid` stands for is decided for each statement.
+    if parsed.source.names_row_identity() {
+        return Ok(None);
+    }
     let body = Body { parsed, query, arguments, columns };
     context.state.inlined.borrow_mut().push(routine.oid);
     let rows = is_transparent(binder, &body).then(|| in_place(binder, &body)).transpose();

@@ -39,12 +39,7 @@ pub fn is_implicit(from: DataType, to: DataType) -> bool {
 
 /// Whether an INSERT or UPDATE may convert `from` to `to`.
 pub fn is_assignable(from: DataType, to: DataType) -> bool {
-    cast_context(from, to).is_some_and(|context| context <= CastContext::Assignment) || is_tid_to_key(from, to)
-}
-
-/// Whether a `tid` is to become an integer. That is no cast of SQL, but a routine may assign or return its `ctid` so.
-pub fn is_tid_to_key(from: DataType, to: DataType) -> bool {
-    from.kind == TypeKind::Tid && to.kind.is_integer() && !from.array && !to.array
+    cast_context(from, to).is_some_and(|context| context <= CastContext::Assignment)
 }
 
 fn is_string(kind: TypeKind) -> bool {

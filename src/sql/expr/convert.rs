@@ -3,7 +3,7 @@
 //! Which casts exist is [`super::cast`]'s to say; a pair that is not in its table gives 42846 here. Numbers and declared
 //! lengths are `base::convert`'s work, text forms `base::text`'s.
 
-use super::{Context, cast::is_tid_to_key, context::SystemCatalog, function::type_name, functions::row_identity};
+use super::{Context, context::SystemCatalog, function::type_name};
 use crate::{
     base::{
         batch::Column,
@@ -77,7 +77,6 @@ fn change_type(value: &Value, from: DataType, to: DataType, explicit: bool, cont
         (Value::Oid(oid), TypeKind::Int8) => Ok(Value::Int8(i64::from(*oid))),
         (Value::Oid(oid), TypeKind::Int4) => Ok(Value::Int4(*oid as i32)),
         (Value::Int4(_) | Value::Int8(_), TypeKind::Bit) => Ok(to_bits(value.as_integer().unwrap_or_default(), to)),
-        (_, kind) if is_tid_to_key(from, to) => number(&Value::Int8(row_identity::key_of(value)?), kind),
         (Value::Bytea(bytes), _) => from_bytes(bytes, from, to),
         _ => datetime(value, from, to, context),
     }

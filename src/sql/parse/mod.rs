@@ -105,12 +105,6 @@ pub struct Parsed {
 }
 
 impl Parsed {
-    /// The same with the row's key in place of each `ctid`, if it names any. It must be the only statement of its script.
-    pub fn with_ctid_as_key(self) -> Option<Parsed> {
-        self.source.take_ctid_as_key();
-        self.source.names_row_identity().then_some(self)
-    }
-
     /// Parses the next statement that is not empty.
     fn read(source: &Arc<Source>, scanner: &mut Scanner<'_>) -> Result<Option<Parsed>> {
         while !scanner.is_at_end() {

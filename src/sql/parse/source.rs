@@ -21,8 +21,6 @@ pub struct Source {
     pub(in crate::sql) variables: Variables,
     /// Set by the parser, which shares the source with the statements before.
     names_row_identity: AtomicBool,
-    /// See [`Parsed::with_ctid_as_key`](super::Parsed).
-    has_ctid_as_key: AtomicBool,
     /// It has a spelling of PostgreSQL 16 or later that leaves no trace in the tree. Older nodes could not read it as stored SQL.
     has_recent_spelling: AtomicBool,
 }
@@ -37,7 +35,6 @@ impl Source {
             unicode_folded: BTreeSet::new(),
             variables: Variables::default(),
             names_row_identity: AtomicBool::new(false),
-            has_ctid_as_key: AtomicBool::new(false),
             has_recent_spelling: AtomicBool::new(false),
         }
     }
@@ -51,14 +48,6 @@ impl Source {
 
     pub(in crate::sql) fn names_row_identity(&self) -> bool {
         self.names_row_identity.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn take_ctid_as_key(&self) {
-        self.has_ctid_as_key.store(true, Ordering::Relaxed);
-    }
-
-    pub(in crate::sql) fn has_ctid_as_key(&self) -> bool {
-        self.has_ctid_as_key.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_recent_spelling(&self) {

@@ -6,7 +6,7 @@
 
 use super::{Call, bytea, bytes::hexadecimal, integer};
 use crate::{
-    base::{sqlstate::SqlState, text::positions::number_of, types::TypeKind, value::Value},
+    base::{fiber, sqlstate::SqlState, text::{Style, positions::{number_of, parse_tid}}, types::{DataType, TypeKind}, value::Value},
     error::{Error, Result},
     sql::expr::registry::{Entry, internal},
 };
@@ -18,8 +18,8 @@ pub(crate) const TID_OF_STORED_KEY: &str = "tid_of_stored_key";
 pub(crate) const TID_OF_INTEGER: &str = "tid_of_integer";
 /// The least and the greatest integer that can have a `tid`.
 pub(crate) const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
-/// Gives its first argument, the text of a row's `tid`. The second, the row's key, is there for the binder.
-pub(crate) const TID_BESIDE_KEY: &str = "tid_beside_key";
+/// Gives its argument, a text or an array that is compared with keys, and fails if that has the text of a `tid`.
+pub(crate) const KEY_TEXT: &str = "key_text";
 /// Takes the number of a row among those with its `tid`, and fails unless that is 1.
 pub(crate) const IS_ONLY_ROW: &str = "is_only_row_of_tid";
 
@@ -33,7 +33,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(TID_OF_INTEGER, |_, arguments| Ok(of_integer(integer(arguments, 0)?))),
     internal(INTEGER_BOUNDS[0], |call, arguments| bound(call, &arguments[0], i64::MIN)),
     internal(INTEGER_BOUNDS[1], |call, arguments| bound(call, &arguments[0], i64::MAX)),
-    internal(TID_BESIDE_KEY, |_, arguments| Ok(arguments[0].clone())),
+    internal(KEY_TEXT, |_, arguments| check_key_text(&arguments[0]).map(|()| arguments[0].clone())),
     internal(IS_ONLY_ROW, |_, arguments| is_only_row(integer(arguments, 0)?)),
 ];
 
@@ -46,12 +46,23 @@ fn is_only_row(number: i64) -> Result<Value> {
         .with_hint("Name the row by its primary key, or add a condition on other columns."))
 }
 
-/// The integer key that a `tid` stands for. Routines for earlier releases assign `ctid` to integer variables.
-pub(crate) fn key_of(tid: &Value) -> Result<i64> {
-    key_at(tid).ok_or_else(|| {
-        Error::new(SqlState::DATATYPE_MISMATCH, "this ctid is a hash, and cannot be converted to an integer")
-            .with_hint("Select the primary key, or ctid::bigint, or declare the variable as tid.")
-    })
+/// Whether a literal begins as a `tid` or an array of them does.
+pub(crate) fn starts_like_tid(written: &str) -> bool {
+    let start = written.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '{' | '"'));
+    let block = start.strip_prefix('(').and_then(|rest| rest.split_once(','));
+    block.is_some_and(|(block, _)| block.trim().parse::<u64>().is_ok())
+}
+
+fn check_key_text(value: &Value) -> Result<()> {
+    if let Value::Array(array) = value {
+        fiber::charge(10 * array.values.len());
+        return array.values.iter().try_for_each(check_key_text);
+    }
+    let is_tid = |text: &&str| starts_like_tid(text) && parse_tid(text, DataType::of(TypeKind::Tid), &Style::default()).is_ok();
+    let Some(text) = value.as_text().filter(is_tid) else { return Ok(()) };
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("cannot compare ctid with the text \"{text}\""))
+        .with_detail("In this database ctid is the row's key, unless the statement has a tid.")
+        .with_hint("Cast the text to tid."))
 }
 
 fn key_at(tid: &Value) -> Option<i64> {
