@@ -19,7 +19,11 @@ use crate::{
     catalog::{Catalog, Index, IndexState, Table},
     error::Error,
 };
-use std::{cell::RefCell, collections::{BTreeMap, VecDeque}, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 /// How long a read waits for a new leader to learn the outcome of a schema change.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -74,12 +78,14 @@ fn has_only_gained_indexes(old: &Table, new: &Table) -> bool {
     let is_kept = |index: &Index| {
         let is_unfinished = matches!(index.state, IndexState::Building | IndexState::Filling);
         new.index(index.id).is_some_and(|now| {
-            now == index || is_unfinished && *now == Index { state: now.state, completed: now.completed, ..index.clone() }
+            now == index
+                || is_unfinished && *now == Index { state: now.state, completed: now.completed, ..index.clone() }
         })
     };
     old.indexes != new.indexes
         && old.indexes.iter().all(is_kept)
-        && *old == Table { version: old.version, indexes: old.indexes.clone(), next_index: old.next_index, ..new.clone() }
+        && *old
+            == Table { version: old.version, indexes: old.indexes.clone(), next_index: old.next_index, ..new.clone() }
 }
 
 impl TableUse {

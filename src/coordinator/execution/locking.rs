@@ -41,9 +41,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::LockRow { table, key, mode, wait } => {
             execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
             before_nested_reads(execution).await?;
-            if execution.state.depth == 0 {
-                execution.connection.cursor_rows.note_lock(table, &key);
-            }
+            execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
             // The lock needs the snapshot.
             execution.transaction();
             let table = execution.connection.catalog().table(table).cloned();

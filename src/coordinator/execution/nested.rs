@@ -31,7 +31,11 @@ use crate::{
         Privileges, Table,
         trigger::{Trigger, TriggerEvent},
     },
-    coordinator::state::{connection::Connection, open_cursors::CursorUse},
+    coordinator::state::{
+        connection::Connection,
+        cursor_rows::{CursorRow, Passed},
+        open_cursors::CursorUse,
+    },
     error::{Error, Result},
     sql::{
         access::Need,
@@ -58,6 +62,8 @@ const CALL_BYTES: usize = 96 << 10;
 
 /// What a caller wants that reads a statement to its end.
 pub const ALL_ROWS: u64 = u64::MAX;
+/// The same for a routine's cursor, which also needs the keys of the rows that it locks.
+pub const CURSOR_ROWS: u64 = ALL_ROWS - 1;
 
 /// What a nested statement did.
 #[derive(Debug, Default)]
@@ -130,6 +136,10 @@ pub struct Cursor {
     pub statement: Arc<Statement>,
     /// Set if other statements may run between its rows.
     pub usage: Option<Rc<CursorUse>>,
+    /// The rows that a routine's cursor has locked.
+    pub locked: Option<Rc<CursorRow>>,
+    /// The rows that a routine has fetched.
+    pub passed: Passed,
     /// The charge of a cursor that a routine has opened by name.
     pub memory: Option<Held>,
     /// How many rows the statement changed, or how many it has returned so far.
@@ -146,7 +156,7 @@ impl Cursor {
         let Some(query) = &mut self.query else { return self.ready.pop().await };
         before_effect(execution).await?;
         let mut inner = Execution { connection: execution.connection, state: &mut self.state };
-        let batch = with_stack(Box::pin(inner.next_batch(query))).await?;
+        let batch = with_stack(Box::pin(next_recorded(&mut inner, query, self.locked.as_ref()))).await?;
         if self.memory.is_some() && batch.is_some() {
             // Its rows may wait for any time, like those of a client's cursor.
             query.check_room(inner.connection.core.shard.scratch().budget())?;
@@ -177,6 +187,20 @@ impl Cursor {
         while self.next(execution).await?.is_some() {}
         Ok(Outcome { rows: self.rows })
     }
+}
+
+/// The next rows of a query, whose locks a cursor may have to know.
+pub async fn next_recorded(
+    execution: &mut Execution<'_>,
+    query: &mut Query,
+    cursor: Option<&Rc<CursorRow>>,
+) -> Result<Option<Batch>> {
+    let interrupted = execution.connection.cursor_rows.resume_recording(cursor, execution.state.depth);
+    let next = execution.next_batch(query).await;
+    let rows = next.as_ref().ok().and_then(Option::as_ref).map_or(0, |batch| batch.rows);
+    let next = execution.connection.cursor_rows.note_rows(rows).and(next);
+    execution.connection.cursor_rows.end_recording(interrupted);
+    next
 }
 
 /// Parses the text of one statement.
@@ -248,6 +272,8 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         let statement = current_plan(&mut inner, plan, &values).await?;
+        let locked = (wanted == CURSOR_ROWS && locks_rows(&statement))
+            .then(|| CursorRow::new(Rc::new([]), &statement.body, inner.connection.core.shard.scratch().budget()));
         let started = match &statement.body {
             Body::Define(_) | Body::Utility(_) | Body::Explain(_) => {
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
@@ -255,10 +281,10 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
                 (0, ready, None)
             }
             // A schema change can make the first lock stale, and only here can the statement still run again.
-            Body::Query(_) if wanted == ALL_ROWS && locks_on_fetch(&statement, inner.connection) => {
+            Body::Query(_) if wanted >= CURSOR_ROWS && locks_on_fetch(&statement, inner.connection) => {
                 let (rows, ready, mut query) = start(&mut inner, &statement, values).await?;
                 if let Some(running) = &mut query {
-                    match inner.next_batch(running).await? {
+                    match next_recorded(&mut inner, running, locked.as_ref()).await? {
                         None => query = None,
                         first => running.put_back(first),
                     }
@@ -270,17 +296,20 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
             }
             // Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
             Body::Query(_) if locks_rows(&statement) => {
-                let (rows, ready) = run_query(&mut inner, &statement, values, wanted).await?;
+                let interrupted = inner.connection.cursor_rows.resume_recording(locked.as_ref(), inner.state.depth);
+                let ran = run_query(&mut inner, &statement, values, wanted).await;
+                inner.connection.cursor_rows.end_recording(interrupted);
+                let (rows, ready) = ran?;
                 inner.apply_effects().await?;
                 (rows, ready, None)
             }
             _ if is_call => (0, run_call(&mut inner, &statement, values).await?, None),
             _ => start(&mut inner, &statement, values).await?,
         };
-        Ok((statement, started))
+        Ok((statement, locked, started))
     };
-    let (statement, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
-    Ok(Cursor { statement, usage: None, memory: None, rows, ready, query, state })
+    let (statement, locked, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
+    Ok(Cursor { statement, usage: None, locked, passed: Passed::default(), memory: None, rows, ready, query, state })
 }
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
@@ -393,7 +422,7 @@ pub async fn run_query(
 ) -> Result<(u64, Kept)> {
     if let Some(program) = locking_program(execution, statement, &values)
         && wanted > 0
-        && !execution.connection.cursor_rows.is_recording()
+        && !execution.connection.cursor_rows.is_recording(execution.state.depth)
     {
         let context = statement_context(execution, statement, values).await?;
         let row = Box::pin(run_program(execution, program, &context)).await?;
@@ -403,14 +432,14 @@ pub async fn run_query(
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
         batches = Kept::spilling(execution.connection);
-        let is_of_client = execution.state.depth == 0;
-        if is_of_client {
+        let is_recorded = execution.connection.cursor_rows.is_recording(execution.state.depth);
+        if is_recorded {
             execution.connection.cursor_rows.restart_recording();
         }
         while rows < wanted
             && let Some(batch) = execution.next_batch(&mut query).await?
         {
-            if is_of_client {
+            if is_recorded {
                 execution.connection.cursor_rows.note_rows(batch.rows)?;
             }
             rows += batch.rows as u64;

@@ -62,7 +62,11 @@ pub async fn send_in_row_order(execution: &mut Execution<'_>, batch: &mut WriteB
 }
 
 /// The same, where an error about one of these keys names its line of the input.
-pub async fn send_lines(execution: &mut Execution<'_>, batch: &mut WriteBatch, lines: &BTreeMap<Vec<u8>, u64>) -> Result<()> {
+pub async fn send_lines(
+    execution: &mut Execution<'_>,
+    batch: &mut WriteBatch,
+    lines: &BTreeMap<Vec<u8>, u64>,
+) -> Result<()> {
     let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
     let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
     sent.map_err(|error| match error.key().and_then(|key| lines.get(key)) {

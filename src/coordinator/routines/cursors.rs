@@ -3,7 +3,12 @@
 use super::{frame::Frame, rows::RowReader, values::Typed};
 use crate::{
     base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
-    coordinator::execution::{Execution, nested::Cursor, plan_size::plan_bytes, tables_in_use::note_cursor},
+    coordinator::execution::{
+        Execution,
+        nested::{CURSOR_ROWS, Cursor},
+        plan_size::plan_bytes,
+        tables_in_use::note_cursor,
+    },
     error::{Error, Result},
     sql::syntax::program::{Rows, Sql, Target},
 };
@@ -89,9 +94,9 @@ pub fn may_name_file(parameter: &Value) -> bool {
     matches!(parameter, Value::Record(fields) if matches!(fields[..], [Value::Int8(_), Value::Oid(_)]))
 }
 
-/// Begins a statement that must return rows.
-pub async fn open_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<RowReader> {
-    let reader = frame.open(rows, crate::coordinator::execution::nested::ALL_ROWS).await?;
+/// Begins a statement that must return rows. See [`Frame::open`] for `wanted`.
+pub async fn open_query(frame: &mut Frame<'_>, rows: &Rows, wanted: u64) -> Result<RowReader> {
+    let reader = frame.open(rows, wanted).await?;
     if !reader.returns_rows {
         let message = "cannot open a statement that returns no rows as cursor";
         return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, message).with_hint("Add RETURNING."));
@@ -102,7 +107,11 @@ pub async fn open_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<RowReader>
 /// A change has run to its end by now, so only a query still uses its tables.
 fn with_tables_in_use(frame: &mut Frame<'_>, mut reader: RowReader) -> RowReader {
     if !reader.is_change {
-        reader.cursor.usage = Some(note_cursor(frame.execution.connection, &reader.cursor.statement, Vec::new()));
+        let usage = note_cursor(frame.execution.connection, &reader.cursor.statement, Vec::new());
+        if let Some(locked) = &reader.cursor.locked {
+            locked.usage.get_or_init(|| usage.clone());
+        }
+        reader.cursor.usage = Some(usage);
     }
     reader
 }
@@ -117,7 +126,8 @@ pub async fn open_bound(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql])
         frame.declare(slot).await?;
         frame.assign(&Target { slot, fields: Vec::new() }, value).await?;
     }
-    let reader = frame.open_static(query).await?;
+    let (plan, values) = frame.prepare(query).await?;
+    let reader = RowReader::open(&mut frame.execution, frame.code, &plan, values, CURSOR_ROWS).await?;
     Ok(with_tables_in_use(frame, reader))
 }
 
@@ -137,7 +147,7 @@ pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows:
             .with_hint("CLOSE those that are not needed any more."));
     }
     let mut reader = match rows {
-        Some(rows) => open_query(frame, rows).await?,
+        Some(rows) => open_query(frame, rows, CURSOR_ROWS).await?,
         None => open_bound(frame, cursor, arguments).await?,
     };
     let parameters = reader.cursor.state.context.iter().flat_map(|context| &context.parameters);

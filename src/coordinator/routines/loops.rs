@@ -14,6 +14,7 @@ use crate::{
         value::{Array, Value},
     },
     coordinator::execution::held_rows::send_held_rows,
+    coordinator::execution::nested::ALL_ROWS,
     error::{Error, Result},
     sql::syntax::program::{LoopKind, Sql, Step, Target},
 };
@@ -120,7 +121,7 @@ impl<'p> Source<'p> {
                 Source::Range { slot: *slot, next, last, step: if *is_reverse { -step } else { step } }
             }
             LoopKind::Query { into, rows } => {
-                Source::Rows { into, reader: Box::new(cursors::open_query(frame, rows).await?) }
+                Source::Rows { into, reader: Box::new(cursors::open_query(frame, rows, ALL_ROWS).await?) }
             }
             LoopKind::Cursor { into, cursor, arguments } => {
                 Source::Rows { into, reader: Box::new(cursors::open_bound(frame, *cursor, arguments).await?) }

@@ -8,6 +8,7 @@ use crate::{
     base::{batch::Batch, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::execution::{
         Execution,
+        locking::without_changed_rows,
         nested::{self, Cursor, row_of},
         plan::CachedPlan,
     },
@@ -72,12 +73,34 @@ impl RowReader {
 
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
-        while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
-            let Some(batch) = Box::pin(self.cursor.next(execution)).await? else { return Ok(None) };
-            self.set_batch(batch);
+        loop {
+            while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
+                let Some(batch) = Box::pin(self.cursor.next(execution)).await? else {
+                    self.cursor.passed.add(None);
+                    return Ok(None);
+                };
+                self.set_batch(batch);
+            }
+            self.taken += 1;
+            if self.cursor.locked.is_none() || Box::pin(self.is_unchanged(execution)).await? {
+                self.cursor.passed.add(Some(1));
+                return Ok(self.batch.as_ref().map(|batch| Typed::row(self.row_type, row_of(batch, self.taken - 1))));
+            }
+            execution.connection.cancel.check()?;
         }
-        self.taken += 1;
-        Ok(self.batch.as_ref().map(|batch| Typed::row(self.row_type, row_of(batch, self.taken - 1))))
+    }
+
+    /// False if the cursor has locked the row that was just taken, and its transaction has changed or deleted it since.
+    async fn is_unchanged(&self, execution: &mut Execution<'_>) -> Result<bool> {
+        let (Some(locked), Some(batch)) = (&self.cursor.locked, &self.batch) else { return Ok(true) };
+        // The loop of a procedure may outlast its transaction.
+        let open = execution.connection.transaction.as_ref();
+        if !open.zip(locked.usage.get()).is_some_and(|(open, usage)| open.cursors.contains(usage)) {
+            return Ok(true);
+        }
+        let row = without_changed_rows(execution, locked, batch.slice(self.taken - 1, 1)).await?;
+        locked.stand_on(Some(&row));
+        Ok(row.rows > 0)
     }
 
     fn set_batch(&mut self, batch: Batch) {

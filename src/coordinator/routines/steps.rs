@@ -197,7 +197,7 @@ async fn result(frame: &mut Frame<'_>, value: &Sql) -> Result<Value> {
 }
 
 async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
-    let (mut reader, context) = (cursors::open_query(frame, rows).await?, frame.context());
+    let (mut reader, context) = (cursors::open_query(frame, rows, ALL_ROWS).await?, frame.context());
     frame.row_count = 0;
     while let Some(row) = reader.next(&mut frame.execution).await? {
         let (typed, to) = (result_of(row, frame.result, &context)?, (&*frame.code.routine, frame.result));

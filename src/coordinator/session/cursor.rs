@@ -24,12 +24,13 @@ use crate::{
             catch_up::current_plan,
             kept::Kept,
             locking::{locks_on_fetch, without_changed_rows},
-            nested::locks_rows,
+            nested::{locks_rows, next_recorded},
             plan_size::kept_bytes,
             read::point_read,
             subplans::statement_context,
             tables_in_use::note_cursor,
         },
+        state::cursor_rows::{Passed, Recording},
     },
     error::{Error, Result},
     sql::{
@@ -110,7 +111,7 @@ pub(super) async fn declare_cursor(
     session.portals.insert(name, portal);
     let last_in_batch = session.state.last_in_batch;
     let begun = begin_portal(session, name).await;
-    session.connection.cursor_rows.end_recording();
+    session.connection.cursor_rows.end_recording(Recording::default());
     begun?;
     current
         .usage
@@ -191,7 +192,7 @@ pub(super) async fn start_fetch(
     fetch.check_fields(&fields)?;
     session.run = match scrolled(session, name, travel, true).await? {
         Some((count, batches)) => Run::Rows { batches, tag: format!("FETCH {count}").into() },
-        None => Run::Fetch(Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 }),
+        None => Run::Fetch(go_forward(session, name, travel).await?),
     };
     Ok(Started::Rows(fields))
 }
@@ -202,7 +203,11 @@ pub(super) async fn move_cursor(session: &mut Session, name: &str, travel: Trave
     if let Some((count, _)) = scrolled(session, name, travel, false).await? {
         return Ok(count as u64);
     }
-    let mut fetching = Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 };
+    // MOVE 0 only tells whether the cursor stands on a row.
+    if let (Travel::Relative(0), Some(passed)) = (travel, passed_of(session, name)) {
+        return Ok((passed.rows > 0 && !passed.is_at_end).into());
+    }
+    let mut fetching = go_forward(session, name, travel).await?;
     while next_of_cursor(session, &mut fetching, usize::MAX).await?.is_some() {}
     Ok(fetching.given)
 }
@@ -247,6 +252,14 @@ pub(super) async fn next_of_cursor(
     if rows_max == 0 {
         return Ok(None);
     }
+    let batch = next_unchanged(session, fetching, rows_max).await?;
+    if let Some(passed) = session.portals.get_mut(&fetching.cursor).and_then(|portal| portal.passed.as_mut()) {
+        passed.add(batch.as_ref().map(|batch| batch.rows));
+    }
+    Ok(batch)
+}
+
+async fn next_unchanged(session: &mut Session, fetching: &mut Fetching, rows_max: usize) -> Result<Option<Batch>> {
     let Some(current) = session.portals.get(&fetching.cursor).and_then(|portal| portal.current.clone()) else {
         return next_rows(session, fetching, rows_max).await;
     };
@@ -281,11 +294,7 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
     let current = portal.current.clone();
     let (batch, run) = match portal.suspended.take() {
         Some(Run::Query(mut query)) => {
-            session.connection.cursor_rows.resume_recording(current.as_ref());
-            let next = session.execution().next_batch(&mut query).await;
-            let rows = next.as_ref().ok().and_then(Option::as_ref).map_or(0, |batch| batch.rows);
-            let next = session.connection.cursor_rows.note_rows(rows).and(next);
-            session.connection.cursor_rows.end_recording();
+            let next = next_recorded(&mut session.execution(), &mut query, current.as_ref()).await;
             let next = next
                 .and_then(|batch| query.check_room(session.connection.core.shard.scratch().budget()).map(|()| batch));
             if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
@@ -327,14 +336,28 @@ pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> 
     session.execution().apply_effects().await
 }
 
-/// How many rows a cursor without SCROLL goes.
-fn forward_only(travel: Travel) -> Result<usize> {
-    match travel {
-        Travel::Forward(None) => Ok(usize::MAX),
-        Travel::Forward(Some(count)) => Ok(count as usize),
-        _ => Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
-            .with_hint("Declare it with SCROLL option to enable backward scan.")),
-    }
+fn passed_of(session: &Session, name: &str) -> Option<Passed> {
+    session.portals.get(name)?.passed
+}
+
+/// Takes a cursor without SCROLL to the first row that a FETCH gives.
+async fn go_forward(session: &mut Session, name: &str, travel: Travel) -> Result<Fetching> {
+    let (skipped, left) = match (travel, passed_of(session, name)) {
+        (Travel::Forward(count), _) => (0, count.map_or(usize::MAX, |count| count as usize)),
+        (Travel::Relative(distance @ 1..), _) => (distance as usize - 1, 1),
+        (Travel::Absolute(row @ 1..), Some(passed)) if row as u64 > passed.rows + u64::from(passed.is_at_end) => {
+            ((row as u64 - passed.rows - 1) as usize, 1)
+        }
+        (Travel::Absolute(0), Some(Passed { rows: 0, is_at_end: false })) => (0, 0),
+        (Travel::Relative(0), Some(passed)) if passed.rows == 0 || passed.is_at_end => (0, 0),
+        _ => {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+                .with_hint("Declare it with SCROLL option to enable backward scan."));
+        }
+    };
+    let mut fetching = Fetching { cursor: name.to_string(), left: skipped, given: 0 };
+    while Box::pin(next_of_cursor(session, &mut fetching, usize::MAX)).await?.is_some() {}
+    Ok(Fetching { left, given: 0, ..fetching })
 }
 
 fn no_cursor(name: &str) -> Error {

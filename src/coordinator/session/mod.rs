@@ -467,6 +467,7 @@ impl Session {
         if found.failed {
             return Err(cannot_be_run(portal));
         }
+        found.passed = None;
         if let Some(run) = found.suspended.take() {
             found.current.iter().for_each(|current| current.lose_position());
             self.run = run;

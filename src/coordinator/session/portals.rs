@@ -7,7 +7,10 @@ use crate::{
     base::{sqlstate::SqlState, value::Value},
     coordinator::{
         execution::kept::Kept,
-        state::{cursor_rows::CursorRow, open_cursors::CursorUse},
+        state::{
+            cursor_rows::{CursorRow, Passed},
+            open_cursors::CursorUse,
+        },
     },
     error::Error,
     sql::{execute::memory::Held, expr::Context},
@@ -25,6 +28,8 @@ pub(super) struct Portal {
     pub context: Option<Arc<Context>>,
     /// Of a SCROLL cursor.
     pub scroll: Option<Box<Scroll>>,
+    /// Of any other. `None` once the Execute message has read from it, which does not count rows.
+    pub passed: Option<Passed>,
     /// The row that a declared cursor stands on, for WHERE CURRENT OF.
     pub current: Option<Rc<CursorRow>>,
     /// Of a cursor that a function has opened.
@@ -63,6 +68,7 @@ impl Portal {
             suspended: None,
             context: None,
             scroll: None,
+            passed: Some(Passed::default()),
             current: None,
             _usage: None,
             hold: None,

@@ -21,6 +21,7 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
         let memory = session.connection.core.session_memory.reserve(kept_bytes(prepared.plan()))?;
         let mut portal = Portal::new(Rc::new(prepared.keeping(memory)), Vec::new(), cursor.memory);
         (portal.values, portal.context, portal._usage) = (None, cursor.state.context, cursor.usage);
+        (portal.current, portal.passed) = (cursor.locked, Some(cursor.passed));
         portal.suspended = Some(match cursor.query {
             Some(mut query) => {
                 query.deadline = None;

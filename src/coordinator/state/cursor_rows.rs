@@ -48,6 +48,19 @@ pub enum CurrentRow {
 }
 
 impl CursorRow {
+    /// That of a cursor which stands before its first row.
+    pub fn new(fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
+        let locked = if let Body::Query(plan) = body { locked_tables(plan) } else { Vec::new() };
+        let has_locks = !locked.is_empty();
+        let tables = match body {
+            Body::PointRead(read) => vec![read.table.id],
+            Body::Query(plan) if !has_locks => scanned_tables(plan),
+            _ => locked,
+        };
+        let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
+        Rc::new(CursorRow { fields, tables, has_locks, current, locked, held, usage: OnceCell::new() })
+    }
+
     /// The tables of which it may be able to name a row.
     pub fn updatable_tables(&self) -> Vec<TableId> {
         let is_selected =
@@ -154,74 +167,93 @@ fn scanned_tables(plan: &Node) -> Vec<TableId> {
     tables
 }
 
+/// How far a cursor without SCROLL has gone.
+#[derive(Clone, Copy, Default)]
+pub struct Passed {
+    pub rows: u64,
+    /// It stands behind the last row.
+    pub is_at_end: bool,
+}
+
+impl Passed {
+    /// Follows a read that has given so many rows, or `None` at the end.
+    pub fn add(&mut self, rows: Option<usize>) {
+        self.rows += rows.unwrap_or(0) as u64;
+        self.is_at_end = rows.is_none();
+    }
+}
+
+/// The running query of a cursor with a locking clause.
+#[derive(Default)]
+pub struct Recording {
+    row: Weak<CursorRow>,
+    /// How many statements and functions it is inside of.
+    depth: u32,
+    /// What it has locked last.
+    last_locked: Keys,
+}
+
 /// The current rows by the names of their cursors.
 #[derive(Default)]
 pub struct CursorRows {
     by_name: BTreeMap<String, Weak<CursorRow>>,
-    /// The cursor that is being declared, if it has a locking clause.
-    recording: Weak<CursorRow>,
-    /// What its query has locked last.
-    last_locked: Keys,
+    recording: Recording,
 }
 
 impl CursorRows {
-    /// Registers a cursor that stands before its first row. Its locks are recorded until [`CursorRows::end_recording`].
+    /// Registers a client's cursor. Its locks are recorded until [`CursorRows::end_recording`].
     pub fn open(&mut self, name: &str, fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
         self.by_name.retain(|_, row| row.strong_count() > 0);
-        let locked = if let Body::Query(plan) = body { locked_tables(plan) } else { Vec::new() };
-        let has_locks = !locked.is_empty();
-        let tables = match body {
-            Body::PointRead(read) => vec![read.table.id],
-            Body::Query(plan) if !has_locks => scanned_tables(plan),
-            _ => locked,
-        };
-        let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
-        let row = Rc::new(CursorRow { fields, tables, has_locks, current, locked, held, usage: OnceCell::new() });
+        let row = CursorRow::new(fields, body, budget);
         self.by_name.insert(name.to_owned(), Rc::downgrade(&row));
-        self.recording = if has_locks { Rc::downgrade(&row) } else { Weak::new() };
+        self.resume_recording(Some(&row), 0);
         row
     }
 
-    /// The query of the cursor that is being declared starts, perhaps not for the first time.
+    /// The query that is recorded starts, perhaps not for the first time.
     pub fn restart_recording(&mut self) {
-        self.last_locked.clear();
-        if let Some(row) = self.recording.upgrade() {
+        self.recording.last_locked.clear();
+        if let Some(row) = self.recording.row.upgrade() {
             row.lose_position();
             row.held.borrow_mut().change(0);
         }
     }
 
-    /// The query of a cursor goes on, and may lock the rows that it produces.
-    pub fn resume_recording(&mut self, row: Option<&Rc<CursorRow>>) {
-        self.last_locked.clear();
-        self.recording = row.filter(|row| row.has_locks).map_or_else(Weak::new, Rc::downgrade);
+    /// The query of a cursor goes on, and may lock the rows that it produces. Returns the recording that this interrupts.
+    pub fn resume_recording(&mut self, row: Option<&Rc<CursorRow>>, depth: u32) -> Recording {
+        let row = row.filter(|row| row.has_locks).map_or_else(Weak::new, Rc::downgrade);
+        std::mem::replace(&mut self.recording, Recording { row, depth, last_locked: Keys::new() })
     }
 
-    /// Whether the running query is that of a cursor with a locking clause.
-    pub fn is_recording(&self) -> bool {
-        self.recording.strong_count() > 0
+    /// Whether the query that runs at this depth is that of a cursor with a locking clause.
+    pub fn is_recording(&self, depth: u32) -> bool {
+        self.recording.row.strong_count() > 0 && self.recording.depth == depth
     }
 
-    /// The client's statement locks a row.
-    pub fn note_lock(&mut self, table: TableId, key: &[u8]) {
-        if self.is_recording() {
-            self.last_locked.retain(|(other, _)| *other != table);
-            self.last_locked.push((table, key.to_vec()));
+    /// The statement at this depth locks a row.
+    pub fn note_lock(&mut self, depth: u32, table: TableId, key: &[u8]) {
+        if self.is_recording(depth) {
+            self.recording.last_locked.retain(|(other, _)| *other != table);
+            self.recording.last_locked.push((table, key.to_vec()));
         }
     }
 
-    /// The client's query has produced rows. One with a locking clause produces each right after its locks.
+    /// The query that is recorded has produced rows. It produces each right after its locks.
     pub fn note_rows(&mut self, count: usize) -> Result<()> {
-        let Some(row) = self.recording.upgrade() else { return Ok(()) };
-        let keys = std::mem::take(&mut self.last_locked);
+        let Some(row) = self.recording.row.upgrade() else { return Ok(()) };
+        let keys = std::mem::take(&mut self.recording.last_locked);
+        // This row was put back, and is known.
+        if count == 1 && keys.is_empty() && !row.locked.borrow().is_empty() {
+            return Ok(());
+        }
         row.held.borrow_mut().grow(keys.iter().map(|(_, key)| key.len()).sum::<usize>() + count * KEY_BYTES)?;
         row.locked.borrow_mut().extend(std::iter::repeat_n(if count == 1 { keys } else { Keys::new() }, count));
         Ok(())
     }
 
-    /// The cursor is declared.
-    pub fn end_recording(&mut self) {
-        self.recording = Weak::new();
+    /// The query of a cursor stops, and the one that it has interrupted goes on.
+    pub fn end_recording(&mut self, interrupted: Recording) {
+        self.recording = interrupted;
     }
 
     /// Finds a cursor. `is_nested` says that a function asks, which may mean a cursor of its own.

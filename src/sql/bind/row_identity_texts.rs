@@ -74,8 +74,15 @@ pub(super) fn checked_sides(binder: &mut Binder<'_>, mut sides: [Expr; 2], span:
 }
 
 /// The same for a value and the only column of a subquery.
-pub(super) fn checked_query(binder: &mut Binder<'_>, value: Expr, mut query: Query, span: Span) -> Result<(Expr, Query)> {
-    let ([field], true) = (&mut query.fields[..], binder.source.names_row_identity()) else { return Ok((value, query)) };
+pub(super) fn checked_query(
+    binder: &mut Binder<'_>,
+    value: Expr,
+    mut query: Query,
+    span: Span,
+) -> Result<(Expr, Query)> {
+    let ([field], true) = (&mut query.fields[..], binder.source.names_row_identity()) else {
+        return Ok((value, query));
+    };
     let [value, output] = checked_sides(binder, [value, column(0, field.data_type)], span)?;
     if !matches!(output, Expr::Column { .. }) {
         field.data_type = output.data_type();

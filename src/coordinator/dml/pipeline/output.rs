@@ -2,7 +2,11 @@
 
 use super::row_locks::may_come_from_old_values;
 use crate::{
-    base::{ids::TableId, time::Timestamp, write::{Write, WriteKind}},
+    base::{
+        ids::TableId,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
     catalog::Table,
     coordinator::{
         dml::insert::Outlet,

@@ -6,7 +6,16 @@
 
 use super::{Call, bytea, bytes::hexadecimal, integer};
 use crate::{
-    base::{fiber, sqlstate::SqlState, text::{Style, positions::{number_of, parse_tid}}, types::{DataType, TypeKind}, value::Value},
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        text::{
+            Style,
+            positions::{number_of, parse_tid},
+        },
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     error::{Error, Result},
     sql::expr::registry::{Entry, internal},
 };
@@ -58,7 +67,8 @@ fn check_key_text(value: &Value) -> Result<()> {
         fiber::charge(10 * array.values.len());
         return array.values.iter().try_for_each(check_key_text);
     }
-    let is_tid = |text: &&str| starts_like_tid(text) && parse_tid(text, DataType::of(TypeKind::Tid), &Style::default()).is_ok();
+    let is_tid =
+        |text: &&str| starts_like_tid(text) && parse_tid(text, DataType::of(TypeKind::Tid), &Style::default()).is_ok();
     let Some(text) = value.as_text().filter(is_tid) else { return Ok(()) };
     Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("cannot compare ctid with the text \"{text}\""))
         .with_detail("In this database ctid is the row's key, unless the statement has a tid.")
