@@ -91,6 +91,22 @@ pub fn check_encodings(client: &mut Client) {
     }
 }
 
+#[test]
+fn a_duplicate_key_has_its_line_beside_a_before_trigger() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let setup = "CREATE TABLE t (a int PRIMARY KEY, b int UNIQUE); INSERT INTO t VALUES (0, 0); \
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; \
+        CREATE TRIGGER keep BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION keep()";
+    client.batch_execute(setup).unwrap();
+    let many = String::from_iter((1..=1500).map(|n| format!("{n}\t{n}\n"))) + "1\t-1\n-2\t-2\n";
+    for (data, line) in [("1\t1\n0\t2\n0\t3\n", 2), ("1\t1\n2\t2\n3\t1\n4\t4\n", 3), (&many, 1501)] {
+        let error = copy_error(&mut client, "COPY t FROM STDIN", &[data.as_bytes()]);
+        assert_eq!((error.code().code(), error.where_()), ("23505", Some(&*format!("COPY t, line {line}"))));
+    }
+}
+
 fn export_error(client: &mut Client, statement: &str) -> String {
     match client.copy_out(statement) {
         Ok(mut reader) => format!("{:?}", reader.read_to_end(&mut Vec::new()).expect_err(statement)),
