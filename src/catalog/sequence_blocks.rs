@@ -249,6 +249,22 @@ impl SequenceBlocks {
         Some(before)
     }
 
+    /// Takes back the last `count` values, which end with `last`, unless another was given out since. They may be of the blocks
+    /// before, so no other node may have reserved any.
+    pub fn take_back(&self, sequence: &Sequence, last: i64, count: i64) -> bool {
+        let mut entries = self.entries();
+        let block =
+            entries.get_mut(&sequence.counter()).filter(|entry| !entry.is_claimed).and_then(|it| it.block.as_mut());
+        let Some(block) = block.filter(|it| it.options == sequence.options && it.value.last_value == last) else {
+            return false;
+        };
+        let Some(before) = count.checked_mul(block.options.increment).and_then(|span| last.checked_sub(span)) else {
+            return false;
+        };
+        (block.value.last_value, block.left) = (before, block.left + count);
+        true
+    }
+
     /// Whether a task has the claim.
     pub fn is_claimed(&self, id: CounterId) -> bool {
         self.entries().get(&id).is_some_and(|entry| entry.is_claimed)

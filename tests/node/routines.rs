@@ -106,3 +106,16 @@ fn sequences_repeat_no_value_and_functions_lose_no_write() {
     nodes[0].connect().batch_execute("SELECT setval('s', 1)").unwrap();
     assert!(!are_new(&mut given, &draw(&nodes)));
 }
+
+#[test]
+fn a_failed_insert_of_a_loop_uses_up_no_later_values_of_a_sequence() {
+    let folder = crate::harness::Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE t (id serial PRIMARY KEY, n int UNIQUE); INSERT INTO t VALUES (0, 40)").unwrap();
+    let fill = "DO 'BEGIN FOR i IN 1..300 LOOP INSERT INTO t (n) VALUES (i); END LOOP; END'";
+    assert_eq!(client.batch_execute(fill).unwrap_err().code().unwrap().code(), "23505");
+    let drawn =
+        "SELECT min(n), max(n), count(DISTINCT n) FROM (SELECT nextval('t_id_seq') n FROM generate_series(1, 1000)) s";
+    assert_eq!(crate::sql::rows(&mut client, drawn), [["41", "1040", "1000"]]);
+}

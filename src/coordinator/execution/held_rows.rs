@@ -7,7 +7,7 @@
 //! those of the single statements. No handler may lie between an INSERT and the routine or statement that holds its row, which returns
 //! that error in place of any later one.
 
-use super::{Execution, write::batch_for};
+use super::{Execution, sequences::give_back, write::batch_for};
 use crate::{
     base::{
         features::Feature,
@@ -37,6 +37,8 @@ const BYTES_MAX: usize = 128 << 10;
 pub struct HeldRow {
     pub table: Arc<Table>,
     pub writes: Vec<Write>,
+    /// The last value that it has drawn, after the oid of its sequence.
+    pub drawn: Option<(u32, i64)>,
     /// The owner of the SECURITY DEFINER function that ran it, whose privileges decide what an error shows.
     pub definer: Option<RoleId>,
     /// Its routine, as the context of an error names it, and its line.
@@ -147,12 +149,18 @@ async fn write_rows(connection: &mut Connection, rows: Vec<HeldRow>) -> Result<(
         let kv = &connection.open_transaction().kv;
         cancel.race(kv.release_statement(kv.statement())).await?;
     }
-    for HeldRow { table, writes, definer, place: (routine, line) } in rows {
+    let mut rows = rows.into_iter();
+    while let Some(HeldRow { table, writes, drawn, definer, place: (routine, line) }) = rows.next() {
         connection.begin_statement();
         let (mut batch, lock_timeout) = (batch_of(connection, &table), connection.lock_timeout());
         batch.push_all(writes)?;
         let kv = &mut connection.open_transaction().kv;
         if let Err(error) = cancel.race(kv.send_in_row_order(&mut batch, lock_timeout)).await {
+            // The later rows would not have been computed.
+            if let Some((oid, value)) = drawn {
+                let later = rows.filter_map(|row| row.drawn).filter(|(other, _)| *other == oid);
+                give_back(connection, (oid, value), later.map(|(_, value)| value));
+            }
             let caller = connection.set_definer(definer);
             let error = connection.named(error);
             connection.set_definer(caller);

@@ -15,7 +15,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     catalog::{
-        Catalog,
+        Catalog, TEMPORARY_SCHEMA,
         sequence::{Sequence, SequenceValue},
         sequence_blocks::{Block, Claim, Counter, CounterId, SequenceBlocks, Validity},
         system_tablet,
@@ -52,6 +52,27 @@ pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Optio
         true => Validity::Leased(core.shard.env().now()),
     };
     blocks(&core.shard).take(sequence, validity)
+}
+
+/// Undoes the draws of values that nobody has seen, which followed `kept`. It does nothing if others have drawn between or after
+/// them, or in a cluster, where that cannot be told.
+pub(super) fn give_back(connection: &Connection, (oid, kept): (u32, i64), unused: impl Iterator<Item = i64>) {
+    let (catalog, shard) = (connection.catalog(), &connection.core.shard);
+    let Some(sequence) = catalog.sequence(oid) else { return };
+    let (mut last, mut count) = (kept, 0);
+    for value in unused {
+        if last.checked_add(sequence.options.increment) != Some(value) {
+            return;
+        }
+        (last, count) = (value, count + 1);
+    }
+    let counters = &connection.temporary.counters;
+    if sequence.schema == TEMPORARY_SCHEMA && counters.value(sequence).last_value == last {
+        counters.set_value(sequence, SequenceValue { last_value: kept, is_called: true });
+    } else if shard.router().has_other_nodes() || !blocks(shard).take_back(sequence, last, count) {
+        return;
+    }
+    connection.sequences.remember((oid, kept), true, || catalog.clone());
 }
 
 /// What came of an attempt to get a block.

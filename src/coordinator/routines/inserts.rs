@@ -48,7 +48,7 @@ pub async fn hold(frame: &mut Frame<'_>, sql: &Sql) -> Result<bool> {
     }
     execution.connection.note_plan(&statement);
     execution.connection.check_writable(statement.body.command())?;
-    let context = execution.context(values);
+    let (context, drawn_before) = (execution.context(values), execution.connection.sequences.last());
     let writes = writes_to_hold(execution, (&statement, program), &context).await?;
     if context.has_effects() {
         before_effect(execution).await?;
@@ -58,7 +58,8 @@ pub async fn hold(frame: &mut Frame<'_>, sql: &Sql) -> Result<bool> {
     execution.state.release_context();
     if let Some(writes) = writes {
         let (definer, line) = (execution.connection.definer, frame.place.map_or(0, |(line, _)| line));
-        let row = HeldRow { table: program.table.clone(), writes, definer, place: (frame.code.shown(), line) };
+        let drawn = execution.connection.sequences.last().filter(|last| Some(*last) != drawn_before);
+        let row = HeldRow { table: program.table.clone(), writes, drawn, definer, place: (frame.code.shown(), line) };
         held.push(execution.connection, row).await?;
     }
     Ok(true)

@@ -25,6 +25,12 @@ impl SessionSequences {
         self.0.borrow().clone()
     }
 
+    /// The sequence of the last `nextval`, and its `currval`.
+    pub fn last(&self) -> Option<(u32, i64)> {
+        let values = self.0.borrow();
+        values.last.and_then(|oid| Some((oid, *values.current.get(&oid)?)))
+    }
+
     /// Replaces all values.
     pub fn restore(&self, values: Rc<DrawnValues>) {
         self.0.replace(values);
