@@ -84,7 +84,7 @@ pub struct Query {
     pub deadline: Option<Duration>,
     /// What fragments did, by source; empty unless the query is watched.
     fragments: Vec<Measurements>,
-    pub access: ReplicaAccess,
+    access: ReplicaAccess,
     scanned: ScannedReplicas,
     clock: Option<Clock>,
     /// Gets the reads of the queries that this one starts.

@@ -2,7 +2,7 @@
 
 use super::{deferred::DeferredWrites, settings::Consistency};
 use crate::{
-    base::{modes::Quorum, session::SessionToken, sqlstate::SqlState},
+    base::{session::SessionToken, sqlstate::SqlState},
     catalog::Table,
     error::Error,
     kv::{
@@ -22,11 +22,6 @@ pub struct ReplicaAccess {
 }
 
 impl ReplicaAccess {
-    /// Makes reads ask every replica, and no node that stands in for one.
-    pub fn read_all_replicas(&mut self) {
-        (self.consistency.read_quorum, self.consistency.sloppy) = (Some(Quorum::All), Some(false));
-    }
-
     /// The quorum coordinator for a table.
     pub fn quorums<'a>(&'a self, kv: &'a Kv, table: &'a Table) -> Quorums<'a> {
         let Consistency { write_quorum: write, read_quorum: read, sloppy, .. } = self.consistency;

@@ -1,6 +1,7 @@
 //! Finds the routines that an index may call, directly or through others.
 
 use crate::{
+    base::ids::SchemaId,
     catalog::{Catalog, Index, Routine},
     sql::parse::{called_names_in, names_in},
 };
@@ -11,7 +12,12 @@ pub type Callees = BTreeMap<(u32, Vec<String>), Vec<u32>>;
 
 /// Their oids, for an index that was built under the search path `path`.
 pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
-    let mut open: Vec<u32> = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
+    let called = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid);
+    with_callees(catalog, called.collect(), path, callees)
+}
+
+/// The oids of some routines, and of all that they may call.
+pub fn with_callees(catalog: &Catalog, mut open: Vec<u32>, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
     let mut seen = BTreeSet::new();
     while let Some(oid) = open.pop() {
         if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {
@@ -25,24 +31,28 @@ pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &
     seen
 }
 
-/// The routines that a body may find by name when it runs. Schemas that it has nothing to do with do not count: their owners must
-/// not be able to make others' indexes stale.
+/// The routines that a body may find by name when it runs.
 pub fn named_callees(catalog: &Catalog, caller: &Routine, path: &[String]) -> Vec<u32> {
     if caller.meanings.is_some() {
         return Vec::new();
     }
-    let called = called_names_in(&caller.body);
+    let (called, is_in_reach) = (called_names_in(&caller.body), reach_of(catalog, caller, path));
+    let named = catalog.routines().filter(|callee| called.contains(&callee.name) && is_in_reach(callee.schema));
+    named.map(|callee| callee.oid).collect()
+}
+
+/// Whether a body may find names in a schema. Those that it has nothing to do with do not count: their owners must not be able to
+/// make others' indexes stale.
+pub fn reach_of<'a>(catalog: &'a Catalog, caller: &'a Routine, path: &'a [String]) -> impl Fn(SchemaId) -> bool + 'a {
     let mut names = names_in(&caller.body);
     names.extend(caller.settings.iter().flat_map(|(_, value)| names_in(value)));
-    let is_in_reach = |callee: &Routine| {
-        catalog.schema(caller.schema).zip(catalog.schema(callee.schema)).is_some_and(|(own, other)| {
+    move |schema| {
+        catalog.schema(caller.schema).zip(catalog.schema(schema)).is_some_and(|(own, other)| {
             own.database == other.database
                 && (own.id == other.id
                     || other.name == "public"
                     || names.contains(&other.name)
                     || path.contains(&other.name))
         })
-    };
-    let named = catalog.routines().filter(|callee| called.contains(&callee.name) && is_in_reach(callee));
-    named.map(|callee| callee.oid).collect()
+    }
 }

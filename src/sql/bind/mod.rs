@@ -57,6 +57,7 @@ pub(crate) mod lookup;
 pub(crate) mod merge;
 mod modify;
 mod multi;
+mod multi_policies;
 pub mod multi_rules;
 pub(crate) mod new_values;
 mod order;

@@ -3,7 +3,7 @@
 //! Every table that a text names is read through [`visible_rows`], and every target is changed through [`restrict_change`]. Both
 //! put the conditions for existing rows below a [`Logical::Barrier`]. Foreign keys and index builds bind no text, and see all rows.
 
-use super::{Binder, policy_sql::bind_condition, target::Target};
+use super::{Binder, multi_policies::require_decided_by_key, policy_sql::bind_condition, target::Target};
 use crate::{
     base::{
         ids::{RoleId, TableId},
@@ -16,7 +16,7 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            expressions::{BOOL, columns_of, conjuncts, move_columns},
+            expressions::{BOOL, conjuncts, move_columns},
             logical::Logical,
             write::{ChangeSource, MergeAction, PolicyChecks, RowProgram},
         },
@@ -169,16 +169,20 @@ pub(super) fn restrict_change(
     if updates {
         checks.updated = Some(secured.check(binder, &with_select((Update, Side::Check), reads), new)?);
     }
-    if let Some(own) = finds {
-        let commands = Vec::from_iter([own].into_iter().chain((reads && own != Select).then_some(Select)));
+    let commands = finds.map(|own| Vec::from_iter([own].into_iter().chain((reads && own != Select).then_some(Select))));
+    if let Some(commands) = &commands {
         let scan = target_scan(input, target)?;
-        *scan = secured.barrier(binder, std::mem::replace(scan, Logical::one_row()), &commands)?;
+        *scan = secured.barrier(binder, std::mem::replace(scan, Logical::one_row()), commands)?;
+    }
+    if target.table.is_multi() {
+        secured.require_decided_by_key(binder, commands.as_deref().unwrap_or(&[Select, Update]))?;
+        let tests = [(Select, Side::Using), (Update, Side::Using)];
+        checks.replaced = checks.inserted.is_some().then(|| secured.check(binder, &tests, (new.0, existing.1))).transpose()?;
     }
     if target.table.is_multi() && checks.programs().any(|program| program.query.is_some()) {
         return Err(Error::unsupported("checking a row of a multi-leader table with a correlated subquery")
             .with_hint("Write the policy with IN (SELECT ...), or with a function."));
     }
-    checks.needs_newest_rows = target.table.is_multi() && !secured.decides_by_key(binder)?;
     Ok(Some(Arc::new(checks)))
 }
 
@@ -237,22 +241,11 @@ impl Secured {
         Ok(conditions)
     }
 
-    /// Whether all commands have the same conditions for old and new rows, and those read only the primary key.
-    fn decides_by_key(&self, binder: &mut Binder<'_>) -> Result<bool> {
-        use PolicyCommand::{Delete, Insert, Select, Update};
-        let texts = |command, side| {
-            let policies = self.applicable(binder, command, side).into_iter();
-            Vec::from_iter(policies.map(|(policy, sql)| (policy.is_permissive, sql)))
-        };
-        let visible = texts(Select, Side::Using);
-        let others = [(Insert, Side::Check), (Update, Side::Using), (Update, Side::Check), (Delete, Side::Using)];
-        if others.into_iter().any(|(command, side)| texts(command, side) != visible) {
-            return Ok(false);
-        }
-        let positions = Vec::from_iter(self.table.readable_columns().map(|(position, _)| position));
-        let conditions = self.filter(binder, &[Select])?;
-        let mut read = conditions.iter().flat_map(columns_of);
-        Ok(read.all(|place| self.table.key_positions().any(|key| positions.get(place) == Some(&key))))
+    /// Fails with 0A000 unless its key tells whether these commands find a row.
+    fn require_decided_by_key(&self, binder: &mut Binder<'_>, commands: &[PolicyCommand]) -> Result<()> {
+        let context = binder.context;
+        let (conditions, needs) = context.state.with_needs(|| self.filter(binder, commands))?;
+        require_decided_by_key(context.catalog, &self.table, (&conditions, &needs), context.search_path)
     }
 
     fn filter(&self, binder: &mut Binder<'_>, commands: &[PolicyCommand]) -> Result<Vec<Expr>> {

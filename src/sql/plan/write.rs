@@ -85,14 +85,14 @@ pub struct PolicyChecks {
     /// For the existing rows that MERGE and ON CONFLICT find. UPDATE and DELETE do not find those that would fail.
     pub before_update: Option<RowProgram>,
     pub before_delete: Option<RowProgram>,
-    /// The table is multi-leader, and only the newest version of a row tells whether the change may replace it.
-    pub needs_newest_rows: bool,
+    /// For the new rows of a multi-leader table, which may replace any row with their key. It reads only the key.
+    pub replaced: Option<RowProgram>,
 }
 
 impl PolicyChecks {
     /// All of its programs.
     pub fn programs(&self) -> impl Iterator<Item = &RowProgram> {
-        [&self.inserted, &self.updated, &self.before_update, &self.before_delete].into_iter().flatten()
+        [&self.inserted, &self.updated, &self.before_update, &self.before_delete, &self.replaced].into_iter().flatten()
     }
 }
 

@@ -134,20 +134,18 @@ fn a_restricted_role_cannot_replace_a_hidden_row_that_its_replica_lacks() {
         ];
         for write in writes {
             let error = ask(&mut ann, write).await.expect_err(write);
-            assert_eq!(error.state().as_str(), "57P03", "{write}: {error:?}");
+            assert_eq!(error.state().as_str(), "0A000", "{write}: {error:?}");
         }
+        run_on(&all[0], &["INSERT INTO keyed VALUES (2, 'bob', 0)"]).await;
         for write in ["INSERT INTO keyed VALUES (2, 'ann', 1)", "DELETE FROM keyed WHERE k = 1"] {
             ask(&mut ann, write).await.expect(write);
         }
         machines.simulation.mend_all();
         pass(env, 20).await;
-        ask(&mut ann, "INSERT INTO t VALUES (3, 'ann', 1)").await.unwrap();
-        let rows = "SELECT string_agg(k || who || v, ' ' ORDER BY k) FROM t";
-        assert_eq!(text(&all[2], rows).await, "1bob0 2bob0 3ann1");
-        ask(&mut ann, "SET distdb.mixed_transactions = on").await.unwrap();
-        ask(&mut ann, "BEGIN").await.unwrap();
-        ask(&mut ann, "DELETE FROM keyed").await.unwrap();
-        assert_eq!(ask(&mut ann, "DELETE FROM t").await.unwrap_err().state().as_str(), "0A000");
+        for (table, expected) in [("t", "1bob0 2bob0"), ("keyed", "2ann1 2bob0")] {
+            let rows = format!("SELECT string_agg(k || who || v, ' ' ORDER BY k, who) FROM {table}");
+            assert_eq!(text(&all[2], &rows).await, expected);
+        }
     });
 }
 

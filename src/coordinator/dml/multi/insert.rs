@@ -1,6 +1,6 @@
 //! Decides what becomes of the rows that INSERT and COPY propose, by reading their keys at R.
 
-use super::{check_row, mutator_of, positions_read, read_values, writer::Writer};
+use super::{check_replaceable, check_row, mutator_of, positions_read, read_values, writer::Writer};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -93,6 +93,11 @@ impl Inserter {
                 Box::pin(check_row(execution, program, values, &context)).await?;
             }
         }
+        if let Some(program) = policies.as_ref().and_then(|checks| checks.replaced.as_ref()) {
+            for (values, _) in &proposed {
+                Box::pin(check_replaceable(execution, program, values, &context)).await?;
+            }
+        }
         inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
         let update = on_conflict.and_then(|on_conflict| on_conflict.update.as_ref());
         self.writer.reads_by_key = policies.is_some() || !update.is_some_and(|update| overwrites(&table, update));
@@ -100,11 +105,7 @@ impl Inserter {
             vec![None; inserts.len()]
         } else {
             let keys: Vec<Vec<u8>> = inserts.iter().map(|insert| insert.key.clone()).collect();
-            let mut access = self.writer.access.clone();
-            if policies.as_ref().is_some_and(|checks| checks.needs_newest_rows) {
-                access.read_all_replicas();
-            }
-            let reading = access.quorums(core.shard.kv(), &table).read(&keys);
+            let reading = self.writer.access.quorums(core.shard.kv(), &table).read(&keys);
             execution.connection.cancel.race(reading).await.map_err(for_client)?
         };
         self.writer.load_keys(execution, || Ok(inserts.iter().map(|insert| insert.key.clone()).collect())).await?;

@@ -1,8 +1,7 @@
 //! INSERT, UPDATE, DELETE and COPY FROM on multi-leader tables.
 //!
 //! A statement reads at R, makes a mutation for each row (`sql/mutation.rs`) and writes at W. It takes no locks and has no
-//! snapshot: it is atomic per row, and isolated from nothing. Under row-level security it may have to read all
-//! replicas, since it would otherwise replace a hidden row that its quorum misses.
+//! snapshot: it is atomic per row, and isolated from nothing.
 
 mod insert;
 mod writer;
@@ -12,10 +11,10 @@ pub use insert::Inserter;
 use self::writer::Writer;
 use super::{
     insert::{insert_input, stored_values},
-    pipeline::policies::check_row,
+    pipeline::policies::{check_replaceable, check_row},
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, value::Value},
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
@@ -28,14 +27,13 @@ use crate::{
         execute::output_types,
         expr::{Context, Expr},
         mutation::Mutator,
-        plan::{ChangeFound, Insert, Node, expressions::columns_of, write::PolicyChecks},
+        plan::{ChangeFound, Insert, Node, expressions::columns_of},
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Runs an INSERT; gives the number of rows that were inserted or updated, and these for RETURNING.
 pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
-    let reads_all = reads_all_replicas(execution, &insert.table, insert.policies.as_deref())?;
     let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
     let may_stream = scans_of(&insert.table, &insert.input, context) == 0;
     let writer = Writer::new(execution, &insert.table, insert.returning.clone(), context, may_stream);
@@ -51,7 +49,7 @@ pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context:
         }
         inserter.decide(execution, insert.on_conflict.as_ref()).await
     };
-    let inserted = inserting.await.map_err(|error| explained(error, reads_all));
+    let inserted = inserting.await;
     inserter.into_writer().finish(execution, inserted).await
 }
 
@@ -65,32 +63,8 @@ pub async fn run_modify(
     let mut writer = Writer::new(execution, &change.table, change.returning.clone(), context, may_stream);
     // EXPLAIN ANALYZE scans a replica even for one key.
     writer.reads_by_key = reads_one_key(&change.input) && execution.state.watch.is_none();
-    let reads_all = reads_all_replicas(execution, &change.table, change.policies.as_deref())?;
     let changed = modify_rows(execution, change, context, &mut writer).await;
-    writer.finish(execution, changed.map_err(|error| explained(error, reads_all))).await
-}
-
-/// Whether the policies need the newest rows. A transaction block cannot provide them, since it writes at any later time.
-fn reads_all_replicas(execution: &Execution<'_>, table: &Table, policies: Option<&PolicyChecks>) -> Result<bool> {
-    let is_needed = policies.is_some_and(|checks| checks.needs_newest_rows);
-    if is_needed && execution.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
-        let message =
-            format!("row-level security keeps a transaction block from changing multi-leader table \"{}\"", table.name);
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .with_detail("Its writes are sent after the commit, and could replace rows that are hidden by then.")
-            .with_hint("Use autocommit, or policies for all commands that read only the primary key."));
-    }
-    Ok(is_needed)
-}
-
-/// A smaller read quorum, which the error suggests, does not help a statement that reads all replicas.
-fn explained(error: Error, reads_all: bool) -> Error {
-    if !reads_all || error.state() != SqlState::CANNOT_CONNECT_NOW {
-        return error;
-    }
-    error.with_hint(
-        "Start the missing nodes. Unless its policies read only the primary key, a change reads all replicas.",
-    )
+    writer.finish(execution, changed).await
 }
 
 async fn modify_rows(
@@ -100,9 +74,6 @@ async fn modify_rows(
     writer: &mut Writer,
 ) -> Result<()> {
     let mut query = execution.connection.preemptible().run(|| execution.main_query(&change.input, context)).await?;
-    if change.policies.as_ref().is_some_and(|checks| checks.needs_newest_rows) {
-        query.access.read_all_replicas();
-    }
     let (catalog, table) = (execution.connection.catalog(), &change.table);
     let mutator = mutator_of(execution, &catalog, table)?;
     let (own, updated) = (table.readable_columns().count(), change.updated.as_deref());

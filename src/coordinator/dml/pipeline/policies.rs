@@ -53,9 +53,27 @@ pub async fn check_row(
     first_violation(&evaluate(execution, program, input, context).await?)
 }
 
-fn first_violation(messages: &Batch) -> Result<()> {
+/// The same with the program [`PolicyChecks::replaced`]. PostgreSQL would take the row, so this fails with 0A000.
+pub async fn check_replaceable(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    values: &[Value],
+    context: &Context,
+) -> Result<()> {
+    let input = input_of(program, &[values], |values, position| values[position].clone());
+    let Some(message) = first_message(&evaluate(execution, program, input, context).await?) else { return Ok(()) };
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .with_detail("An insert into a multi-leader table could replace a hidden row that has not arrived yet.")
+        .with_hint("Let the policies for SELECT and UPDATE accept the new key, or use replication = 'raft'."))
+}
+
+fn first_message(messages: &Batch) -> Option<String> {
     let mut all = messages.columns.iter().flat_map(|column| column.values());
-    match all.find_map(|message| message.as_text().map(str::to_owned)) {
+    all.find_map(|message| message.as_text().map(str::to_owned))
+}
+
+fn first_violation(messages: &Batch) -> Result<()> {
+    match first_message(messages) {
         Some(message) => Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
             .with_hint("pg_policies shows what the table's policies require.")),
         None => Ok(()),
