@@ -15,10 +15,11 @@ use crate::{
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Deferral, Index, IndexMethod, IndexState, Object, Table, recorded::unenforced_keys_to},
+    catalog::{Catalog, Deferral, Index, IndexMethod, IndexState, Object, Table, recorded::unenforced_keys_to},
     coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
     error::{Error, Result},
     sql::{
+        bind::{index_routines::{Callees, routines_of}, index_zones::{has_unknown_settings, recorded_settings}},
         define::{CreateIndex, Reindex},
         inverted,
     },
@@ -163,7 +164,7 @@ pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32)
 /// Rebuilds an index under the settings of its last build.
 async fn rebuild_as_recorded(execution: &mut Execution<'_>, table: &Table, oid: u32) -> Result<()> {
     let own = execution.connection.settings.values();
-    for (name, value) in crate::sql::bind::index_zones::recorded_settings(&table.indexes[place_of(table, oid)?]) {
+    for (name, value) in recorded_settings(&table.indexes[place_of(table, oid)?]) {
         execution.connection.set(&name, Some(&value), true, true)?;
     }
     let rebuilt = rebuild_index(execution, table.id, oid).await;
@@ -171,19 +172,30 @@ async fn rebuild_as_recorded(execution: &mut Execution<'_>, table: &Table, oid: 
     rebuilt
 }
 
-/// Rebuilds an index after a change of a function that it calls, or else marks it as stale.
+const OF_ANOTHER_ROLE: &str = "Its table belongs to another role.";
+
+/// Rebuilds an index after a change of a function or configuration that it uses, or else marks it as stale.
 pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
     let (table, catalog) = (current_table(execution, id)?, execution.connection.catalog());
-    // A rebuild runs the function as the table's owner, so only that role may cause one.
-    if !catalog.is_owned_by(Object::Table(id), execution.connection.actor(&catalog).role) {
-        return mark_stale(execution, &table, oid, "Its table belongs to another role.");
+    let is_owner = catalog.is_owned_by(Object::Table(id), execution.connection.actor(&catalog).role);
+    if !is_owner && !runs_only_owners_code(&catalog, &table, &table.indexes[place_of(&table, oid)?]) {
+        return mark_stale(execution, &table, oid, OF_ANOTHER_ROLE);
     }
-    let subtransaction = Subtransaction::begin(execution.connection)?;
+    let (subtransaction, notices) = (Subtransaction::begin(execution.connection)?, execution.connection.notices.mark());
     execution.connection.begin_statement();
     let rebuilt = match dml::check_no_pending_events(execution, &table, "REINDEX") {
         Ok(()) => rebuild_as_recorded(execution, &table, oid).await,
         refused => refused,
     };
+    // Another role must neither learn of the rows, nor be held up by them.
+    if !is_owner {
+        execution.connection.notices.truncate(notices);
+        let is_passing = |state: &str| ["08", "40", "53", "55P03", "57", "58"].iter().any(|it| state.starts_with(it));
+        if rebuilt.as_ref().is_err_and(|error| !is_passing(error.state().as_str())) {
+            subtransaction.roll_back(execution.connection).await?;
+            return mark_stale(execution, &table, oid, OF_ANOTHER_ROLE);
+        }
+    }
     // In the middle of a migration the function may not run yet, or triggers may be pending.
     if let Err(error) = &rebuilt
         && (error.state().as_str().starts_with("42") || error.state() == SqlState::OBJECT_IN_USE)
@@ -195,6 +207,16 @@ pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: Tabl
     execution.connection.begin_statement();
     let hint = "The change rebuilds the indexes that call the function. Change the rows or drop the index first.";
     rebuilt.map_err(|error| if error.state().as_str().starts_with('2') { error.with_hint(hint) } else { error })
+}
+
+/// A rebuild runs functions as the table's owner, so another role may cause one only if it cannot have written them. A stale index
+/// waits for its owner.
+fn runs_only_owners_code(catalog: &Catalog, table: &Table, index: &Index) -> bool {
+    let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
+    let is_trusted = |oid| catalog.is_owned_by(Object::Table(table.id), catalog.owner(Object::Routine(oid)));
+    index.state == IndexState::Valid
+        && !has_unknown_settings(index)
+        && routines_of(catalog, index, path, &mut Callees::new()).into_iter().all(is_trusted)
 }
 
 fn mark_stale(execution: &mut Execution<'_>, table: &Table, oid: u32, reason: &str) -> Result<()> {

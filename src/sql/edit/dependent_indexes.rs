@@ -3,7 +3,10 @@
 //! A write computes the old entries of a row to remove them. After the change it would compute others, and leave the real ones
 //! behind. So the coordinator rebuilds those indexes, or marks them as stale (`coordinator/ddl/index.rs`).
 
-use super::Editor;
+use super::{
+    Editor,
+    configuration_uses::{Configuration, parses_text},
+};
 use crate::{
     base::{ids::TableId, types::TypeKind},
     catalog::{Catalog, Index, Meanings, Routine, Table},
@@ -40,16 +43,18 @@ pub(super) fn follow_name(edit: &mut Editor<'_>, oid: u32) {
     });
 }
 
-/// After a configuration got its name, or other mappings. A function or a column may name any configuration, so all that may use one count.
+/// After a configuration got its name, or other mappings. A column may name any configuration.
 pub(super) fn follow_configuration(edit: &mut Editor<'_>, oid: u32, has_other_mappings: bool) {
     let database_of = |catalog: &Catalog, index: &Index| {
         catalog.table_of_part(index.oid).and_then(|table| catalog.schema(table.schema)).map(|schema| schema.database)
     };
     let (database, mut callees) = (edit.session.database, Callees::new());
+    let before = edit.session.catalog;
     note_indexes(edit, |catalog, index, path| {
+        let names = [Configuration::find(before, oid, false), Configuration::find(catalog, oid, !has_other_mappings)];
         database_of(catalog, index) == Some(database)
             && (has_other_mappings && may_use_search_object(catalog, index, oid)
-                || calls_text_parser(catalog, index, path, &mut callees))
+                || names.into_iter().flatten().any(|it| it.is_used_through(catalog, index, path, &mut callees)))
     });
 }
 
@@ -62,7 +67,7 @@ pub fn of_dropped_configurations(before: &Catalog, after: &Catalog) -> Vec<(Tabl
         found.extend(indexes_where(after, |table, index, path| {
             database_of(table.schema) == database_of(dropped.schema)
                 && (may_use_search_object(after, index, dropped.oid)
-                    || calls_text_parser(after, index, path, &mut callees))
+                    || Configuration::find(before, dropped.oid, false).is_some_and(|it| it.is_used_through(after, index, path, &mut callees)))
         }));
     }
     Vec::from_iter(found)
@@ -84,17 +89,6 @@ pub fn may_use_search_object(catalog: &Catalog, index: &Index, oid: u32) -> bool
         uses.iter().any(|on| on.oid == oid)
             || parses_text(sql.text()) && (!is_fixed || read.any(|column| column.data_type.kind.is_oid()))
     })
-}
-
-/// Whether an index calls a function that may use any configuration.
-pub fn calls_text_parser(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> bool {
-    let called = routines_of(catalog, index, path, callees);
-    called.into_iter().filter_map(|oid| catalog.routine(oid)).any(|routine| parses_text(&routine.body))
-}
-
-fn parses_text(text: &str) -> bool {
-    let text = text.to_ascii_lowercase();
-    ["to_tsvector", "to_tsquery", "ts_headline"].iter().any(|name| text.contains(name))
 }
 
 /// `is_affected` gets the search path under which an index was built.

@@ -6,6 +6,7 @@
 pub mod alter;
 mod cascade;
 pub mod comment;
+pub(crate) mod configuration_uses;
 pub(crate) mod dependent_indexes;
 mod describe;
 mod dispatch;

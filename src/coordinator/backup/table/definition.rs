@@ -17,7 +17,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         bind::{foreign_key::resolve_foreign_key, index_routines::Callees},
-        edit::dependent_indexes::{calls_text_parser, may_use_search_object},
+        edit::{configuration_uses::Configuration, dependent_indexes::may_use_search_object},
         names::quote,
     },
 };
@@ -135,8 +135,9 @@ fn follow_text_search(import: &Importer<'_>, saved: &Table, table: &mut Table) {
     let mut callees = Callees::new();
     for (old, index) in saved.indexes.iter().zip(&mut table.indexes) {
         let path = old.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
+        let mut configurations = changed.iter().filter_map(|oid| Configuration::find(backup, *oid, false));
         let is_affected = changed.iter().any(|oid| may_use_search_object(backup, old, *oid))
-            || !changed.is_empty() && calls_text_parser(backup, old, path, &mut callees);
+            || configurations.any(|it| it.is_used_through(backup, old, path, &mut callees));
         if is_affected && old.is_maintained() && old.state.is_built() {
             index.state = IndexState::Stale;
         }
