@@ -68,6 +68,19 @@ fn check_row_calls(administrator: &mut Client, plan: &Plan, node: &Node) {
     assert_eq!(rows(administrator, "SELECT author, body FROM notes WHERE id = 'theirs'"), ["reader|hidden"]);
 }
 
+fn check_row_calls_by_columns(administrator: &mut Client, node: &Node) {
+    let mut api = basic(node, "reader", "reads");
+    let path = "/data/records/theirs?table=notes";
+    administrator.batch_execute("GRANT SELECT (author, body) ON notes TO reader").unwrap();
+    assert_eq!(api.get(path).0, 200);
+    assert_eq!(api.call("PUT", path, json!({ "value": { "body": "x" } })).0, 403);
+    administrator.batch_execute("GRANT UPDATE (body) ON notes TO reader").unwrap();
+    assert_eq!(api.call("PUT", path, json!({ "value": { "author": "writer" } })).0, 403);
+    assert_eq!(api.call("PUT", path, json!({ "value": { "body": "x" } })).0, 200);
+    assert_eq!(api.call("PUT", "/data/records/other?table=notes", json!({ "value": { "body": "x" } })).0, 403);
+    assert_eq!(rows(administrator, "SELECT id, author FROM notes WHERE body = 'x'"), ["theirs|reader"]);
+}
+
 /// The statement is prepared on another connection than the one that changes the policies.
 fn check_open_session(administrator: &mut Client, node: &Node) {
     let mut writer = connect(node, "writer", "writes").unwrap();
@@ -91,6 +104,7 @@ fn check_all(plan: &Plan, nodes: &[Node]) {
     administrator.batch_execute(SETUP).unwrap();
     check_copy(&mut administrator, node);
     check_row_calls(&mut administrator, plan, node);
+    check_row_calls_by_columns(&mut administrator, node);
     check_open_session(&mut administrator, node);
 }
 

@@ -9,6 +9,7 @@ use crate::{
         sqlstate::SqlState,
         text::Style,
     },
+    catalog::{Catalog, Object, Table},
     coordinator::{
         AuditKind, Consistency, Coordinator, Fetch, Privileges, Session, Started, Startup, TableName, Watcher,
         key_value::{listing::PAGE_BYTES, namespace::Namespace},
@@ -21,6 +22,17 @@ use std::time::Duration;
 
 /// The default database, and the user of a node without credentials.
 const DEFAULT_NAME: &str = "distdb";
+
+/// Calls return whole rows, so they read every column. The statement checks which columns a put writes.
+fn require_on_rows(catalog: &Catalog, role: RoleId, table: &Table, needed: Privileges) -> Result<()> {
+    let object = Object::Table(table.id);
+    if catalog.column_acls(object).next().is_none() {
+        return catalog.require_on_table(role, table.id, Privileges::SELECT | needed);
+    }
+    catalog.require_on_table(role, table.id, Privileges::NONE)?;
+    table.live_columns().try_for_each(|(_, it)| catalog.require_on_column(role, object, it.id, Privileges::SELECT))?;
+    catalog.require_on_relation(role, object, needed | Privileges::BY_COLUMNS)
+}
 
 /// A session of one role in one database.
 pub(in crate::coordinator::key_value) struct RowSession {
@@ -110,8 +122,7 @@ impl RowSession {
         // The lock is taken by the key alone, so it could hold a row that the policies hide.
         let may_lock =
             || if operation.lock() == KeyLock::None { Ok(()) } else { catalog.require_all_rows(role, &table.table) };
-        catalog
-            .require_on_table(role, table.table.id, Privileges::SELECT | needed)
+        require_on_rows(&catalog, role, &table.table, needed)
             .and_then(|()| may_lock())
             .inspect_err(|error| connection.core.audit(&connection.event(AuditKind::Denied, error.message())))?;
         command.map_or(Ok(()), |command| connection.check_writable(command))
