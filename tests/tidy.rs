@@ -76,7 +76,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["inverted"],
             &["actor", "keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
-            &["syntax"],
+            &["syntax", "dump_tools"],
             &["parse"],
             &["expr", "plan"],
             &["execute", "optimize", "point", "spans", "routing"],

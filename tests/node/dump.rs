@@ -255,24 +255,66 @@ fn template1_says_that_it_is_another_database() {
     assert!(output.err.contains("read-only transaction"), "{}", output.err);
 }
 
-#[test]
-fn pg_dumpall_writes_the_options_of_memberships_or_stops() {
-    let folder = Folder::new();
-    let node = folder.start();
-    done(psql(&node, "CREATE ROLE owners; CREATE ROLE helper; GRANT owners TO helper"));
-    let dump = || client("pg_dumpall", &node, &["--roles-only"], "");
-    assert!(done(dump()).contains("GRANT owners TO helper"));
-    done(psql(&node, "GRANT owners TO helper WITH SET FALSE"));
-    let Output { status, out, err, .. } = dump();
-    assert!(err.contains("memberships of helper need pg_dumpall 16"), "{err}");
-    assert!(if status == 0 { out.contains("SET FALSE") } else { err.contains("version mismatch") }, "{out}{err}");
+const MEMBERS: &str = r#"
+    CREATE ROLE owners; CREATE ROLE "a, 'b'"; CREATE ROLE lead; CREATE ROLE helper; CREATE ROLE clerk CREATEROLE;
+    GRANT owners TO lead WITH ADMIN OPTION; GRANT lead TO helper GRANTED BY clerk; GRANT owners TO clerk GRANTED BY lead;
+    GRANT owners TO helper WITH SET FALSE GRANTED BY lead; GRANT "a, 'b'" TO helper WITH INHERIT FALSE, ADMIN TRUE"#;
+
+/// The memberships of a node, as a session with these settings sees them.
+fn memberships(node: &Node, settings: &str) -> String {
+    let query = "SELECT member::regrole::text, roleid::regrole::text, grantor::regrole, admin_option, inherit_option, set_option
+        FROM pg_auth_members ORDER BY 1, 2";
+    done(psql(node, &format!("{settings}; {query}")))
 }
 
 #[test]
-fn pg_dump_is_told_of_ordered_sequences() {
+fn pg_dumpall_keeps_the_options_and_grantors_of_memberships() {
+    let (folder, other) = (Folder::new(), Folder::new());
+    let (source, target) = (folder.start(), other.start());
+    done(psql(&source, MEMBERS));
+    let dumped = client("pg_dumpall", &source, &["--roles-only"], "");
+    assert!(dumped.err.contains("INHERIT or SET options of helper"), "{}", dumped.err);
+    let script = done(dumped).replace("CREATE ROLE distdb;", "");
+    assert!(!script.contains("GRANT owners TO helper"), "PostgreSQL would grant too much: {script}");
+    done(psql(&target, &script));
+    assert_eq!(memberships(&target, ""), memberships(&source, ""));
+    assert_eq!(done(psql(&target, "SELECT count(*) FROM pg_db_role_setting")).trim(), "0");
+
+    let forged = r#"SET ROLE helper; ALTER ROLE helper SET distdb.membership = '{"role": "clerk", "admin": false, "set": true}'"#;
+    assert!(psql(&target, forged).err.contains("must have admin option"));
+}
+
+#[test]
+fn a_later_pg_dumpall_sees_the_grantors_that_postgresql_accepts() {
     let folder = Folder::new();
     let node = folder.start();
-    done(psql(&node, "CREATE SEQUENCE plain; CREATE SEQUENCE ticket ORDER"));
-    let warnings = client("pg_dump", &node, &[], "").err;
-    assert!(warnings.contains("ORDER of public.ticket\n"), "{warnings}");
+    done(psql(&node, MEMBERS));
+    let as_tool = "SET application_name = pg_dumpall; SET distdb.dumpall_version = 16";
+    let expected = memberships(&node, "").replace("helper|lead|clerk", "helper|lead|distdb");
+    assert_eq!(memberships(&node, as_tool), expected);
+    // Each of the two then has the option from the other.
+    done(psql(&node, "GRANT owners TO clerk WITH ADMIN OPTION; REVOKE owners FROM lead"));
+    done(psql(&node, "GRANT owners TO lead WITH ADMIN OPTION GRANTED BY clerk"));
+    let shown = memberships(&node, as_tool);
+    assert!(
+        ["clerk|owners|distdb", "helper|owners|lead", "lead|owners|distdb"].iter().all(|it| shown.contains(it)),
+        "{shown}"
+    );
+}
+
+#[test]
+fn pg_dump_keeps_the_order_of_sequences() {
+    let (folder, other) = (Folder::new(), Folder::new());
+    let (source, target) = (folder.start(), other.start());
+    let schema = "CREATE SEQUENCE plain; CREATE SEQUENCE ticket ORDER; COMMENT ON SEQUENCE ticket IS 'in turn';
+        CREATE TABLE event (id int GENERATED ALWAYS AS IDENTITY (ORDER))";
+    done(psql(&source, schema));
+    done(psql(&target, &done(client("pg_dump", &source, &[], ""))));
+    let query =
+        "SELECT relname, reloptions, obj_description(oid, 'pg_class') FROM pg_class WHERE relkind = 'S' ORDER BY 1";
+    let restored = done(psql(&target, query));
+    assert_eq!(
+        Vec::from_iter(restored.lines()),
+        ["event_id_seq|{order=true}|", "plain||", "ticket|{order=true}|in turn"]
+    );
 }

@@ -19,7 +19,10 @@ use crate::{
     coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
     error::{Error, Result},
     sql::{
-        bind::{index_routines::{Callees, routines_of}, index_zones::{has_unknown_settings, recorded_settings}},
+        bind::{
+            index_routines::{Callees, routines_of},
+            index_zones::{has_unknown_settings, recorded_settings},
+        },
         define::{CreateIndex, Reindex},
         inverted,
     },

@@ -3,9 +3,12 @@
 use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Catalog, Defaults, Engine, Role, SQL_KEYSPACE, TableKind},
+    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, TableKind},
     error::Error,
-    sql::names::quote,
+    sql::{
+        dump_tools::{DUMPALL_VERSION, DumpTool, MEMBERSHIP, has_options},
+        names::quote,
+    },
 };
 
 const NAMES_MAX: usize = 10;
@@ -19,32 +22,11 @@ fn listed(names: &[String]) -> String {
 
 /// Prepares a new session of pg_dump or pg_dumpall for the options that PostgreSQL 15 lacks.
 pub fn greet(connection: &mut Connection) {
-    match connection.settings.initial().get("application_name").map(String::as_str) {
-        Some("pg_dump") => {
-            warn_of_tables(connection);
-            warn_of_sequences(connection);
-        }
-        Some("pg_dumpall") => keep_memberships(connection),
-        _ => {}
-    }
-}
-
-fn warn_of_sequences(connection: &mut Connection) {
-    let catalog = connection.catalog();
-    if catalog.database_by_id(connection.database).is_some_and(|it| it.defaults == Defaults::Postgres) {
-        return;
-    }
-    let names =
-        catalog.sequences().filter(|it| it.options.is_ordered && !catalog.is_temporary(it.schema)).filter_map(|it| {
-            let schema = catalog.schema(it.schema).filter(|schema| schema.database == connection.database)?;
-            Some(format!("{}.{}", quote(&schema.name), quote(&it.name)))
-        });
-    let names = Vec::from_iter(names);
-    if !names.is_empty() {
-        let message = format!("pg_dump leaves out the option ORDER of {}", listed(&names));
-        let hint =
-            "distdb dump keeps it. Or restore into a database with DEFAULTS postgres, whose sequences all have it.";
-        connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
+    match DumpTool::of(|name| connection.settings.get(name)) {
+        Some(DumpTool::Dump) => warn_of_tables(connection),
+        Some(DumpTool::All15) => warn_of_memberships(connection),
+        Some(DumpTool::All16) => connection.settings.show_as("server_version", VERSION_WITH_OPTIONS),
+        None => {}
     }
 }
 
@@ -71,22 +53,17 @@ fn warn_of_tables(connection: &mut Connection) {
     connection.warning(warning);
 }
 
-/// Reports a later version to a new session of pg_dumpall if plain GRANT statements would give members more, or less, than they
-/// have. It then writes their options, or stops if it is too old for that.
-fn keep_memberships(connection: &mut Connection) {
+fn warn_of_memberships(connection: &mut Connection) {
     let catalog = connection.catalog();
-    let has_options = |role: &&Role| {
-        role.member_of.iter().any(|it| it.forbids_set || it.inherits.is_some_and(|inherits| inherits != role.inherits))
-    };
-    let names = Vec::from_iter(catalog.roles().iter().filter(has_options).map(|role| role.name.clone()));
+    let is_concerned = |role: &&Role| role.member_of.iter().any(|it| has_options(role, it));
+    let names = Vec::from_iter(catalog.roles().iter().filter(is_concerned).map(|role| role.name.clone()));
     if names.is_empty() {
         return;
     }
-    connection.settings.show_as("server_version", VERSION_WITH_OPTIONS);
-    let message =
-        format!("the options INHERIT and SET in the memberships of {} need pg_dumpall 16 or later", listed(&names));
-    let hint = "This session reports version 16, so that such a pg_dumpall writes them and an older one stops.";
-    connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
+    let message = format!("only distdb can restore the memberships with INHERIT or SET options of {}", listed(&names));
+    let detail = format!("The dump has them as the setting {MEMBERSHIP}, which grants nothing in PostgreSQL.");
+    let hint = format!("For PostgreSQL, run pg_dumpall 16 or later with PGOPTIONS='-c {DUMPALL_VERSION}=16'.");
+    connection.warning(Error::new(SqlState::WARNING, message).with_detail(detail).with_hint(hint));
 }
 
 /// There are no templates, but the script of `pg_dumpall` ends unless it can connect to `template1`. It gets a session that

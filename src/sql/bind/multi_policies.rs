@@ -45,6 +45,8 @@ fn reads_table(catalog: &Catalog, table: &Table, needs: &[Need], path: &[String]
             _ => {}
         }
     }
-    let mut routines = with_callees(catalog, called, path, &mut Callees::new()).into_iter().filter_map(|it| catalog.routine(it));
-    routines.any(|it| it.uses.contains(&table.id.0) || it.meanings.is_none() && names_in(&it.body).contains(&table.name))
+    let mut routines =
+        with_callees(catalog, called, path, &mut Callees::new()).into_iter().filter_map(|it| catalog.routine(it));
+    routines
+        .any(|it| it.uses.contains(&table.id.0) || it.meanings.is_none() && names_in(&it.body).contains(&table.name))
 }

@@ -177,7 +177,8 @@ pub(super) fn restrict_change(
     if target.table.is_multi() {
         secured.require_decided_by_key(binder, commands.as_deref().unwrap_or(&[Select, Update]))?;
         let tests = [(Select, Side::Using), (Update, Side::Using)];
-        checks.replaced = checks.inserted.is_some().then(|| secured.check(binder, &tests, (new.0, existing.1))).transpose()?;
+        checks.replaced =
+            checks.inserted.is_some().then(|| secured.check(binder, &tests, (new.0, existing.1))).transpose()?;
     }
     if target.table.is_multi() && checks.programs().any(|program| program.query.is_some()) {
         return Err(Error::unsupported("checking a row of a multi-leader table with a correlated subquery")

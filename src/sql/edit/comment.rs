@@ -4,7 +4,11 @@ use super::{CatalogEdit, Editor};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
     error::{Error, Result},
-    sql::syntax::{objects::Comment, target::Kind},
+    sql::{
+        dump_tools::unmarked_comment,
+        routines::sequence,
+        syntax::{objects::Comment, sequence::SequenceClauses, target::Kind},
+    },
 };
 
 /// Every core holds all comments in memory.
@@ -16,7 +20,9 @@ impl CatalogEdit for Comment {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        if self.text.as_ref().is_some_and(|text| text.len() > COMMENT_BYTES_MAX) {
+        let unmarked = self.text.as_deref().filter(|_| self.target.kind == Kind::Sequence).and_then(unmarked_comment);
+        let text = unmarked.or(self.text.as_deref());
+        if text.is_some_and(|text| text.len() > COMMENT_BYTES_MAX) {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "comment is too long")
                 .with_hint(format!("A comment may have {COMMENT_BYTES_MAX} bytes.")));
         }
@@ -33,7 +39,10 @@ impl CatalogEdit for Comment {
             Kind::Role => require_role_manager(edit, RoleId(address.oid))?,
             _ => edit.require_owner(edit.finder().owning_object(address.oid)?)?,
         }
-        edit.catalog.set_comment(address, self.text.clone().filter(|text| !text.is_empty()));
+        if unmarked.is_some() {
+            sequence::alter(edit, address.oid, &SequenceClauses { is_ordered: Some(true), ..Default::default() })?;
+        }
+        edit.catalog.set_comment(address, text.filter(|text| !text.is_empty()).map(str::to_owned));
         Ok(())
     }
 }

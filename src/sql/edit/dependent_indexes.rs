@@ -67,7 +67,8 @@ pub fn of_dropped_configurations(before: &Catalog, after: &Catalog) -> Vec<(Tabl
         found.extend(indexes_where(after, |table, index, path| {
             database_of(table.schema) == database_of(dropped.schema)
                 && (may_use_search_object(after, index, dropped.oid)
-                    || Configuration::find(before, dropped.oid, false).is_some_and(|it| it.is_used_through(after, index, path, &mut callees)))
+                    || Configuration::find(before, dropped.oid, false)
+                        .is_some_and(|it| it.is_used_through(after, index, path, &mut callees)))
         }));
     }
     Vec::from_iter(found)

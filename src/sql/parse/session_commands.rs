@@ -8,9 +8,13 @@ use crate::{
         types::{DataType, TypeKind},
     },
     error::{Error, Result},
-    sql::syntax::{
-        settings::{AlterSettings, Change},
-        utility::{Enclosing, SessionTree, UtilityTree},
+    sql::{
+        dump_tools::{DumpedMembership, MEMBERSHIP},
+        syntax::{
+            access::{AccessStatement, MembershipChange, MembershipOptions, RoleName},
+            settings::{AlterSettings, Change},
+            utility::{Enclosing, SessionTree, UtilityTree},
+        },
     },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};
@@ -52,7 +56,7 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     } else if reader.peek(2) != "." && reader.accept_all(&["set", "constraints"]) {
         set_constraints(reader)?
     } else {
-        return Ok(alter_settings(reader)?.map(Tree::edit));
+        return alter_settings(reader)?.map(settings_or_grant).transpose();
     };
     Ok(Some(Tree::Utility(UtilityTree::Session(tree))))
 }
@@ -159,6 +163,27 @@ fn alter_settings(reader: &mut Reader<'_, '_>) -> Result<Option<AlterSettings>> 
         return Ok(None);
     };
     Ok(Some(AlterSettings { tag, role, database, change: change(reader)? }))
+}
+
+/// A dump restores a membership with options by a setting of the member.
+fn settings_or_grant(statement: AlterSettings) -> Result<Tree> {
+    let (member, dumped) = match &statement {
+        AlterSettings { role: Some(member), database: None, change: Change::Set { name, value }, .. }
+            if name == MEMBERSHIP =>
+        {
+            (member.clone(), DumpedMembership::parse(value)?)
+        }
+        _ => return Ok(Tree::edit(statement)),
+    };
+    let change = MembershipChange {
+        tag: statement.tag,
+        is_grant: true,
+        roles: vec![RoleName::Named(dumped.role)],
+        members: vec![member],
+        options: MembershipOptions { admin: Some(dumped.admin), inherit: dumped.inherit, set: Some(dumped.set) },
+        granted_by: dumped.grantor.map(RoleName::Named),
+    };
+    Ok(Tree::Access(AccessStatement::Membership(change).into()))
 }
 
 fn change(reader: &mut Reader<'_, '_>) -> Result<Change> {

@@ -7,7 +7,7 @@ use super::{
     row::{Row, non_empty, row},
     types,
 };
-use crate::base::ids::ColumnId;
+use crate::{base::ids::ColumnId, sql::dump_tools::sees_virtual_columns};
 
 /// Defaults are no objects of their own here. Their oids are computed, and lie in a range of this size from three times it.
 const DEFAULT_OIDS: u32 = 1 << 29;
@@ -30,9 +30,7 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
     let identity = column.and_then(|column| column.identity).map_or("", |it| if it.always { "a" } else { "d" });
     let relation = class.object().filter(|_| class.has_row_type());
     let grants = relation.and_then(|it| viewer.catalog.column_acl(it, ColumnId(attribute.number as u16 - 1)));
-    // pg_dump before version 18 would write the expression of a virtual column as a default, which no server restores.
-    let is_virtual = column.is_some_and(|column| column.is_virtual)
-        && viewer.context.setting("application_name").is_none_or(|name| name != "pg_dump");
+    let is_virtual = column.is_some_and(|column| column.is_virtual) && sees_virtual_columns(viewer.dump_tool());
     let row = row! {
         attrelid: class.oid,
         attname: &*attribute.name,

@@ -24,7 +24,7 @@ use crate::{
         Address, Dependency, DependencyKind, Index, Object, RoutineLanguage, StoredSql, Table, TypeDefinition,
         key_constraint_oid,
     },
-    sql::edit::extension::EXTENSIONS,
+    sql::{dump_tools::marked_comment, edit::extension::EXTENSIONS},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -326,10 +326,16 @@ pub fn comment<'a>(viewer: &Viewer<'a>, on: Address) -> Option<&'a str> {
 fn descriptions(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut commented: BTreeSet<Address> = viewer.catalog.comments().map(|(on, _)| on).collect();
     commented.extend(viewer.schemas().map(|schema| Address::of(schema.id.0)));
+    let tool = viewer.dump_tool();
+    let marked =
+        viewer.sequences().filter_map(|it| Some((Address::of(it.oid), marked_comment(tool, viewer.catalog, it)?)));
+    let marked = BTreeMap::from_iter(marked);
+    commented.extend(marked.keys().copied());
     let built_in = [(EXTENSION, PLPGSQL_EXTENSION_OID), (LANGUAGE, PLPGSQL_LANGUAGE_OID)];
     let built_in = built_in.map(|(catalog, oid)| (Address::of(oid), (catalog, oid, 0)));
     let row = |(on, (catalog, oid, column)): (Address, Place)| {
-        Some(row! { objoid: oid, classoid: catalog, objsubid: column, description: comment(viewer, on)? })
+        let text = marked.get(&on).map(String::as_str).or_else(|| comment(viewer, on))?;
+        Some(row! { objoid: oid, classoid: catalog, objsubid: column, description: text })
     };
     commented.into_iter().filter_map(|on| Some((on, place(viewer, on)?))).chain(built_in).filter_map(row).collect()
 }

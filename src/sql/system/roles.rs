@@ -7,6 +7,7 @@ use super::{
 use crate::{
     base::{ids::RoleId, value::Value},
     catalog::{Object, ObjectKind, Role},
+    sql::dump_tools::{membership_settings, shown_membership},
 };
 use std::collections::BTreeMap;
 
@@ -94,15 +95,15 @@ fn groups(viewer: &Viewer<'_>) -> Vec<Row> {
 }
 
 fn members(viewer: &Viewer<'_>) -> Vec<Row> {
+    let (tool, roles) = (viewer.dump_tool(), viewer.catalog.roles());
     let all = listed(viewer).flat_map(|role| role.member_of.iter().map(move |it| (role, it)));
-    // From version 16 on, pg_dumpall fails on a grantor who is neither the first superuser nor a member WITH ADMIN OPTION.
-    let hides_grantors = viewer.context.setting("application_name").is_some_and(|name| name == "pg_dumpall");
-    all.map(|(member, it)| {
-        let grantor = if hides_grantors { RoleId::ADMINISTRATOR } else { it.grantor };
-        row! { roleid: it.role, member: member.id, grantor: grantor, admin_option: it.is_admin }
-            .and(row! { inherit_option: it.inherits.unwrap_or(member.inherits), set_option: !it.forbids_set })
-    })
-    .collect()
+    let shown = all.filter_map(|(member, it)| Some((member, shown_membership(tool, roles, member, it)?)));
+    shown
+        .map(|(member, it)| {
+            row! { roleid: it.role, member: member.id, grantor: it.grantor, admin_option: it.is_admin }
+                .and(row! { inherit_option: it.inherits.unwrap_or(member.inherits), set_option: !it.forbids_set })
+        })
+        .collect()
 }
 
 fn stored_settings(viewer: &Viewer<'_>) -> Vec<Row> {
@@ -111,6 +112,12 @@ fn stored_settings(viewer: &Viewer<'_>) -> Vec<Row> {
     for it in viewer.catalog.roles().settings().filter(|it| it.database.map_or(it.role.is_some(), exists)) {
         let key = (it.database.map_or(0, |id| id.0), it.role.map_or(0, |id| id.0));
         lists.entry(key).or_default().push(format!("{}={}", it.name, it.value));
+    }
+    let (tool, roles) = (viewer.dump_tool(), viewer.catalog.roles());
+    for member in roles.iter() {
+        for setting in membership_settings(tool, roles, member) {
+            lists.entry((0, member.id.0)).or_default().push(setting);
+        }
     }
     lists.into_iter().map(|(key, list)| row! { setdatabase: key.0, setrole: key.1, setconfig: list }).collect()
 }

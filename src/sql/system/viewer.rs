@@ -8,7 +8,7 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View},
-    sql::{deparse::Names, expr::Context, names::quote},
+    sql::{deparse::Names, dump_tools::DumpTool, expr::Context, names::quote},
 };
 
 /// What rows and definitions are made from.
@@ -29,6 +29,11 @@ impl<'a> Viewer<'a> {
 
     pub fn search_path(&self) -> &'a [String] {
         &self.context.session.search_path
+    }
+
+    /// The program that reads, if it makes dumps.
+    pub fn dump_tool(&self) -> Option<DumpTool> {
+        DumpTool::of(|name| self.context.setting(name))
     }
 
     /// What the deparser needs.
