@@ -460,6 +460,12 @@ impl Catalog {
         self.allows(role, Object::Table(table.id), Privileges::SELECT) && !self.restricts_rows(role, table)
     }
 
+    /// The same for the values of one column.
+    pub fn reveals_column(&self, role: RoleId, table: &Table, column: ColumnId) -> bool {
+        let held = self.held_on_column(role, Object::Table(table.id), column);
+        held.privileges.contains(Privileges::SELECT) && !self.restricts_rows(role, table)
+    }
+
     /// Fails with 42501 if policies bind a role, for a way to the rows that cannot apply them.
     #[inline]
     pub fn require_all_rows(&self, role: RoleId, table: &Table) -> Result<()> {

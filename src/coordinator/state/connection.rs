@@ -18,11 +18,11 @@ use super::{
 use crate::{
     base::{
         features::Feature,
-        ids::{DatabaseId, RoleId, StorageId, TableId},
+        ids::{ColumnId, DatabaseId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
         text::Style,
     },
-    catalog::{Catalog, Object, Privileges},
+    catalog::{Catalog, Object, Privileges, Table},
     error::{Error, Result},
     kv::{self, CatalogAccess, CatalogChange, CatalogLocks, Mark},
     sql::{
@@ -422,12 +422,26 @@ impl Connection {
         catalog.table(table).map_or(catalog.roles().is_superuser(role), |table| catalog.reveals_rows(role, table))
     }
 
-    /// The error for a key that exists already. It has the key's values only if the acting role may read its table.
+    /// The same for one column.
+    pub fn may_show_column(&self, table: &Table, column: ColumnId) -> bool {
+        let catalog = self.catalog();
+        self.may_show_values(table.id)
+            || catalog.table(table.id).is_some_and(|it| catalog.reveals_column(self.actor(&catalog).role, it, column))
+    }
+
+    /// The error for a key that exists already. It has the key's values only if the acting role may read its columns.
     pub fn duplicate_key(&self, key: &[u8]) -> Error {
         let catalog = self.catalog();
         let error = crate::catalog::violated_key(&catalog, key);
-        let table = crate::base::key::split(key).and_then(|(storage, ..)| catalog.table_of_storage(storage));
-        if table.is_some_and(|table| self.may_show_values(table.id)) { error } else { error.without_detail() }
+        let may_show = crate::base::key::split(key).and_then(|(storage, index, ..)| {
+            let table = catalog.table_of_storage(storage)?;
+            // An expression has a number that no grant on a column covers.
+            Some(match table.index(index) {
+                Some(index) => index.columns.iter().all(|part| self.may_show_column(table, part.column)),
+                None => table.key_positions().all(|at| self.may_show_column(table, table.columns[at].id)),
+            })
+        });
+        if may_show == Some(true) { error } else { error.without_detail() }
     }
 
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot".

@@ -268,7 +268,9 @@ impl Binder<'_> {
             self.check_width(row, *width.get_or_insert(row.len()), targets.columns.len(), targets.named)?;
             for (place, tree) in row.iter().enumerate() {
                 if is_default(tree) {
-                    self.check_default_target(targets.columns[place].clone()?)?;
+                    let at = targets.columns[place].clone()?;
+                    column_needs::need_on_position(self, target, at.position, Privileges::INSERT);
+                    self.check_default_target(at)?;
                     continue;
                 }
                 let value = self.expression(tree, scope)?;

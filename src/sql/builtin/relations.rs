@@ -28,7 +28,7 @@ pub struct Relation {
 impl Relation {
     /// Whether it shows password verifiers, or values of every table.
     pub fn is_for_superusers(&self) -> bool {
-        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
+        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic" | "pg_statistic_ext_data")
     }
 
     /// Whether PostgreSQL stores it as a table.

@@ -180,9 +180,9 @@ impl Reference {
         }
     }
 
-    /// `Key (a, b)=(1, 2)`, or only `Key` for a role that may not read the table.
+    /// `Key (a, b)=(1, 2)`, or only `Key` for a role that may not read these columns.
     fn shown(execution: &Execution<'_>, table: &Table, positions: &[usize], values: &[Value]) -> String {
-        if !execution.connection.may_show_values(table.id) {
+        if !positions.iter().all(|at| execution.connection.may_show_column(table, table.columns[*at].id)) {
             return "Key".to_owned();
         }
         let columns = positions.iter().map(|position| &table.columns[*position]);

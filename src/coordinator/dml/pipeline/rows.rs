@@ -361,13 +361,17 @@ fn violation(execution: &Execution<'_>, error: Error, rules: &TableRules, row: &
     row.located(with_failing_row(execution, error, &rules.table, row).with_table(&rules.schema, &rules.table.name))
 }
 
-/// Adds a new row to an error as its detail.
+/// Adds a new row to an error as its detail, with the columns that the role may read.
 pub fn with_failing_row(execution: &Execution<'_>, error: Error, table: &Table, row: &Row) -> Error {
-    if !execution.connection.may_show_values(table.id) {
-        return error;
+    let shows_all = execution.connection.may_show_values(table.id);
+    let shown = table.live_columns().filter(|(_, it)| shows_all || execution.connection.may_show_column(table, it.id));
+    let (names, values): (Vec<&str>, Vec<String>) =
+        shown.map(|(position, it)| (&*it.name, show_value(&row.new[position], it.data_type))).unzip();
+    match (shows_all, values.join(", ")) {
+        (true, values) => error.with_detail(format!("Failing row contains ({values}).")),
+        (false, _) if names.is_empty() => error,
+        (false, values) => error.with_detail(format!("Failing row contains ({}) = ({values}).", names.join(", "))),
     }
-    let shown = table.live_columns().map(|(position, column)| show_value(&row.new[position], column.data_type));
-    error.with_detail(format!("Failing row contains ({}).", shown.collect::<Vec<_>>().join(", ")))
 }
 
 async fn add_index_values(

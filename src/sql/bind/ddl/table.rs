@@ -64,6 +64,7 @@ fn truncate_tables(
                 continue;
             }
             if !cascade {
+                catalog.require_on_table(binder.context.actor.role, parent.id, Privileges::TRUNCATE)?;
                 return Err(still_referenced(parent, child));
             }
             binder.depend(child);
