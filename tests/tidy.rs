@@ -76,7 +76,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["inverted"],
             &["actor", "keywords", "names", "settings", "bounds", "modify", "mutation", "record", "statistics"],
-            &["syntax", "dump_tools"],
+            &["syntax"],
             &["parse"],
             &["expr", "plan"],
             &["execute", "optimize", "point", "spans", "routing"],

@@ -1,8 +1,14 @@
 //! Names the constraint and the values behind a duplicate key.
 
-use super::{Catalog, IndexColumn};
+use super::{Catalog, IndexColumn, Table};
 use crate::{
-    base::{ids::IndexId, key, sqlstate::SqlState, types::DataType, value::Value},
+    base::{
+        ids::{ColumnId, IndexId},
+        key,
+        sqlstate::SqlState,
+        types::DataType,
+        value::Value,
+    },
     error::Error,
 };
 
@@ -56,6 +62,17 @@ pub fn violated_key(catalog: &Catalog, user_key: &[u8]) -> Error {
         Some(key) => told.with_detail(format!("Key {key} conflicts with existing key {key}.")),
         None => told,
     }
+}
+
+/// The table of a key, and the columns whose values it holds. An expression has a number that no column has.
+pub(crate) fn columns_of_key<'c>(catalog: &'c Catalog, user_key: &[u8]) -> Option<(&'c Table, Vec<ColumnId>)> {
+    let (storage, index, ..) = key::split(user_key)?;
+    let table: &Table = catalog.table_of_storage(storage)?;
+    let columns = match table.index(index) {
+        Some(index) => index.columns.iter().map(|part| part.column).collect(),
+        None => table.key_positions().map(|position| table.columns[position].id).collect(),
+    };
+    Some((table, columns))
 }
 
 /// A key column's name or expression, its type, and whether it is descending.

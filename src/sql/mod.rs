@@ -11,7 +11,6 @@ pub(crate) mod builtin;
 pub mod copy;
 pub mod define;
 pub(crate) mod deparse;
-pub(crate) mod dump_tools;
 pub(crate) mod edit;
 pub mod execute;
 pub mod explain;

@@ -433,15 +433,9 @@ impl Connection {
     pub fn duplicate_key(&self, key: &[u8]) -> Error {
         let catalog = self.catalog();
         let error = crate::catalog::violated_key(&catalog, key);
-        let may_show = crate::base::key::split(key).and_then(|(storage, index, ..)| {
-            let table = catalog.table_of_storage(storage)?;
-            // An expression has a number that no grant on a column covers.
-            Some(match table.index(index) {
-                Some(index) => index.columns.iter().all(|part| self.may_show_column(table, part.column)),
-                None => table.key_positions().all(|at| self.may_show_column(table, table.columns[at].id)),
-            })
-        });
-        if may_show == Some(true) { error } else { error.without_detail() }
+        let columns = crate::catalog::columns_of_key(&catalog, key);
+        let may_show = columns.is_some_and(|(table, ids)| ids.iter().all(|id| self.may_show_column(table, *id)));
+        if may_show { error } else { error.without_detail() }
     }
 
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot".

@@ -3,12 +3,12 @@
 use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Catalog, Engine, Role, SQL_KEYSPACE, TableKind},
-    error::Error,
-    sql::{
+    catalog::{
+        Catalog, Engine, Role, SQL_KEYSPACE, TableKind,
         dump_tools::{DUMPALL_VERSION, DumpTool, MEMBERSHIP, has_options},
-        names::quote,
     },
+    error::Error,
+    sql::names::quote,
 };
 
 const NAMES_MAX: usize = 10;

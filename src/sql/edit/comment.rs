@@ -3,9 +3,9 @@
 use super::{CatalogEdit, Editor};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
+    catalog::dump_tools::unmarked_comment,
     error::{Error, Result},
     sql::{
-        dump_tools::unmarked_comment,
         routines::sequence,
         syntax::{objects::Comment, sequence::SequenceClauses, target::Kind},
     },

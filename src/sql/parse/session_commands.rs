@@ -7,14 +7,12 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
+    catalog::dump_tools::{DumpedMembership, MEMBERSHIP},
     error::{Error, Result},
-    sql::{
-        dump_tools::{DumpedMembership, MEMBERSHIP},
-        syntax::{
-            access::{AccessStatement, MembershipChange, MembershipOptions, RoleName},
-            settings::{AlterSettings, Change},
-            utility::{Enclosing, SessionTree, UtilityTree},
-        },
+    sql::syntax::{
+        access::{AccessStatement, MembershipChange, MembershipOptions, RoleName},
+        settings::{AlterSettings, Change},
+        utility::{Enclosing, SessionTree, UtilityTree},
     },
 };
 use sqlparser::{ast, parser::Parser, tokenizer::Token};

@@ -7,7 +7,7 @@ use super::{
     row::{Row, non_empty, row},
     types,
 };
-use crate::{base::ids::ColumnId, sql::dump_tools::sees_virtual_columns};
+use crate::{base::ids::ColumnId, catalog::dump_tools::sees_virtual_columns};
 
 /// Defaults are no objects of their own here. Their oids are computed, and lie in a range of this size from three times it.
 const DEFAULT_OIDS: u32 = 1 << 29;

@@ -22,9 +22,9 @@ use crate::{
     },
     catalog::{
         Address, Dependency, DependencyKind, Index, Object, RoutineLanguage, StoredSql, Table, TypeDefinition,
-        key_constraint_oid,
+        dump_tools::marked_comment, key_constraint_oid,
     },
-    sql::{dump_tools::marked_comment, edit::extension::EXTENSIONS},
+    sql::edit::extension::EXTENSIONS,
 };
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,10 @@ use super::{
 };
 use crate::{
     base::{ids::RoleId, value::Value},
-    catalog::{Object, ObjectKind, Role},
-    sql::dump_tools::{membership_settings, shown_membership},
+    catalog::{
+        Object, ObjectKind, Role,
+        dump_tools::{membership_settings, shown_membership},
+    },
 };
 use std::collections::BTreeMap;
 

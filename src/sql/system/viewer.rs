@@ -7,8 +7,10 @@ use crate::{
         types::DeclaredType,
         value::Value,
     },
-    catalog::{Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View},
-    sql::{deparse::Names, dump_tools::DumpTool, expr::Context, names::quote},
+    catalog::{
+        Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View, dump_tools::DumpTool,
+    },
+    sql::{deparse::Names, expr::Context, names::quote},
 };
 
 /// What rows and definitions are made from.

@@ -3,9 +3,9 @@
 //! Their sessions see some other options in the catalog as a comment or a setting. PostgreSQL stores those as they are, and distdb
 //! turns them back into the options.
 
+use super::{Address, Catalog, Defaults, Membership, Role, Roles, Sequence};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
-    catalog::{Address, Catalog, Defaults, Membership, Role, Roles, Sequence},
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
