@@ -1,7 +1,7 @@
 //! The definition that a table has after a change of its replication, and what cannot carry over.
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{ids::TableId, sqlstate::SqlState},
     catalog::{Catalog, IndexState, MultiOptions, Table},
     error::{Error, Result},
     sql::{bind::multi_rules, parse},
@@ -56,17 +56,20 @@ fn check_may_leave_multi(catalog: &Catalog, table: &Table) -> Result<()> {
             .with_hint("Copy its values into an ordinary column, and drop it."));
     }
     // Stored SQL records no dependency on a hidden column, so its text has to tell.
+    let mut texts = Vec::new();
     for user in catalog.users_of(table.id.0) {
-        let (kind, name, text) = match (catalog.view(user), catalog.routine(user)) {
-            (Some(view), _) => ("view", &view.name, view.query.text()),
-            (_, Some(routine)) => ("routine", &routine.name, routine.body.as_str()),
-            (None, None) => continue,
-        };
+        texts.extend(catalog.view(user).map(|view| ("view", &view.name, view.query.text())));
+        texts.extend(catalog.routine(user).map(|routine| ("routine", &routine.name, routine.body.as_str())));
+        for policy in catalog.table(TableId(user)).into_iter().flat_map(|table| &table.row_security.policies) {
+            texts.extend(policy.conditions().map(|sql| ("policy", &policy.name, sql.text())));
+        }
+    }
+    for (kind, name, text) in texts {
         let names = parse::names_in(text);
         if let Some((_, column)) = table.hidden_columns().find(|(_, column)| names.contains(column.name())) {
             let reason = format!("{kind} \"{name}\" names its hidden column \"{}\"", column.name());
             return Err(refused(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, table, &reason)
-                .with_hint("Drop or replace the views and routines that read it."));
+                .with_hint("Drop or replace the views, routines and policies that read it."));
         }
     }
     Ok(())
