@@ -108,8 +108,9 @@ impl CatalogSync {
         self.newest().since(base).map_or_else(|| Delta::whole(&self.newest().get()), Ok)
     }
 
-    /// Handles [`calls::InstallLeaderDelta`].
+    /// Handles [`calls::InstallLeaderDelta`], which is sent only if some node has missed the change.
     pub fn apply_on_core(&self, delta: Delta) -> Result<u64> {
+        self.newest().note_missed(delta.version);
         self.install_on_core(self.newest().apply(delta)?);
         Ok(self.router.catalog_version())
     }

@@ -71,6 +71,8 @@ pub enum Broken {
     ForgetsReadableVersions,
     /// A request is not sent again with its catalog when the receiver has another version.
     KeepsCatalogBack,
+    /// A node that learns of a newer catalog keeps the plan of its statement, unless a table has changed.
+    KeepsFirstPlan,
     /// A tablet neither checks nor takes explicit row locks.
     IgnoresRowLocks,
     /// A serializable transaction commits although the rows that it has read have changed.

@@ -18,6 +18,8 @@ pub struct NewestCatalog {
     version: AtomicU64,
     /// See [`NewestCatalog::floor`]; 0 if there is none.
     floor: AtomicU64,
+    /// See [`NewestCatalog::note_missed`].
+    missed: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -40,6 +42,16 @@ impl NewestCatalog {
             0 => Timestamp::MAX,
             floor => Timestamp(floor),
         }
+    }
+
+    /// Records that the change to this version is acknowledged although some node lacks it.
+    pub(crate) fn note_missed(&self, version: u64) {
+        self.missed.fetch_max(version, Ordering::SeqCst);
+    }
+
+    /// The greatest version that was given to [`NewestCatalog::note_missed`].
+    pub(super) fn missed(&self) -> u64 {
+        self.missed.load(Ordering::SeqCst)
     }
 
     /// Keeps all versions until the first catalog is installed: a starting node does not know its checkpoints yet.

@@ -11,6 +11,9 @@
 //! That leaves the statements that begin while a change commits. They go on too if it has only added or completed indexes, which
 //! the old plan does not read.
 //!
+//! A read of a row's latest version has asked nobody for the catalog. If its node has missed a change, the plan may rest on revoked
+//! privileges or outdated policies, although the table is the same. So the leader also rejects such a read from before that change.
+//!
 //! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.
 
 use super::{Broken, Failure, ReadView, TableUse, Transactions, failure::table_changed};
@@ -160,6 +163,9 @@ impl Transactions {
         if schema.catalog >= catalog.version() {
             return Ok(());
         }
+        if view.snapshot == Timestamp::MAX && schema.catalog < self.0.sequencer.newest_catalog().missed() {
+            return Err(catalog_missed().into());
+        }
         let state = self.0.state.borrow();
         let is_valid = |used: &TableUse| {
             // The reader's catalog is the older one, so a table or version that this one lacks is the reader's own.
@@ -174,6 +180,13 @@ impl Transactions {
             None => Ok(()),
         }
     }
+}
+
+fn catalog_missed() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "this node has missed a change of the catalog")
+        .with_hint("Run the transaction again. If this lasts, check that the system partition has a quorum.")
+        .with_stale_snapshot()
+        .with_stale_catalog()
 }
 
 fn catalog_unknown() -> Error {

@@ -51,7 +51,7 @@ pub async fn current_plan(
     values: &[Value],
 ) -> Result<Arc<Statement>> {
     let mut statement = visible_plan(execution, plan).await?;
-    for _ in 0..PLAN_TRIES_MAX {
+    for attempt in 0..PLAN_TRIES_MAX {
         if statement.wants_values() {
             statement = Box::pin(plan.for_values(execution.connection, statement, values)).await?;
         }
@@ -62,8 +62,13 @@ pub async fn current_plan(
         {
             execution.connection.refresh_catalog().await?;
         }
+        // The first plan may predate an acknowledged change of a view, a function or the roles that choose its policies. Changes that a
+        // later plan lacks count as coming after this statement.
+        let has_caught_up =
+            || attempt > 0 || execution.connection.core.shard.transactions().is_broken(Broken::KeepsFirstPlan);
         if execution.state.planned_with == execution.connection.committed_catalog_version()
-            || execution.connection.has_same_tables(&statement)
+            || has_caught_up()
+                && execution.connection.has_same_tables(&statement)
                 && Box::pin(execution.connection.authorize(&statement)).await.is_ok()
         {
             super::followers::admit(execution, &statement).await?;

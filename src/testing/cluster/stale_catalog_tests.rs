@@ -16,11 +16,18 @@ const NO_ROW: &str = "SELECT 0";
 const NEW_ROW: &str = "Int4(1000)\nSELECT 1";
 
 /// What the third node answers to `query` right after it has missed `change`.
-async fn after_missing(Scenario { env, machines, .. }: &Scenario, change: &str, query: &str) -> String {
+async fn after_missing(scenario: &Scenario, change: &str, query: &str) -> String {
+    after_missing_with(scenario, (TABLE, "RESET ROLE"), change, query).await
+}
+
+/// The same after a script of the writer and one of the reader.
+async fn after_missing_with(scenario: &Scenario, setup: (&str, &str), change: &str, query: &str) -> String {
+    let Scenario { env, machines, .. } = scenario;
     env.sleep(BALANCED).await;
     let (others, stale) = (&machines.all[..2], &machines.all[2]);
     let (writer, reader) = (&mut session(&others[0]), &mut session(stale));
-    ask(writer, TABLE).await.unwrap();
+    ask(writer, setup.0).await.unwrap();
+    ask(reader, setup.1).await.unwrap();
     for other in others {
         machines.simulation.cut(stale.address, other.address);
         machines.simulation.cut(other.address, stale.address);
@@ -65,6 +72,54 @@ fn a_tablet_that_trusts_the_schema_of_a_read_is_caught() {
     with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
         assert_eq!(after_missing(&scenario, TRUNCATE, BY_KEY).await, "Int4(7)\nSELECT 1");
     });
+}
+
+const GUARDED: &str = "DROP TABLE IF EXISTS d CASCADE; CREATE TABLE d (id INT PRIMARY KEY, a INT); INSERT INTO d VALUES (7, 7); \
+                       CREATE OR REPLACE FUNCTION is_open() RETURNS bool STABLE RETURN true; \
+                       ALTER TABLE d ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON d TO team USING (is_open()); \
+                       CREATE VIEW v AS SELECT * FROM d; GRANT SELECT (id, a) ON d TO clerk; GRANT SELECT ON v TO clerk; \
+                       GRANT team TO clerk";
+const LEAVE: &str = "REVOKE team FROM clerk";
+const ALL_ROWS: &str = "SELECT a FROM d";
+
+/// What the third node shows to a role right after it has missed each change that takes the only row from that role.
+async fn after_missing_revocations(scenario: &Scenario, cases: &[(&str, &str)]) -> Vec<String> {
+    scenario.env.sleep(BALANCED).await;
+    ask(&mut session(&scenario.machines.all[0]), "CREATE ROLE clerk; CREATE ROLE team").await.unwrap();
+    let mut answers = Vec::new();
+    for (change, query) in cases {
+        answers.push(after_missing_with(scenario, (GUARDED, "SET ROLE clerk"), change, query).await);
+    }
+    answers
+}
+
+#[test]
+fn a_node_that_missed_a_revocation_shows_no_row() {
+    with_table(|scenario| async move {
+        let close = "CREATE OR REPLACE FUNCTION is_open() RETURNS bool STABLE RETURN false";
+        let cases = [
+            (LEAVE, ALL_ROWS),
+            (LEAVE, BY_KEY),
+            (LEAVE, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT a FROM d WHERE id = 7"),
+            (close, ALL_ROWS),
+            ("CREATE OR REPLACE VIEW v AS SELECT * FROM d WHERE a < 0", "SELECT a FROM v"),
+            ("REVOKE SELECT (a) ON d FROM clerk", BY_KEY),
+        ];
+        let mut answers = after_missing_revocations(&scenario, &cases).await;
+        assert!(answers.pop().is_some_and(|error| error.contains("permission denied")));
+        assert_eq!(answers, [NO_ROW; 5]);
+    });
+}
+
+#[test]
+fn a_plan_from_before_a_missed_revocation_is_caught() {
+    let keeps_plan: Adjust = |options| options.transactions.broken = Some(Broken::KeepsFirstPlan);
+    let trusts_plan: Adjust = |options| options.transactions.broken = Some(Broken::TrustsReadSchemas);
+    for (adjust, query) in [(keeps_plan, ALL_ROWS), (trusts_plan, BY_KEY)] {
+        with_table_of(Plan { adjust, ..plan(1) }, move |scenario| async move {
+            assert_eq!(after_missing_revocations(&scenario, &[(LEAVE, query)]).await, ["Int4(7)\nSELECT 1"]);
+        });
+    }
 }
 
 #[test]
