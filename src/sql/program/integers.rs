@@ -5,7 +5,7 @@
 use crate::{
     base::{types::TypeKind, value::Value},
     sql::{
-        expr::{Expr, function::Function},
+        expr::{Expr, evaluate::{integer_of, is_whole_operator, whole_words}},
         plan::expressions::any,
     },
 };
@@ -22,7 +22,7 @@ fn is_supported(part: &Expr) -> bool {
             is_integer(part) || !data_type.array && data_type.kind == TypeKind::Bool
         }
         Expr::Call { function, arguments, .. } => {
-            is_integer(part) && arguments.len() == 2 && operate(*function, 1, 1).is_some()
+            is_integer(part) && arguments.len() == 2 && is_whole_operator(*function)
         }
         Expr::Cast { operand, .. } => is_integer(part) && is_integer(operand),
         Expr::Compare { .. } | Expr::And(_) | Expr::Or(_) | Expr::Not(_) => true,
@@ -34,12 +34,7 @@ fn is_supported(part: &Expr) -> bool {
 #[inline]
 pub(super) fn value(expr: &Expr, kind: TypeKind, row: &[Value]) -> Option<Value> {
     let word = word(expr, row)?;
-    Some(match kind {
-        TypeKind::Bool => Value::Bool(word != 0),
-        TypeKind::Int2 => Value::Int2(word.try_into().ok()?),
-        TypeKind::Int4 => Value::Int4(word.try_into().ok()?),
-        _ => Value::Int8(word),
-    })
+    if kind == TypeKind::Bool { Some(Value::Bool(word != 0)) } else { integer_of(kind, word) }
 }
 
 #[inline]
@@ -62,7 +57,7 @@ fn computed(expr: &Expr, row: &[Value]) -> Option<i64> {
     match expr {
         Expr::Call { function, arguments, data_type } => {
             let [left, right] = &arguments[..] else { return None };
-            within(data_type.kind, operate(*function, word(left, row)?, word(right, row)?)?)
+            within(data_type.kind, whole_words(*function, word(left, row)?, word(right, row)?)?)
         }
         Expr::Cast { operand, to, .. } => within(to.kind, word(operand, row)?),
         Expr::Compare { operator, left, right } => {
@@ -71,18 +66,6 @@ fn computed(expr: &Expr, row: &[Value]) -> Option<i64> {
         Expr::And(parts) => decide(parts, 0, row),
         Expr::Or(parts) => decide(parts, 1, row),
         Expr::Not(operand) => Some(1 - word(operand, row)?),
-        _ => None,
-    }
-}
-
-#[inline]
-fn operate(function: Function, left: i64, right: i64) -> Option<i64> {
-    match function {
-        Function::Add => left.checked_add(right),
-        Function::Subtract => left.checked_sub(right),
-        Function::Multiply => left.checked_mul(right),
-        Function::Divide => left.checked_div(right),
-        Function::Remainder | Function::Modulo => left.checked_rem(right),
         _ => None,
     }
 }

@@ -162,36 +162,48 @@ pub(crate) fn float_underflow() -> Error {
 
 /// `+ - * / %` on two single integers of one width, or on an `integer` and a `bigint`.
 pub(crate) fn whole_values(function: Function, left: &Value, right: &Value) -> Option<Result<Value>> {
-    match (left, right) {
-        (Value::Int8(_), Value::Int4(b)) => of_one_width(function, left, &Value::Int8(i64::from(*b))),
-        (Value::Int4(a), Value::Int8(_)) => of_one_width(function, &Value::Int8(i64::from(*a)), right),
-        _ => of_one_width(function, left, right),
+    let (kind, a, b) = match (left, right) {
+        (&Value::Int2(a), &Value::Int2(b)) => (TypeKind::Int2, i64::from(a), i64::from(b)),
+        (&Value::Int4(a), &Value::Int4(b)) => (TypeKind::Int4, i64::from(a), i64::from(b)),
+        (&Value::Int4(a), &Value::Int8(b)) => (TypeKind::Int8, i64::from(a), b),
+        (&Value::Int8(a), &Value::Int4(b)) => (TypeKind::Int8, a, i64::from(b)),
+        (&Value::Int8(a), &Value::Int8(b)) => (TypeKind::Int8, a, b),
+        _ => return None,
+    };
+    if let Some(value) = whole_words(function, a, b).and_then(|word| integer_of(kind, word)) {
+        return Some(Ok(value));
+    }
+    match function {
+        Function::Divide | Function::Remainder | Function::Modulo if b == 0 => Some(Err(division_by_zero())),
+        _ => is_whole_operator(function).then(|| Err(out_of_range(DataType::of(kind)))),
     }
 }
 
+/// The same in 64 bits. `None` for an overflow, a division by zero and any other function.
 #[inline]
-fn of_one_width(function: Function, left: &Value, right: &Value) -> Option<Result<Value>> {
-    macro_rules! attempt {
-        ($($variant:ident),*) => {
-            match (left, right) {
-                $((Value::$variant(a), Value::$variant(b)) => {
-                    let result = match function {
-                        Function::Add => a.checked_add(*b),
-                        Function::Subtract => a.checked_sub(*b),
-                        Function::Multiply => a.checked_mul(*b),
-                        Function::Divide | Function::Remainder | Function::Modulo if *b == 0 => {
-                            return Some(Err(division_by_zero()));
-                        }
-                        Function::Divide => a.checked_div(*b),
-                        // The least number modulo -1 is 0.
-                        Function::Remainder | Function::Modulo => Some(a.wrapping_rem(*b)),
-                        _ => return None,
-                    };
-                    Some(result.map(Value::$variant).ok_or_else(|| out_of_range(DataType::of(TypeKind::$variant))))
-                })*
-                _ => None,
-            }
-        };
+pub(crate) fn whole_words(function: Function, a: i64, b: i64) -> Option<i64> {
+    match function {
+        Function::Add => a.checked_add(b),
+        Function::Subtract => a.checked_sub(b),
+        Function::Multiply => a.checked_mul(b),
+        Function::Divide => a.checked_div(b),
+        // The least number modulo -1 is 0.
+        Function::Remainder | Function::Modulo => (b != 0).then(|| a.wrapping_rem(b)),
+        _ => None,
     }
-    attempt!(Int2, Int4, Int8)
+}
+
+/// Whether [`whole_words`] computes a function.
+pub(crate) fn is_whole_operator(function: Function) -> bool {
+    whole_words(function, 1, 1).is_some()
+}
+
+/// A number as a value of an integer type, if it fits.
+#[inline]
+pub(crate) fn integer_of(kind: TypeKind, word: i64) -> Option<Value> {
+    match kind {
+        TypeKind::Int2 => word.try_into().ok().map(Value::Int2),
+        TypeKind::Int4 => word.try_into().ok().map(Value::Int4),
+        _ => Some(Value::Int8(word)),
+    }
 }
