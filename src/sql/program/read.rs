@@ -312,6 +312,20 @@ impl Source {
         row::decode_columns(row, &self.positions, &self.stored, &mut batch.columns)
     }
 
+    /// The rows of entries that have all that is read: in a covering index, or as a stored row in place of their value.
+    #[inline]
+    pub fn decode_entries(&self, entries: &[(&[u8], &[u8])]) -> Result<Batch> {
+        let mut batch = self.batch(entries.len());
+        if let Some(covered) = &self.covered {
+            entries.iter().try_for_each(|(key, value)| covered.push(key, value, &mut batch))?;
+        } else {
+            let rows = Vec::from_iter(entries.iter().map(|(_, row)| *row));
+            batch.rows = rows.len();
+            row::decode_rows(&rows, &self.positions, &self.stored, &mut batch.columns)?;
+        }
+        Ok(batch)
+    }
+
     /// Replaces `values` by those of a stored row.
     pub fn decode(&self, row: &[u8], values: &mut Vec<Value>) -> Result<()> {
         let reader = RowReader::new(row)?;
@@ -321,6 +335,12 @@ impl Source {
         }
         Ok(())
     }
+}
+
+/// Whether two values of a pair of [`Join::keys`] make their rows partners.
+#[inline]
+pub(crate) fn keys_match(one: &Value, other: &Value, data_type: DataType) -> bool {
+    !one.is_null() && !other.is_null() && one.compare_as(other, data_type).is_eq()
 }
 
 impl KeyRead {

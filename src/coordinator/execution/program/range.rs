@@ -9,7 +9,6 @@ use crate::{
         key::PREFIX_BYTES,
         limits::BATCH_ROWS,
         position::Intervals,
-        row,
     },
     catalog::Keyspace,
     fragment::{
@@ -85,16 +84,10 @@ pub(super) async fn read<'a>(
     if is_partial && page.is_none() {
         return Err(Stop::TooLong);
     }
-    let mut batch = source.batch(found.len());
-    match &source.covered {
-        Some(covered) => found.iter().try_for_each(|(key, value)| covered.push(key, value, &mut batch))?,
-        None if call.wants_rows || source.index == IndexId::PRIMARY => {
-            let rows = Vec::from_iter(found.iter().map(|(_, row)| *row));
-            batch.rows = rows.len();
-            row::decode_rows(&rows, &source.positions, &source.stored, &mut batch.columns)?;
-        }
-        None => Box::pin(look_up(run, (source, keyspace), &found, &mut batch)).await?,
-    }
+    let batch = match source.covered.is_some() || call.wants_rows || source.index == IndexId::PRIMARY {
+        true => source.decode_entries(&found)?,
+        false => Box::pin(look_up(run, (source, keyspace), &found)).await?,
+    };
     Ok(Rows { is_partial, ..Rows::of(batch) })
 }
 
@@ -189,21 +182,22 @@ async fn ask_core(run: &Run<'_>, (seat, parts): (Option<Seat>, Parts), call: &Re
     run.shard.router().call_at(seat, tablet, call).await?.ok_or(refusal)
 }
 
-/// Adds the rows that entries of a global index point to.
-async fn look_up(
-    run: &Run<'_>,
-    (source, keyspace): (&Source, &Keyspace),
-    entries: &[(&[u8], &[u8])],
-    batch: &mut Batch,
-) -> Flow<()> {
+/// The rows that entries of a global index point to.
+async fn look_up(run: &Run<'_>, (source, keyspace): (&Source, &Keyspace), entries: &[(&[u8], &[u8])]) -> Flow<Batch> {
+    let (keys, mut batch) = (row_keys((source, keyspace), entries)?, source.batch(entries.len()));
+    for row in get_many(run, &source.table, &keys).await? {
+        // The general plan reports an entry without a row.
+        source.push(&row.ok_or(Stop::Declined)?, &mut batch)?;
+    }
+    Ok(batch)
+}
+
+/// The keys of the rows that entries of an index point to, each with its tablet if the index is global.
+pub(super) fn row_keys((source, keyspace): (&Source, &Keyspace), entries: &[(&[u8], &[u8])]) -> Flow<Vec<(TabletId, Vec<u8>)>> {
     let (mut row_keys, mut keys) = (RowKeys::new(&source.table, source.index)?, Vec::with_capacity(entries.len()));
     for (entry, value) in entries {
         let (tablet, key) = row_keys.of_entry(&source.table, keyspace, TabletId::default(), entry, value)?;
         keys.push((tablet, key.to_vec()));
     }
-    for row in get_many(run, &source.table, &keys).await? {
-        // The general plan reports an entry without a row.
-        source.push(&row.ok_or(Stop::Declined)?, batch)?;
-    }
-    Ok(())
+    Ok(keys)
 }

@@ -6,7 +6,7 @@
 use super::{
     Flow, Mode, Reads, Run, Stop,
     keys::{get, get_many},
-    range::{SHORT_ENTRIES_MAX, ask, merge},
+    range::{SHORT_ENTRIES_MAX, ask, merge, row_keys},
     steps::pick,
 };
 use crate::{
@@ -15,13 +15,12 @@ use crate::{
         ids::{IndexId, TabletId},
         key,
         limits::BATCH_BYTES,
-        row,
         types::{DataType, TypeKind},
         value::Value,
     },
     catalog::Keyspace,
     coordinator::execution::short::{KEYS_MAX, are_few, are_narrow},
-    fragment::{entries::RowKeys, range::entries, ranges::has_whole_keys},
+    fragment::{range::entries, ranges::has_whole_keys},
     rpc::calls::ReadRange,
     shard::Shard,
     sql::{
@@ -214,27 +213,18 @@ impl<'a> Reading<'a> {
 
     /// The rows of entries. With `has_rows`, the entries of an index have them in place of their values.
     async fn rows_of(&self, run: &mut Run<'_>, found: &[(&[u8], &[u8])], has_rows: bool) -> Flow<Batch> {
-        let (source, table, mut batch) = (self.source, &*self.scan.table, self.source.batch(found.len()));
-        if let Some(covered) = &source.covered {
-            found.iter().try_for_each(|(entry, value)| covered.push(entry, value, &mut batch))?;
-            return Ok(batch);
+        let (source, is_primary) = (self.source, self.source.index == IndexId::PRIMARY);
+        if source.covered.is_some() {
+            return Ok(source.decode_entries(found)?);
         }
-        let (is_primary, mut keys) = (source.index == IndexId::PRIMARY, Vec::new());
-        if !is_primary && (!has_rows || source.with_key) {
-            let mut row_keys = RowKeys::new(table, source.index)?;
-            for (entry, value) in found {
-                let (tablet, key) = row_keys.of_entry(table, self.keyspace, TabletId::default(), entry, value)?;
-                keys.push((tablet, key.to_vec()));
-            }
-        }
+        let needs_keys = !is_primary && (!has_rows || source.with_key);
+        let keys = if needs_keys { row_keys((source, self.keyspace), found)? } else { Vec::new() };
         if !is_primary && !has_rows {
             // A fragment reports an entry without a row.
             let batch = self.look_up(run, &keys).await?;
             return if batch.rows == found.len() { Ok(batch) } else { Err(Stop::Declined) };
         }
-        let rows = Vec::from_iter(found.iter().map(|(_, row)| *row));
-        batch.rows = rows.len();
-        row::decode_rows(&rows, &source.positions, &source.stored, &mut batch.columns)?;
+        let mut batch = source.decode_entries(found)?;
         if let Some(mut column) = self.key_column(found.len()) {
             for (number, (entry, _)) in found.iter().enumerate() {
                 column.push(Value::Bytea(keys.get(number).map_or(*entry, |(_, key)| key).into()));

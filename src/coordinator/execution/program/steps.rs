@@ -14,7 +14,7 @@ use crate::{
         execute::compare_keys,
         expr::{Expr, constant, evaluate, project_at_once, select_at_once},
         plan::{JoinKind, SortKey},
-        program::read::{Access, Arguments, Chain, Join, Step},
+        program::read::{Access, Arguments, Chain, Join, Step, keys_match},
     },
 };
 use std::{borrow::Cow, cmp::Ordering};
@@ -175,7 +175,7 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
             let (ones, others) = (column(run, of_left, &left.batch).await?, column(run, of_right, &right.batch).await?);
             let is_equal = |row: &u32| {
                 let (one, other) = (ones.value(right.origin(*row) as usize), others.value(*row as usize));
-                !one.is_null() && !other.is_null() && one.compare_as(&other, of_left.data_type()).is_eq()
+                keys_match(&one, &other, of_left.data_type())
             };
             let equal = Vec::from_iter((0..right.batch.rows as u32).filter(is_equal));
             drop(others);

@@ -3,7 +3,7 @@
 //!
 //! It raises no error: after `None` the steps have to run over a batch.
 
-use super::{Access, Join, Step};
+use super::{Access, Join, Step, keys_match};
 use crate::{
     base::value::Value,
     sql::{
@@ -67,7 +67,7 @@ impl OneRow {
         for (of_left, of_right) in &join.keys {
             let one = self.value(of_left, (left, &[]), context)?;
             let other = self.value(of_right, (right, &[]), context)?;
-            if one.is_null() || other.is_null() || one.compare_as(&other, of_left.data_type()).is_ne() {
+            if !keys_match(&one, &other, of_left.data_type()) {
                 return Some(false);
             }
         }
