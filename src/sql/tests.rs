@@ -12,7 +12,7 @@ use super::{
     syntax::table_change::AlterTable,
 };
 use crate::{
-    base::ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},
+    base::{features::Feature, ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId}},
     catalog::{
         Catalog, Column, ColumnStatistics, Index, IndexColumn, Keyspace, Partition, Partitioner, Partitioning,
         Placement, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,
@@ -29,12 +29,8 @@ struct Known {
 }
 
 impl Statistics for Known {
-    fn has_bound_definitions(&self) -> bool {
-        !self.has_older_nodes
-    }
-
-    fn has_index_plans(&self) -> bool {
-        !self.has_older_nodes
+    fn is_enabled(&self, feature: Feature) -> bool {
+        !(self.has_older_nodes && matches!(feature, Feature::BoundDefinitions | Feature::IndexPlans))
     }
 
     fn rows(&self, table: &Table) -> Option<f64> {

@@ -433,20 +433,12 @@ impl Statistics for Known<'_> {
         Parallelism { mode, workers, tablets_per_core, has_network: workers > self.cores }
     }
 
-    fn has_application_sql(&self) -> bool {
-        self.connection.core.shard.router().is_enabled(Feature::ApplicationSql)
-    }
-
-    fn has_bound_definitions(&self) -> bool {
-        self.connection.core.shard.router().is_enabled(Feature::BoundDefinitions)
+    fn is_enabled(&self, feature: Feature) -> bool {
+        self.connection.core.shard.router().is_enabled(feature)
     }
 
     fn require_feature(&self, feature: Feature) -> Result<()> {
         self.connection.core.shard.router().require_feature(feature)
-    }
-
-    fn has_postgres_defaults(&self) -> bool {
-        self.connection.core.shard.router().is_enabled(Feature::PostgresDefaults)
     }
 
     fn is_followed(&self, table: &Table) -> bool {
@@ -455,10 +447,6 @@ impl Statistics for Known<'_> {
 
     fn catalog_at(&self, micros: i64) -> Result<Arc<PastCatalog>> {
         self.past.get(micros)
-    }
-
-    fn has_index_plans(&self) -> bool {
-        self.connection.core.shard.router().is_enabled(Feature::IndexPlans)
     }
 
     fn is_filled(&self, index: &Index) -> bool {

@@ -2,6 +2,7 @@
 
 use super::{BindContext, index_zones, new_values};
 use crate::{
+    base::features::Feature,
     catalog::{Index, Table, TableStatistics},
     sql::{
         expr::{Context, Expr},
@@ -67,20 +68,8 @@ impl Statistics for WithCatalog<'_> {
         self.bind.statistics.parallelism()
     }
 
-    fn has_application_sql(&self) -> bool {
-        self.bind.statistics.has_application_sql()
-    }
-
-    fn has_bound_definitions(&self) -> bool {
-        self.bind.statistics.has_bound_definitions()
-    }
-
-    fn has_index_plans(&self) -> bool {
-        self.bind.statistics.has_index_plans()
-    }
-
-    fn has_postgres_defaults(&self) -> bool {
-        self.bind.statistics.has_postgres_defaults()
+    fn is_enabled(&self, feature: Feature) -> bool {
+        self.bind.statistics.is_enabled(feature)
     }
 
     fn is_filled(&self, index: &Index) -> bool {
