@@ -52,9 +52,7 @@ pub async fn current_plan(
 ) -> Result<Arc<Statement>> {
     let mut statement = visible_plan(execution, plan).await?;
     for attempt in 0..PLAN_TRIES_MAX {
-        if statement.wants_values() {
-            statement = Box::pin(plan.for_values(execution.connection, statement, values)).await?;
-        }
+        statement = plan.for_values(execution.connection, statement, values).await?;
         catch_up(execution, &statement, values).await?;
         // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
         if execution.connection.core.shard.control().has_missed_catalog()

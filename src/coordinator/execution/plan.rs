@@ -25,7 +25,7 @@ use crate::{
     sql::{
         self,
         expr::{Context, SessionFacts},
-        optimize::parameters::Given,
+        optimize::parameters::{Given, PlanChoice},
         parse::Parsed,
         plan::{
             Field, MultiUse, Statement,
@@ -180,8 +180,14 @@ impl CachedPlan {
         Ok(statement)
     }
 
-    /// A plan for these values, in place of `general`, which is current and [wants them](Statement::wants_values).
-    pub async fn for_values(
+    /// The plan to run with these values: `general`, which is current, unless it [wants them](Statement::wants_values).
+    #[inline]
+    pub async fn for_values(&self, connection: &Connection, general: Arc<Statement>, values: &[Value]) -> Result<Arc<Statement>> {
+        // Boxed: every statement would have to have room for it.
+        if general.wants_values() { Box::pin(self.replan_for_values(connection, general, values)).await } else { Ok(general) }
+    }
+
+    async fn replan_for_values(
         &self,
         connection: &Connection,
         general: Arc<Statement>,
@@ -195,9 +201,9 @@ impl CachedPlan {
         let Some(sensitivity) = &general.sensitivity else { return Ok(general) };
         let is_forced = mode.as_deref() == Some("force_custom_plan");
         // All are bound with the same catalog and role, so they need the privileges that were checked for `general`.
-        match if is_forced { Err(None) } else { sensitivity.kept_plan(values) } {
-            Ok(kept) => return Ok(kept),
-            Err(Some(pattern)) => {
+        match if is_forced { PlanChoice::ForValues } else { sensitivity.choose(values) } {
+            PlanChoice::Kept(kept) => return Ok(kept),
+            PlanChoice::ForPattern(pattern) => {
                 let statement = self.bind_given(connection, values, true).await?;
                 if !is_current() {
                     return Ok(general);
@@ -208,7 +214,7 @@ impl CachedPlan {
                     return Ok(plan);
                 }
             }
-            Err(None) => {}
+            PlanChoice::ForValues => {}
         }
         let statement = self.bind_given(connection, values, false).await?;
         sensitivity.note(is_forced || scans_of(&statement) != scans_of(&general));

@@ -19,10 +19,8 @@ use crate::{
 
 /// Runs the statement, and gives its rows.
 pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>) -> Result<Kept> {
-    let mut statement = plan.statement(execution.connection).await?;
-    if statement.wants_values() {
-        statement = Box::pin(plan.for_values(execution.connection, statement, &values)).await?;
-    }
+    let general = plan.statement(execution.connection).await?;
+    let statement = plan.for_values(execution.connection, general, &values).await?;
     let lines = match &statement.body {
         Body::Explain(explain) => Box::pin(run_explain(execution, explain, values, run_change)).await?,
         Body::Utility(Utility::Show(Some(name))) => vec![execution.connection.settings.show(name)?],

@@ -78,10 +78,8 @@ pub(super) async fn run_with_retries(
 
 /// Attempts a change with the plan that fits the catalog and the snapshot as they are now.
 async fn plan_and_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
-    let mut statement = visible_plan(&mut session.execution(), prepared.plan()).await?;
-    if statement.wants_values() {
-        statement = Box::pin(prepared.plan().for_values(&session.connection, statement, &values)).await?;
-    }
+    let general = visible_plan(&mut session.execution(), prepared.plan()).await?;
+    let statement = prepared.plan().for_values(&session.connection, general, &values).await?;
     attempt_change(session, prepared, &statement, values).await
 }
 

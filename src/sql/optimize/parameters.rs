@@ -56,6 +56,16 @@ pub struct Given {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pattern(u64);
 
+/// Where the plan of a run comes from.
+pub enum PlanChoice<P> {
+    /// It was kept for the pattern of the values.
+    Kept(Arc<P>),
+    /// One is to be made for their pattern, and given to [`Sensitivity::keep`].
+    ForPattern(Pattern),
+    /// One is to be made for these values alone.
+    ForValues,
+}
+
 /// Says that a statement may have a better plan for the values of its parameters, and remembers whether it had. `P` is a planned
 /// statement.
 #[derive(Debug)]
@@ -93,22 +103,21 @@ impl<P> Sensitivity<P> {
         self.patterns.len()
     }
 
-    /// Counts a run, and gives the plan that is kept for its values. An error has their pattern, if a plan for that is to be
-    /// [kept](Sensitivity::keep).
-    pub fn kept_plan(&self, values: &[Value]) -> Result<Arc<P>, Option<Pattern>> {
+    /// Counts a run, and tells which plan its values get.
+    pub fn choose(&self, values: &[Value]) -> PlanChoice<P> {
         let is_new = self.runs.fetch_update(Relaxed, Relaxed, |runs| (runs < RUNS_BEFORE_PATTERNS).then(|| runs + 1));
         if is_new.is_ok() || values.len() > u64::BITS as usize {
-            return Err(None);
+            return PlanChoice::ForValues;
         }
         let pattern = Pattern(values.iter().fold(0, |bits, value| (bits << 1) | u64::from(value.is_null())));
         for place in &self.patterns {
             match place.get() {
-                None => return Err(Some(pattern)),
-                Some((known, plan)) if *known == pattern => return plan.clone().ok_or(None),
+                None => return PlanChoice::ForPattern(pattern),
+                Some((known, plan)) if *known == pattern => return plan.clone().map_or(PlanChoice::ForValues, PlanChoice::Kept),
                 Some(_) => {}
             }
         }
-        Err(None)
+        PlanChoice::ForValues
     }
 
     /// Remembers the plan of a pattern, or that its other values need plans of their own.
