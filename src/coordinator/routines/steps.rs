@@ -49,13 +49,21 @@ pub async fn run_block(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     })
 }
 
-pub async fn run_steps(frame: &mut Frame<'_>, mut steps: &[Step]) -> Result<Flow> {
+pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
+    match run_at_once(frame, steps)? {
+        [] => Ok(Flow::Next),
+        rest => run_rest(frame, rest).await,
+    }
+}
+
+/// Runs the statements that [`run_at_once`] has left, without trying the first of them in that way again.
+async fn run_rest(frame: &mut Frame<'_>, mut steps: &[Step]) -> Result<Flow> {
     let around = frame.place;
-    while let [step, rest @ ..] = run_at_once(frame, steps)? {
+    while let [step, rest @ ..] = steps {
         frame.place = Some((step.line, step.action.name()));
         frame.effort.add_step();
         match run_action(frame, &step.action).await? {
-            Flow::Next => steps = rest,
+            Flow::Next => steps = run_at_once(frame, rest)?,
             flow => return Ok(flow),
         }
     }
@@ -90,7 +98,7 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
             let chosen = first_that_holds(frame, branches).await?.or(otherwise.as_deref()).ok_or_else(no_case)?;
             let rest = run_at_once(frame, chosen)?;
             if !rest.is_empty() {
-                return with_stack(Box::pin(run_steps(frame, rest))).await;
+                return with_stack(Box::pin(run_rest(frame, rest))).await;
             }
         }
         Action::Leave { continues, label, condition } => {
