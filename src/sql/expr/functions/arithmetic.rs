@@ -11,7 +11,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         convert::to_numeric,
-        evaluate::{check_float, kernel, out_of_range, whole_values},
+        evaluate::{check_float, integer_of, kernel, out_of_range, whole_values},
         function::Function as F,
         kinds::{DATE, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NUMERIC, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ},
         registry::{Entry, overload, overloaded, symbol},
@@ -330,12 +330,7 @@ fn whole(value: &Value) -> Option<i64> {
 
 /// Brings a 64-bit result back to its type.
 pub(crate) fn narrow(number: i64, data_type: DataType) -> Result<Value> {
-    let fitted = match data_type.kind {
-        TypeKind::Int2 => i16::try_from(number).ok().map(Value::Int2),
-        TypeKind::Int4 => i32::try_from(number).ok().map(Value::Int4),
-        _ => Some(Value::Int8(number)),
-    };
-    fitted.ok_or_else(|| out_of_range(data_type))
+    integer_of(data_type.kind, number).ok_or_else(|| out_of_range(data_type))
 }
 
 /// A number as a float, without regard to its type.
