@@ -54,6 +54,8 @@ struct Inner {
     effect: Effect,
     stale_snapshot: bool,
     stale_catalog: bool,
+    /// Not sent to other nodes.
+    outdated_sender: bool,
     is_final: bool,
     not_owner: Option<NotOwner>,
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
@@ -79,6 +81,7 @@ impl Error {
             effect: Effect::NotDone,
             stale_snapshot: false,
             stale_catalog: false,
+            outdated_sender: false,
             is_final: false,
             not_owner: None,
             cause: None,
@@ -256,6 +259,17 @@ impl Error {
     /// Whether the same statement may succeed when it is planned with the current catalog.
     pub(crate) fn is_stale_catalog(&self) -> bool {
         self.0.stale_catalog
+    }
+
+    /// Marks that a request names an older definition than this node has, so that a newer catalog here would not help.
+    pub(crate) fn with_outdated_sender(mut self) -> Error {
+        self.0.outdated_sender = true;
+        self
+    }
+
+    /// Whether it has that mark.
+    pub(crate) fn has_outdated_sender(&self) -> bool {
+        self.0.outdated_sender
     }
 
     /// Marks a refusal by a tablet's leader, so that no other replica is asked and no new leader is awaited.

@@ -197,7 +197,7 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     let (Address { tablet, is_forwarded }, rest) = codec::split_address(&request.body)?;
     let fragment: FragmentRequest = match read(shard, rest) {
         // The sender may have received a schema change first, and would use up its attempts before it arrives here.
-        Err(error) if error.is_stale_catalog() => {
+        Err(error) if error.is_stale_catalog() && !error.has_outdated_sender() => {
             Box::pin(shard.control().try_refresh_catalog()).await;
             read(shard, rest)?
         }

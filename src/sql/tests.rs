@@ -12,7 +12,10 @@ use super::{
     syntax::table_change::AlterTable,
 };
 use crate::{
-    base::{features::Feature, ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId}},
+    base::{
+        features::Feature,
+        ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},
+    },
     catalog::{
         Catalog, Column, ColumnStatistics, Index, IndexColumn, Keyspace, Partition, Partitioner, Partitioning,
         Placement, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,

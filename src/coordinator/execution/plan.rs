@@ -182,9 +182,18 @@ impl CachedPlan {
 
     /// The plan to run with these values: `general`, which is current, unless it [wants them](Statement::wants_values).
     #[inline]
-    pub async fn for_values(&self, connection: &Connection, general: Arc<Statement>, values: &[Value]) -> Result<Arc<Statement>> {
+    pub async fn for_values(
+        &self,
+        connection: &Connection,
+        general: Arc<Statement>,
+        values: &[Value],
+    ) -> Result<Arc<Statement>> {
         // Boxed: every statement would have to have room for it.
-        if general.wants_values() { Box::pin(self.replan_for_values(connection, general, values)).await } else { Ok(general) }
+        if general.wants_values() {
+            Box::pin(self.replan_for_values(connection, general, values)).await
+        } else {
+            Ok(general)
+        }
     }
 
     async fn replan_for_values(

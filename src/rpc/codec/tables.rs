@@ -67,8 +67,21 @@ fn is_sound(table: &Table) -> bool {
 
 /// Sender and receiver do not have the same yet: soon they will.
 pub(super) fn other_version(message: &str, sent: u64, here: u64) -> Error {
-    Error::new(SqlState::SERIALIZATION_FAILURE, message.to_owned())
+    let error = Error::new(SqlState::SERIALIZATION_FAILURE, message.to_owned())
         .with_detail(format!("The plan was made for version {sent}; here it is version {here} (0: it does not exist)."))
         .with_hint("The definition is being changed. Run the transaction again.")
-        .with_stale_catalog()
+        .with_stale_catalog();
+    if sent < here { error.with_outdated_sender() } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_receiver_with_a_later_version_blames_the_sender() {
+        let errors = [(3, 4), (4, 3), (4, 0)].map(|(sent, here)| other_version("differs", sent, here));
+        assert!(errors.iter().all(Error::is_stale_catalog));
+        assert_eq!(errors.map(|error| error.has_outdated_sender()), [true, false, false]);
+    }
 }

@@ -113,7 +113,9 @@ impl<P> Sensitivity<P> {
         for place in &self.patterns {
             match place.get() {
                 None => return PlanChoice::ForPattern(pattern),
-                Some((known, plan)) if *known == pattern => return plan.clone().map_or(PlanChoice::ForValues, PlanChoice::Kept),
+                Some((known, plan)) if *known == pattern => {
+                    return plan.clone().map_or(PlanChoice::ForValues, PlanChoice::Kept);
+                }
                 Some(_) => {}
             }
         }

@@ -5,7 +5,10 @@
 use crate::{
     base::{types::TypeKind, value::Value},
     sql::{
-        expr::{Expr, evaluate::{integer_of, is_whole_operator, whole_words}},
+        expr::{
+            Expr,
+            evaluate::{integer_of, is_whole_operator, whole_words},
+        },
         plan::expressions::any,
     },
 };

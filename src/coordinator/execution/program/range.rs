@@ -193,7 +193,10 @@ async fn look_up(run: &Run<'_>, (source, keyspace): (&Source, &Keyspace), entrie
 }
 
 /// The keys of the rows that entries of an index point to, each with its tablet if the index is global.
-pub(super) fn row_keys((source, keyspace): (&Source, &Keyspace), entries: &[(&[u8], &[u8])]) -> Flow<Vec<(TabletId, Vec<u8>)>> {
+pub(super) fn row_keys(
+    (source, keyspace): (&Source, &Keyspace),
+    entries: &[(&[u8], &[u8])],
+) -> Flow<Vec<(TabletId, Vec<u8>)>> {
     let (mut row_keys, mut keys) = (RowKeys::new(&source.table, source.index)?, Vec::with_capacity(entries.len()));
     for (entry, value) in entries {
         let (tablet, key) = row_keys.of_entry(&source.table, keyspace, TabletId::default(), entry, value)?;

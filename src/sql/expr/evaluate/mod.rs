@@ -31,7 +31,10 @@ mod select;
 mod tests;
 mod text;
 
-pub(crate) use arithmetic::{check_float, float_overflow, float_underflow, integer_of, is_whole_operator, out_of_range, whole_values, whole_words};
+pub(crate) use arithmetic::{
+    check_float, float_overflow, float_underflow, integer_of, is_whole_operator, out_of_range, whole_values,
+    whole_words,
+};
 pub(crate) use fold::own_volatility;
 pub use fold::{constant, fold, volatility};
 pub(crate) use meter::is_too_much;
