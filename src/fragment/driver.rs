@@ -121,6 +121,30 @@ impl Driver {
         Ok(())
     }
 
+    /// Whether it has several sources, and all scan the same multi-leader table.
+    fn scans_one_replica(&self) -> bool {
+        let [execute::Source::Scan(first), others @ ..] = self.executor.sources() else { return false };
+        let is_same =
+            |other: &execute::Source| matches!(other, execute::Source::Scan(scan) if scan.table.id == first.table.id);
+        !others.is_empty() && first.table.is_multi() && others.iter().all(is_same)
+    }
+
+    /// Gives those scans one snapshot. A union of indexes could otherwise miss a row that changes meanwhile, or find it twice.
+    async fn share_replica_snapshot(&mut self) -> Result<()> {
+        let mut scans: Vec<&mut Source> = (self.sources.iter_mut())
+            .filter_map(|feed| if let Some(Feed::Own(scan)) = feed { Some(&mut **scan) } else { None })
+            .collect();
+        // Each waits until its index is built, so the last snapshot has the entries of all.
+        let mut last = None;
+        for scan in &scans {
+            last = Some(scan.begin_on_replica().await?);
+        }
+        if let Some(begun) = last {
+            scans.iter_mut().for_each(|scan| scan.read_at(begun.clone()));
+        }
+        Ok(())
+    }
+
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
     async fn lock_first(&mut self) -> Result<()> {
         let (Some(modifier), [Some(Feed::Own(source))]) = (&mut self.modifier, &mut self.sources[..]) else {
@@ -162,6 +186,9 @@ impl Driver {
             }
             self.connect().await?;
             self.lock_first().await?;
+            if self.scans_one_replica() {
+                Box::pin(self.share_replica_snapshot()).await?;
+            }
         }
         loop {
             if let Some(modifier) = &mut self.modifier

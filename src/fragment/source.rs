@@ -96,7 +96,7 @@ pub struct Source {
     /// Of a multi-leader table, whose stored values are records.
     records: Option<RecordReader>,
     /// The replica's own snapshot, which such a scan reads at.
-    _snapshot: Option<Snapshot>,
+    replica_snapshot: Option<Snapshot>,
     /// Of an index of a multi-leader table.
     long_entries: LongEntries,
     inverted: Option<Box<InvertedScan>>,
@@ -123,7 +123,7 @@ impl Source {
         let records = plan.table.is_multi().then(reader).transpose()?;
         Ok(Source {
             records,
-            _snapshot: None,
+            replica_snapshot: None,
             long_entries: LongEntries::default(),
             inverted: None,
             tablet,
@@ -244,8 +244,8 @@ impl Source {
     async fn read(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
         if !self.is_ownership_checked {
-            if self.records.is_some() {
-                Box::pin(self.take_replica_snapshot()).await?;
+            if self.records.is_some() && self.replica_snapshot.is_none() {
+                self.read_at(Box::pin(self.begin_on_replica()).await?);
             }
             for part in &mut self.parts {
                 part.check_ownership(&self.view, &self.keyspace, self.plan.index).await?;
@@ -287,14 +287,15 @@ impl Source {
     }
 
     /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up.
-    async fn take_replica_snapshot(&mut self) -> Result<()> {
-        let (replicas, part) = (self.tablet.fragments.router().tablets().multi(), &mut self.parts[0]);
-        let (snapshot, has_strays) =
-            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &part.positions).await?;
-        part.has_strays = has_strays;
-        self.view = ReadView::at(snapshot.timestamp());
-        self._snapshot = Some(snapshot);
-        Ok(())
+    pub(super) async fn begin_on_replica(&self) -> Result<(Snapshot, bool)> {
+        let replicas = self.tablet.fragments.router().tablets().multi();
+        replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &self.parts[0].positions).await
+    }
+
+    /// Takes what [`Source::begin_on_replica`] gave a scan of the same rows. Before the first read.
+    pub(super) fn read_at(&mut self, (snapshot, has_strays): (Snapshot, bool)) {
+        (self.parts[0].has_strays, self.view) = (has_strays, ReadView::at(snapshot.timestamp()));
+        self.replica_snapshot = Some(snapshot);
     }
 
     async fn read_long_entries(&mut self) -> Result<()> {

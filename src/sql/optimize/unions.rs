@@ -266,12 +266,9 @@ impl<'q, 'a> Split<'q, 'a> {
         way
     }
 
-    /// A scan for each group. The replicas of a multi-leader table share no snapshot, so two scans could both find a row.
+    /// A scan for each group. A row can come only from one of them, so a volatile condition decides about it once.
     fn scans(&self, groups: Vec<Vec<Arm>>) -> Option<Vec<Access>> {
         let Question { table, columns, filter: all, known, .. } = *self.question;
-        if table.is_multi() {
-            return None;
-        }
         let (mut scans, mut earlier) = (Vec::new(), Vec::<Expr>::new());
         for arms in groups {
             let each = arms.iter().filter_map(|arm| conjunction(arm.conditions.clone()));

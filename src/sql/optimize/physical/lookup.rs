@@ -90,12 +90,16 @@ impl Join<'_> {
             scanned => (scanned, None),
         };
         let Logical::Scan { table, columns, filter, with_key } = scanned else { return None };
-        // A row may be read for several batches, and must be the same each time.
+        // A row may be read for several batches, and must give the same values each time.
         let repeated = || filter.iter().chain(projection.into_iter().flatten());
-        if table.is_multi() || repeated().any(|expr| is_volatile(expr) || needs_coordinator(expr)) {
+        if repeated().any(|expr| is_volatile(expr) || needs_coordinator(expr)) {
             return None;
         }
         let whole = access(table, columns, filter.clone(), Wanted::default(), known);
+        // A quorum read of a multi-leader row differs from a scan in more than speed.
+        if table.is_multi() && whole.point {
+            return None;
+        }
         let scan_cost = if whole.index == IndexId::PRIMARY { cost::long_scan(whole.cost) } else { whole.cost };
         let cores = known.cores() as f64;
         let fragments = (outer_rows / BATCH_ROWS as f64).ceil() * cores * cost::FRAGMENT;

@@ -5,9 +5,12 @@ use crate::{
     catalog::Table,
     sql::{
         expr::Expr,
-        optimize::access::{Access, Wanted, access},
+        optimize::{
+            access::{Access, Wanted, access},
+            cost,
+        },
         plan::{
-            Gather, Node, Scan,
+            Gather, Node, Scan, Targets,
             estimate::Estimate,
             expressions::{add_columns, conjunction, move_columns},
             logical::{Logical, scan_types},
@@ -63,14 +66,14 @@ pub fn projected(
     if access.union.is_empty() {
         return project_one(access, expressions);
     }
-    appended(access.union.into_iter().map(|one| project_one(one, expressions.clone())).collect(), access.rows)
+    united(&table, access.union.into_iter().map(|one| project_one(one, expressions.clone())).collect(), access.rows)
 }
 
 /// The scan of a way that was chosen.
 pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: Access) -> Placed {
     if !access.union.is_empty() {
         let scans = access.union.into_iter().map(|one| through(table.clone(), columns.clone(), with_key, one));
-        return appended(scans.collect(), access.rows);
+        return united(&table, scans.collect(), access.rows);
     }
     let types = scan_types(&table, &columns, with_key);
     let Access { index, bounds, filter, targets, in_order, covered, rows, cost, .. } = access;
@@ -93,6 +96,23 @@ pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: A
         ..Scan::whole(table, columns, with_key)
     };
     Placed { node: Node::Scan(scan), types, place: Place::Fragment(part), estimate: Estimate::leaf(rows, cost) }
+}
+
+/// The rows of the scans of a union. Those of a multi-leader table share a fragment: only one replica can give them one snapshot.
+fn united(table: &Table, scans: Vec<Placed>, rows: f64) -> Placed {
+    if !table.is_multi() {
+        return appended(scans, rows);
+    }
+    let types = scans.first().map(|scan| scan.types.clone()).unwrap_or_default();
+    let (inputs, estimates) = scans.into_iter().map(|scan| (scan.node, scan.estimate)).unzip();
+    let part = Part {
+        targets: Targets::All,
+        keyspace: Some(table.keyspace),
+        hashed: Partitioning::default(),
+        order: Vec::new(),
+    };
+    let estimate = Estimate::over(estimates, rows, rows * cost::PASSED);
+    Placed { node: Node::Append { inputs }, types, place: Place::Fragment(part), estimate }
 }
 
 /// The columns that a filter and expressions need, and both over these.

@@ -112,10 +112,10 @@ fn below_projections(mut plan: &Logical) -> &Logical {
     plan
 }
 
-/// Whether a plan gives the same rows each time it runs for a batch.
+/// Whether a plan gives the same rows each time it runs for a batch. Statements have no snapshot of a multi-leader table anyway.
 pub(super) fn is_repeatable(plan: &Logical) -> bool {
     let is_plain = |operator: &Logical| match operator {
-        Logical::Scan { table, .. } => !table.is_multi(),
+        Logical::Scan { .. } => true,
         Logical::Values { .. } | Logical::Filter { .. } | Logical::Project { .. } | Logical::Append { .. } => true,
         Logical::Aggregate { .. } | Logical::Distinct { .. } | Logical::Join { .. } | Logical::Sort { .. } => true,
         _ => false,

@@ -170,6 +170,7 @@ impl<'a> Compiler<'a> {
         self.nodes_left = self.nodes_left.checked_sub(1)?;
         let unlimited = Above { is_limited: false, ..above };
         match node {
+            Node::Scan(scan) if scan.table.is_multi() => None,
             Node::Scan(scan) => self.scan(scan, above),
             Node::Gather(gather) => self
                 .chain(&gather.input, Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above }),
