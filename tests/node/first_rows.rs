@@ -87,7 +87,7 @@ fn create(client: &mut Client, placement: &str) {
 }
 
 /// The fewest rows that one of some runs reads, because a background job may scan meanwhile.
-fn scanned(nodes: &[Node], client: &mut Client, (query, first): (&str, &str)) -> u64 {
+pub fn scanned(nodes: &[Node], client: &mut Client, (query, first): (&str, &str)) -> u64 {
     let total = || nodes.iter().map(|node| metric(node, "scanned_rows_total")).sum::<u64>();
     let run = |_| {
         let before = total();

@@ -26,6 +26,7 @@ mod encoded;
 mod explicit_locks;
 mod faults;
 mod fences;
+mod few_rows;
 mod first_rows;
 mod formats;
 mod founding;

@@ -9,6 +9,7 @@ use super::{
     implication::{implies, is_equivalent},
     inverted,
     order::OrderKey,
+    text_casts,
 };
 use crate::{
     base::fiber,
@@ -85,6 +86,8 @@ pub fn view(
     let place = |stored: usize| columns.iter().position(|&it| it == stored).unwrap_or(usize::MAX - stored);
     let mut keys: Vec<Expr> = known.index_sql(table, index)?.into_iter().map(folded).collect();
     keys[index.expressions.len()..].iter_mut().for_each(super::date_bounds::one);
+    keys[index.expressions.len()..].iter_mut().for_each(text_casts::one);
+    keys[..index.expressions.len()].iter_mut().for_each(text_casts::remove);
     keys.iter_mut().for_each(|key| move_columns(key, &place));
     let mut predicate = Predicate::default();
     for wanted in keys.split_off(index.expressions.len()).into_iter().flat_map(conjuncts) {

@@ -1,11 +1,12 @@
 //! ORDER BY with LIMIT over UNION ALL is applied to each input too, where an index may have the order.
 
 use super::{
-    physical::sum_of_limits,
+    physical::{is_repeatable_key, sum_of_limits},
     push_down::to_source,
+    substitution::Definitions,
     tree::{Operator, Plan},
 };
-use crate::sql::{expr::Expr, plan::expressions::is_volatile};
+use crate::sql::plan::expressions::{calls_volatile, is_volatile};
 
 /// Inputs of a union up to which each gets a copy of the sort.
 const INPUTS_MAX: usize = 64;
@@ -16,8 +17,16 @@ pub fn rule(plan: &mut Plan) {
         let Operator::Limit { limit, offset } = &plan.operator else { return };
         let sort = &mut plan.inputs[0];
         let Operator::Sort(keys) = &sort.operator else { return };
-        let union = &mut sort.inputs[0];
-        let is_plain = keys.iter().all(|key| matches!(key.expression, Expr::Column { .. }));
+        let (mut union, mut keys) = (&mut sort.inputs[0], keys.clone());
+        while let Operator::Compute(expressions) = &union.operator {
+            let defined = Definitions { ids: &union.ids, expressions };
+            if expressions.iter().any(calls_volatile) || !keys.iter().all(|key| is_repeatable_key(&key.expression)) {
+                return;
+            }
+            keys.iter_mut().for_each(|key| defined.substitute(&mut key.expression));
+            union = &mut union.inputs[0];
+        }
+        let is_plain = keys.iter().all(|key| is_repeatable_key(&key.expression));
         if let Operator::Append { sources } = &union.operator
             && is_plain
             && sources.len() <= INPUTS_MAX

@@ -59,6 +59,7 @@ mod semi_to_inner;
 mod subquery_uses;
 mod substitution;
 mod system_estimates;
+mod text_casts;
 mod tree;
 mod unions;
 mod unnest;
@@ -180,6 +181,7 @@ impl<'a> Planner<'a> {
         let plan = &mut whole;
         fold::rule(plan);
         date_bounds::rule(plan);
+        text_casts::rule(plan);
         unnest_lateral::rule(plan, self);
         or_factors::rule(plan);
         correlated::rule(plan, self);

@@ -3,7 +3,12 @@
 //! The join keeps the order of its outer rows and reads them as it needs them. So under ORDER BY and LIMIT it is chosen by the
 //! outer rows that the first results take, if an index has those in order.
 
-use super::{Place, Placed, gathered, join::equi_keys, project, scan, search, streaming};
+use super::{
+    Place, Placed, gathered,
+    join::equi_keys,
+    project, scan, search,
+    streaming::{self, is_repeatable_key, key_behind},
+};
 use crate::{
     base::{ids::IndexId, limits::BATCH_ROWS},
     sql::{
@@ -19,7 +24,9 @@ use crate::{
             JoinKind, Node, SortKey, Targets,
             coordinated::{Lookup, Nesting},
             estimate::Estimate,
-            expressions::{column, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute},
+            expressions::{
+                column, columns_of, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute,
+            },
             logical::{Logical, scan_types},
             statistics::{self, Statistics},
         },
@@ -227,13 +234,9 @@ pub fn in_order(
     wanted: f64,
     known: &dyn Statistics,
 ) -> Option<Placed> {
-    let mut keys = keys.to_vec();
     match (plan, &expected.inputs[..]) {
         (Logical::Project { input, expressions }, [below]) => {
-            keys.iter_mut().for_each(|key| substitute(&mut key.expression, expressions));
-            if !keys.iter().all(|key| matches!(key.expression, Expr::Column { .. })) {
-                return None;
-            }
+            let keys: Vec<SortKey> = keys.iter().map(|key| key_behind(key, expressions)).collect::<Option<_>>()?;
             Some(project(descend(|| in_order(input, below, &keys, wanted, known))?, expressions.clone()))
         }
         (Logical::Join { left, right, kind, condition }, [of_left, of_right]) => {
@@ -251,16 +254,16 @@ pub fn in_order(
     }
 }
 
-/// The side of a join that has all sort keys as columns, and the keys over it.
-fn side_of(mut keys: Vec<SortKey>, left_width: usize) -> Option<(usize, Vec<SortKey>)> {
-    let mut side = None;
-    for key in &mut keys {
-        let Expr::Column { position, .. } = &mut key.expression else { return None };
-        let own = usize::from(*position >= left_width);
-        *position -= own * left_width;
-        if *side.get_or_insert(own) != own {
-            return None;
-        }
+/// The side of a join that has all columns of the sort keys, and the keys over it.
+fn side_of(keys: &[SortKey], left_width: usize) -> Option<(usize, Vec<SortKey>)> {
+    let read: Vec<usize> = keys.iter().flat_map(|key| columns_of(&key.expression)).collect();
+    let side = usize::from(read.iter().any(|&position| position >= left_width));
+    if read.iter().any(|&position| position < side * left_width)
+        || !keys.iter().all(|key| is_repeatable_key(&key.expression))
+    {
+        return None;
     }
-    Some((side.unwrap_or(0), keys))
+    let mut keys = keys.to_vec();
+    keys.iter_mut().for_each(|key| move_columns(&mut key.expression, &|position| position - side * left_width));
+    Some((side, keys))
 }

@@ -29,6 +29,7 @@ mod window;
 
 pub use scan::{fragment_of_rows, narrowed};
 pub use sort::sum_of_limits;
+pub use streaming::is_repeatable_key;
 
 use super::{cost, descend, estimate::Rows};
 use crate::{

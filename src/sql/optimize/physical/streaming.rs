@@ -278,14 +278,18 @@ fn is_scan(plan: &Logical) -> bool {
 }
 
 /// A key over the input of an operator whose first columns are these expressions. `None` unless it can be computed there once more.
-fn key_behind(key: &SortKey, expressions: &[Expr]) -> Option<SortKey> {
-    let is_repeatable = |expr: &Expr| size(expr) <= KEY_NODES_MAX && !is_volatile(expr) && !needs_coordinator(expr);
-    let is_given = |position: usize| expressions.get(position).is_some_and(is_repeatable);
-    (is_repeatable(&key.expression) && columns_of(&key.expression).into_iter().all(is_given)).then(|| {
+pub fn key_behind(key: &SortKey, expressions: &[Expr]) -> Option<SortKey> {
+    let is_given = |position: usize| expressions.get(position).is_some_and(is_repeatable_key);
+    (is_repeatable_key(&key.expression) && columns_of(&key.expression).into_iter().all(is_given)).then(|| {
         let mut key = key.clone();
         substitute(&mut key.expression, expressions);
         key
     })
+}
+
+/// Whether a sort key may be computed several times, and in a fragment.
+pub fn is_repeatable_key(key: &Expr) -> bool {
+    size(key) <= KEY_NODES_MAX && !is_volatile(key) && !needs_coordinator(key)
 }
 
 /// Whether a key is the same for all rows of a group. `x::text` is not, for the numbers 1.0 and 1.00.
