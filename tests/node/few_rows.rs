@@ -29,6 +29,8 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT id FROM t WHERE (a, id) > (SELECT a, id FROM t WHERE id = 3990) ORDER BY a, id LIMIT 1", "3991"),
     ("SELECT count(*) FROM t WHERE name::text IN ('n1', 'n2')", "2"),
     ("SELECT -a FROM feed ORDER BY a DESC LIMIT 1", "-4000"),
+    ("EXECUTE page ('a')", "1"),
+    ("EXECUTE page ('day')", "4000"),
     ("SELECT count(*) FROM t WHERE NOT (a > 2)", "5"),
     ("SELECT count(*) FROM t WHERE name ^@ 'n399'", "11"),
     ("SELECT count(*) FROM t WHERE name ~ '^n399.$'", "10"),
@@ -81,6 +83,9 @@ fn create(client: &mut Client, replication: &str) {
         "CREATE VIEW feed AS SELECT a, 'a' AS kind FROM t UNION ALL SELECT id, 'id' FROM t",
         "CREATE OR REPLACE FUNCTION own_state() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RETURN 1; END'",
         "ANALYZE t",
+        "DEALLOCATE ALL",
+        "PREPARE page (text) AS
+         SELECT id FROM t ORDER BY CASE WHEN $1 = 'a' THEN a END, CASE WHEN $1 = 'day' THEN day END DESC, id LIMIT 5",
     ];
     for statement in statements {
         ask(client, |client| client.batch_execute(statement));

@@ -129,7 +129,8 @@ impl Order<'_> {
                 .zip(bounds)
                 .any(|(part, bound)| part.column == column && matches!(bound, Bound::Equal(_) | Bound::Null))
         };
-        let mut wanted = self.keys.iter().filter(|key| !single(key.column)).peekable();
+        let has_say = |key: &&OrderKey<'_>| !single(key.column) && !matches!(key.expression, Expr::Literal { .. });
+        let mut wanted = self.keys.iter().filter(has_say).peekable();
         let mut reverse = None;
         for (place, part) in parts.iter().enumerate() {
             let Some(key) = wanted.peek() else { break };

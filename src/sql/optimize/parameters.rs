@@ -26,9 +26,12 @@ use crate::{
         },
     },
 };
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicU32, Ordering::Relaxed},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
 };
 
 /// A scan that costs less takes no longer than planning it again.
@@ -170,9 +173,9 @@ fn may_use_other_index(scan: &Scan) -> bool {
     })
 }
 
-/// Whether a parameter decides what a condition of a plan asks for: `$1 IS NULL OR a = $1`, `a = coalesce($1, a)`, `a LIKE $1`.
+/// Whether a parameter decides what a plan asks for: `$1 IS NULL OR a = $1`, `a = coalesce($1, a)`, `a LIKE $1`, or
+/// `ORDER BY CASE WHEN $1 THEN a END`.
 pub fn has_switches(plan: &Logical) -> bool {
-    let is_given = |expr: &Expr| is_free_of_columns(expr) && has_parameter(expr);
     let is_switch = |part: &Expr| match part {
         Expr::Or(list) => list.iter().flat_map(parts).any(is_given),
         Expr::Case { branches, .. } => branches.iter().any(|(condition, _)| is_given(condition)),
@@ -182,26 +185,48 @@ pub fn has_switches(plan: &Logical) -> bool {
     };
     let with_conditions = plan.operators().map(|(operator, _)| operator).filter(|operator| has_conditions(operator));
     with_conditions.flat_map(Logical::expressions).any(|condition| any(condition, &is_switch))
+        || plan.operators().any(|(operator, _)| !switched_keys(operator).is_empty())
+}
+
+fn is_given(expr: &Expr) -> bool {
+    is_free_of_columns(expr) && has_parameter(expr)
+}
+
+/// For a sort over a projection, the places of the keys in it that a parameter chooses.
+fn switched_keys(operator: &Logical) -> BTreeSet<usize> {
+    let Logical::Sort { input, keys } = operator else { return BTreeSet::new() };
+    let Logical::Project { expressions, .. } = &**input else { return BTreeSet::new() };
+    let is_switch =
+        |part: &Expr| matches!(part, Expr::Case { branches, .. } if branches.iter().any(|(when, _)| is_given(when)));
+    let read = keys.iter().flat_map(|key| columns_of(&key.expression));
+    read.filter(|&place| expressions.get(place).is_some_and(|key| any(key, &is_switch))).collect()
 }
 
 fn has_conditions(operator: &Logical) -> bool {
     matches!(operator, Logical::Scan { .. } | Logical::Filter { .. } | Logical::Join { .. })
 }
 
-/// Puts values in place of the parameters in all conditions of a plan.
+/// Puts values in place of the parameters in all conditions of a plan, and in the sort keys that they choose.
 pub fn substitute(plan: &mut Logical, given: &Given) {
     let replacement = if given.only_nulls { decided_by_nulls } else { literal_for };
     if given.values.is_empty() {
         return;
     }
+    let replace = |expr: &mut Expr| {
+        change(expr, &mut |part| {
+            if let Some(replacement) = replacement(part, &given.values) {
+                *part = replacement;
+            }
+        });
+    };
     if has_conditions(plan) {
-        for condition in plan.expressions_mut() {
-            change(condition, &mut |part| {
-                if let Some(replacement) = replacement(part, &given.values) {
-                    *part = replacement;
-                }
-            });
-        }
+        plan.expressions_mut().into_iter().for_each(replace);
+    }
+    let switched = switched_keys(plan);
+    if let Logical::Sort { input, .. } = plan
+        && let Logical::Project { expressions, .. } = &mut **input
+    {
+        switched.into_iter().for_each(|place| replace(&mut expressions[place]));
     }
     plan.inputs_mut().into_iter().for_each(|input| super::descend(|| substitute(input, given)));
 }

@@ -114,11 +114,10 @@ fn below_projections(mut plan: &Logical) -> &Logical {
 
 /// Whether a plan gives the same rows each time it runs for a batch. Statements have no snapshot of a multi-leader table anyway.
 pub(super) fn is_repeatable(plan: &Logical) -> bool {
-    let is_plain = |operator: &Logical| match operator {
-        Logical::Scan { .. } => true,
-        Logical::Values { .. } | Logical::Filter { .. } | Logical::Project { .. } | Logical::Append { .. } => true,
-        Logical::Aggregate { .. } | Logical::Distinct { .. } | Logical::Join { .. } | Logical::Sort { .. } => true,
-        _ => false,
+    use Logical::{Aggregate, Append, Distinct, Filter, Project, Scan, Sort, Values};
+    let is_plain = |operator: &Logical| {
+        matches!(operator, Scan { .. } | Values { .. } | Filter { .. } | Project { .. } | Append { .. })
+            || matches!(operator, Aggregate { .. } | Distinct { .. } | Logical::Join { .. } | Sort { .. })
     };
     plan.operators().all(|(operator, _)| is_plain(operator))
         && !plan.any_expression(&|expr| is_volatile(expr) || needs_coordinator(expr))
