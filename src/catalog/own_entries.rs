@@ -15,7 +15,7 @@ use crate::base::{
 /// the next row, and the writes of any one key keep their order.
 #[inline]
 pub fn put_own_entries_first(catalog: &Catalog, row: &Write, following: &mut [Write]) -> usize {
-    if following.is_empty() || !cfg!(test) { 0 } else { move_to_front(catalog, row, following) }
+    if following.is_empty() { 0 } else { move_to_front(catalog, row, following) }
 }
 
 fn move_to_front(catalog: &Catalog, row: &Write, following: &mut [Write]) -> usize {
