@@ -73,7 +73,7 @@ async fn edit_and_fill<T>(
         if after.roles().settings().any(|setting| needs_upgraded_nodes(&setting.name)) {
             execution.connection.core.shard.router().require_feature(Feature::IntegrityChecks)?;
         }
-        if after.roles().settings().any(|setting| FOR_TOOLS.iter().any(|it| it.name == setting.name)) {
+        if stores_recent_setting(&after) {
             execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
         }
         if sets_default_configuration(&after) {
@@ -118,6 +118,14 @@ async fn edit_and_fill<T>(
         return finish(execution, effects, parameters).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
+}
+
+/// Whether a role, a database or a function has a setting that a node without the feature `recent_sql` refuses.
+fn stores_recent_setting(catalog: &Catalog) -> bool {
+    let is_asynchronous = |name: &str, value: &str| name == "synchronous_commit" && value == "off";
+    let is_for_tools = |name: &str| FOR_TOOLS.iter().any(|it| it.name == name);
+    catalog.roles().settings().any(|it| is_for_tools(&it.name) || is_asynchronous(&it.name, &it.value))
+        || catalog.routines().any(|it| it.settings.iter().any(|(name, value)| is_asynchronous(name, value)))
 }
 
 /// Whether a role, a database or a function sets `default_text_search_config`.

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Indexes that one table may have.
-const TABLE_INDEXES_MAX: usize = 64;
+const TABLE_INDEXES_MAX: usize = 256;
 
 pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -> Result<()> {
     if create.concurrently {

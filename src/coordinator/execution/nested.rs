@@ -40,7 +40,10 @@ use crate::{
     sql::{
         access::Need,
         execute::memory::Held,
-        expr::{self, functions::full_text},
+        expr::{
+            self,
+            functions::{full_text, redundant_updates},
+        },
         parse::{Parsed, Script, Tree},
         plan::{Body, Statement},
         syntax::variables::Variables,
@@ -120,6 +123,11 @@ impl<'a> TriggerCall<'a> {
 
 /// Runs the function of a trigger, and gives the row that it returns.
 pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
+    if call.trigger.function == redundant_updates::OID {
+        let (old, new) = (call.old.unwrap_or_default(), call.new.unwrap_or_default());
+        let is_unchanged = Box::pin(execution.evaluate(|| Ok(redundant_updates::is_unchanged(&old, &new)))).await?;
+        return Ok((!is_unchanged).then_some(new));
+    }
     if full_text::trigger::sources(call.trigger).is_none() {
         return runtime(execution)?.trigger(execution, call).await;
     }

@@ -5,6 +5,7 @@
 use super::{expressions::Analysis, values::Typed};
 use crate::{
     base::{
+        features::Feature,
         ids::SchemaId,
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
@@ -25,7 +26,10 @@ use crate::{
         self,
         execute::memory::Held,
         parse::{Parsed, Script, body},
-        syntax::program::{Program, Sql},
+        syntax::{
+            name::QualifiedName,
+            program::{Program, Sql},
+        },
     },
 };
 use std::{
@@ -213,6 +217,19 @@ impl Code {
             .get_or_init(|| if self.routine.oid == 0 { self.routine.name.clone() } else { with_types() }.into())
             .clone()
     }
+}
+
+/// The type of a variable that is declared with `COLLATE name`.
+pub fn collated(connection: &Connection, data_type: DataType, name: &QualifiedName) -> Result<DataType> {
+    let catalog = connection.catalog();
+    let collation = connection.with_scope(&catalog, |scope| {
+        sql::resolve::types::find_collation(&catalog, scope.database, scope.search_path, scope.actor.role, name)
+    })?;
+    if !collation.is_released() {
+        connection.core.shard.router().require_feature(Feature::PostgresDefaults)?;
+    }
+    sql::resolve::types::require_collatable(data_type)?;
+    sql::resolve::types::collated(data_type, collation)
 }
 
 /// Fails for a statement that uses more parameters than it is given.

@@ -5,7 +5,7 @@ use super::{
     arrays::Splice,
     assignments::with_plain_field,
     call::{nothing, with_place},
-    code::{Code, check_parameters, split},
+    code::{Code, check_parameters, collated, split},
     conversion::{as_record, check_converted, check_domain, checked_oid},
     expressions,
     loops::Effort,
@@ -295,7 +295,10 @@ impl<'a> Frame<'a> {
 
     /// Gives a variable its type and its default.
     pub async fn declare(&mut self, slot: usize) -> Result<()> {
-        let (variable, declared) = (&self.program.variables[slot], self.declared_type(slot)?);
+        let (variable, mut declared) = (&self.program.variables[slot], self.declared_type(slot)?);
+        if let Some(name) = &variable.collation {
+            declared.data_type = collated(self.execution.connection, declared.data_type, name)?;
+        }
         let (bytes, (empty, null)) = (self.slots[slot].bytes, Slot::new(Typed::null(declared.data_type)));
         (self.slots[slot], self.values[slot]) = (Slot { domain: declared.domain, bytes, ..empty }, null);
         let initial = match &variable.default {

@@ -66,7 +66,7 @@ impl Binder<'_> {
             E::Identifier(name) if is_bare_call(name) => self.call(&names::fold(name), &[], scope, name.span),
             E::Identifier(name) => self.column_or_row(name, scope),
             E::QualifiedWildcard(table, _) => self.qualified_row(table, scope),
-            E::CompoundIdentifier(parts) => self.column(parts, scope),
+            E::CompoundIdentifier(parts) => self.column_or_call(tree, parts, scope),
             E::Value(value) => self.literal(value),
             E::TypedString(typed) => self.typed_string(typed),
             E::Interval(interval) => self.interval(interval, tree.start()),

@@ -130,6 +130,27 @@ impl<'a> Binder<'a> {
         self.routine_call(routine, &chosen, arguments).map(Some)
     }
 
+    /// `table.name`. Without such a column it is the call `name(table)`, which REST servers offer as a computed column.
+    pub(super) fn column_or_call(&mut self, tree: &ast::Expr, parts: &[ast::Ident], scope: Scope<'_>) -> Result<Expr> {
+        let (error, last, table) = match (self.column(parts, scope), parts.split_last()) {
+            (Err(error), Some((last, table))) if error.state() == SqlState::UNDEFINED_COLUMN => (error, last, table),
+            (column, _) => return column,
+        };
+        let name = crate::sql::names::fold(last);
+        if self.lookup_routines(None, &name).is_empty() {
+            return Err(error);
+        }
+        let Ok(row) = self.qualified_row(&table.to_vec().into(), scope) else { return Err(error) };
+        match self.user_call(None, &name, &[(row, tree)], &[None], false, last.span) {
+            Err(failure) if failure.state() == SqlState::UNDEFINED_FUNCTION => Err(error),
+            // A column that is added later would change the meaning of the stored text.
+            Ok(Some(_)) if !matches!(self.lookup.mode, super::lookup::Mode::Searching) => Err(self
+                .unsupported("a function written as a column in a stored definition", last.span)
+                .with_hint(format!("Write {name}(…) with the table as its argument."))),
+            call => call?.ok_or(error),
+        }
+    }
+
     /// Turns a stable call with constant arguments in a condition into a subquery, which runs once before the statement. The
     /// condition can then choose an index and run where the rows are.
     pub(super) fn computed_once(&mut self, call: Expr, scope: Scope<'_>) -> Expr {

@@ -58,7 +58,7 @@ const MISSING: &[(&str, &str)] = &[
     ("a geometric type", "point box circle line lseg polygon"),
     ("XML", "xmlagg xmltext xmlcomment xpath xpath_exists xml_is_well_formed *_to_xml"),
     ("a large object", "lo_* loread lowrite has_largeobject_privilege"),
-    ("password hashing or encryption", "crypt gen_salt encrypt decrypt pgp_*"),
+    ("encryption", "encrypt decrypt pgp_*"),
     ("a special function", "erf erfc gamma lgamma"),
     ("Unicode's tables", "unicode_version icu_unicode_version unicode_assigned"),
     ("removing statistics", "pg_clear_relation_stats pg_clear_attribute_stats"),

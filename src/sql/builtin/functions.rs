@@ -4,7 +4,7 @@ use super::type_io::io_functions;
 use crate::{
     base::types::TypeKind,
     sql::expr::{
-        functions::full_text::trigger,
+        functions::{full_text::trigger, redundant_updates},
         registry::{self, Definition, Kind},
         resolve::Slot,
     },
@@ -57,7 +57,8 @@ pub struct Uncallable {
 
 pub static UNCALLABLE: LazyLock<Vec<Uncallable>> = LazyLock::new(|| {
     let (name, result) = ("plpgsql_call_handler".into(), TypeKind::Internal.oid());
-    let triggers = trigger::FUNCTIONS.map(|(oid, name)| Uncallable {
+    let triggers = trigger::FUNCTIONS.into_iter().chain([(redundant_updates::OID, redundant_updates::NAME)]);
+    let triggers = triggers.map(|(oid, name)| Uncallable {
         oid,
         name: name.into(),
         arguments: Vec::new(),

@@ -1,11 +1,11 @@
-//! CREATE EXTENSION. The functions of the known extensions are built in; the row in the catalog makes them callable.
+//! CREATE EXTENSION and ALTER EXTENSION … UPDATE. The functions of the known extensions are built in; the row in the catalog makes them callable.
 
 use super::{CatalogEdit, Editor};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Address, Extension, Object, Privileges},
     error::{Error, Result},
-    sql::syntax::objects::CreateExtension,
+    sql::syntax::objects::{CreateExtension, UpdateExtension},
 };
 
 /// The extensions that exist: name, version and comment. `plpgsql` is always installed, and has no row.
@@ -36,12 +36,7 @@ impl CatalogEdit for CreateExtension {
             let error = Error::new(SqlState::DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
             return edit.skip_if(self.if_not_exists, error);
         }
-        if let Some(wanted) = self.version.as_ref().filter(|wanted| *wanted != version) {
-            let message = format!("extension \"{name}\" has no version \"{wanted}\"");
-            return Err(
-                Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!("Its version is {version}."))
-            );
-        }
+        check_version(name, version, self.version.as_deref())?;
         edit.catalog.require(edit.role(), Object::Database(database), Privileges::CREATE)?;
         let schema =
             super::creation_schema(&edit.catalog, edit.session().scope(), self.schema.as_deref(), name, false)?;
@@ -54,4 +49,32 @@ impl CatalogEdit for CreateExtension {
         edit.catalog.set_comment(Address::of(oid), Some(comment.into()));
         Ok(())
     }
+}
+
+/// Each extension has one version, so there is never anything to update.
+impl CatalogEdit for UpdateExtension {
+    fn tag(&self) -> &'static str {
+        "ALTER EXTENSION"
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        let name = &self.name;
+        let installed = edit.catalog.extension_named(edit.session.database, name).map(|it| it.oid);
+        let known = EXTENSIONS.into_iter().find(|(known, ..)| known == name);
+        let Some((_, version, _)) = known.filter(|_| installed.is_some() || name == "plpgsql") else {
+            let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
+            return Err(error.with_hint("Install it with CREATE EXTENSION."));
+        };
+        installed.map_or(Ok(()), |oid| edit.catalog.require_owner(edit.role(), Object::Extension(oid)))?;
+        check_version(name, version, self.version.as_deref())?;
+        let message = format!("extension \"{name}\" already has the version {version}");
+        edit.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        Ok(())
+    }
+}
+
+fn check_version(name: &str, version: &str, wanted: Option<&str>) -> Result<()> {
+    let Some(wanted) = wanted.filter(|wanted| *wanted != version) else { return Ok(()) };
+    let message = format!("extension \"{name}\" has no version \"{wanted}\"");
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!("Its version is {version}.")))
 }

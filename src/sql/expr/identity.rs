@@ -37,7 +37,7 @@ fn pairwise<T>(left: &[T], right: &[T], same: impl Fn(&T, &T) -> bool) -> bool {
 }
 
 /// Equal values may still be written differently: 1.0 and 1.00, or 0 and -0.
-fn same_value(left: &Value, right: &Value) -> bool {
+pub(super) fn same_value(left: &Value, right: &Value) -> bool {
     left.compare(right).is_eq() && format!("{left:?}") == format!("{right:?}")
 }
 

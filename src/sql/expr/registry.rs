@@ -66,6 +66,7 @@ const MODULES: &[&[Entry]] = &[
     functions::math::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
+    functions::passwords::ENTRIES,
     functions::quote::ENTRIES,
     functions::random::ENTRIES,
     functions::regexp::ENTRIES,

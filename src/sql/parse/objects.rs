@@ -10,7 +10,7 @@ use crate::{
             name::QualifiedName,
             objects::{
                 Action, AlterObject, Comment, CreateExtension, DropAbsent, DropDatabaseByForce, DropObjects,
-                SchemaScript,
+                SchemaScript, UpdateExtension,
             },
             target::{KINDS, Kind, Target},
         },
@@ -67,7 +67,7 @@ pub(super) fn target(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<Target> 
             Ok(Target::named(kind, QualifiedName::plain(reader.identifier()?)))
         }
         Kind::Function | Kind::Procedure | Kind::Routine => {
-            let name = reader.qualified_name()?;
+            let name = reader.routine_name()?;
             let list = |reader: &mut Reader<'_, '_>| {
                 if reader.peek(0) == ")" { Ok(Vec::new()) } else { reader.list(argument) }
             };
@@ -174,6 +174,10 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     }
     let target = target(reader, kind)?;
     let _ = kind == Kind::Table && reader.accept_token(&Token::Mul);
+    if kind == Kind::Extension && reader.accept("update") {
+        let version = reader.accept("to").then(|| reader.option_word()).transpose()?;
+        return Ok(Some(Tree::edit(UpdateExtension { name: target.name.name, version })));
+    }
     let is_in_schema = !matches!(kind, Kind::Schema | Kind::Database | Kind::Trigger | Kind::Policy);
     let action = if kind != Kind::Extension && reader.accept_all(&["rename", "to"]) {
         Action::Rename(reader.identifier()?)

@@ -1,6 +1,10 @@
 //! Pieces of grammar that the statements parsed by hand share.
 
-use super::{dialect, errors, utility::Reader};
+use super::{
+    dialect, errors,
+    keywords::{self, Category},
+    utility::Reader,
+};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -63,6 +67,14 @@ impl Reader<'_, '_> {
     /// `[[database.]schema.]name`
     pub(super) fn qualified_name(&mut self) -> Result<QualifiedName> {
         QualifiedName::from_parts(self.dotted_name()?)
+    }
+
+    /// As [`Reader::qualified_name`], but keywords such as `is` and `left` may name a function.
+    pub(super) fn routine_name(&mut self) -> Result<QualifiedName> {
+        match keywords::category(self.peek(0)) {
+            Category::FunctionName => self.word().map(QualifiedName::plain),
+            _ => self.qualified_name(),
+        }
     }
 
     pub(super) fn data_type(&mut self) -> Result<ast::DataType> {

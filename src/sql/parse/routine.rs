@@ -60,7 +60,7 @@ fn language(reader: &mut Reader<'_, '_>) -> Result<RoutineLanguage> {
 
 fn create(reader: &mut Reader<'_, '_>, replaces: bool, is_procedure: bool) -> Result<CreateRoutine> {
     let invalid = |message: &str| Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message);
-    let (name, mut parameters) = (reader.qualified_name()?, parameters(reader)?);
+    let (name, mut parameters) = (reader.routine_name()?, parameters(reader)?);
     let (mut result, mut returns_set) = (None, false);
     if !is_procedure && reader.accept_all(&["returns", "table"]) {
         if parameters.iter().any(|parameter| parameter.mode.is_output()) {
@@ -109,7 +109,7 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         _ => return Ok(None),
     };
     reader.parser.advance_token();
-    let name = reader.qualified_name()?;
+    let name = reader.routine_name()?;
     let parameters = (reader.peek(0) == "(").then(|| parameters(reader)).transpose()?;
     if matches!(reader.peek(0), "rename" | "owner") || reader.next_are(&["set", "schema"]) {
         return Ok(None);

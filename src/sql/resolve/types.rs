@@ -9,7 +9,7 @@ use crate::{
     },
     catalog::{Catalog, Object, Privileges, temporary_alias},
     error::{Error, Result},
-    sql::{builtin::type_names::data_type as ast_type, names, parse},
+    sql::{builtin::type_names::data_type as ast_type, names, parse, syntax::name::QualifiedName},
 };
 use sqlparser::ast::{self, ArrayElemTypeDef};
 
@@ -139,6 +139,25 @@ pub(crate) fn collation(catalog: &Catalog, schema: Option<&str>, name: &str, loo
         let message = format!("collation \"{schema}{name}\" for encoding \"UTF8\" does not exist");
         Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint("pg_collation lists the collations.")
     })
+}
+
+/// The collation that a name means to a role, outside a statement.
+pub fn find_collation(
+    catalog: &Catalog,
+    database: DatabaseId,
+    search_path: &[String],
+    role: RoleId,
+    name: &QualifiedName,
+) -> Result<Collation> {
+    let in_schema = |schema: &str, name: &str| {
+        crate::catalog::collation::named(catalog, catalog.resolve_schema(database, schema)?.id, name).map(|it| it.oid)
+    };
+    let found = collation(catalog, name.schema.as_deref(), &name.name, &|schema, name| match schema {
+        Some(schema) => in_schema(schema, name),
+        None => search_path.iter().find_map(|schema| in_schema(schema, name)),
+    })?;
+    let of_user = crate::catalog::collation::numbered(catalog, found);
+    of_user.map_or(Ok(()), |it| catalog.require_schema_of(role, it.oid)).map(|()| found)
 }
 
 /// The type of a column, attribute or domain that is declared with a collation.

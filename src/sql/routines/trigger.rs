@@ -15,7 +15,7 @@ use crate::{
     sql::{
         bind::stored::{Purpose, Row, store_expression},
         edit::{CatalogEdit, Editor},
-        expr::functions::full_text,
+        expr::functions::{full_text, redundant_updates},
         plan::expressions,
         syntax::routine::CreateTrigger,
     },
@@ -142,9 +142,10 @@ impl CreateTrigger {
         let mut named =
             edit.schemas_for(name)?.into_iter().flat_map(|schema| edit.catalog.routines_named(schema, &name.name));
         let Some(function) = named.find(|routine| routine.inputs().next().is_none()) else {
-            if name.name == "suppress_redundant_updates_trigger" {
-                let error = Error::unsupported(format_args!("the trigger function {name}"));
-                return Err(error.with_hint("Write a trigger function in PL/pgSQL."));
+            // Applications have had to define it themselves, and keep theirs.
+            if name.name == redundant_updates::NAME && name.schema.as_deref().is_none_or(|it| it == "pg_catalog") {
+                edit.session().statistics.require_recent_sql()?;
+                return redundant_updates::check(&self.trigger).map(|()| redundant_updates::OID);
             }
             return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
         };

@@ -202,7 +202,8 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("statement_timeout", "0", Kind::Duration),
     setting("superuser_reserved_connections", "3", Kind::ReadOnly),
     setting("synchronize_seqscans", "on", Kind::Bool),
-    setting("synchronous_commit", "on", Kind::Word(&["on", "local", "remote_write", "remote_apply"])),
+    // `off` permits an early answer and does not demand one. Every commit is synced all the same.
+    setting("synchronous_commit", "on", Kind::Word(&["on", "off", "local", "remote_write", "remote_apply"])),
     setting("tcp_keepalives_count", "6", Kind::Integer(0, 127)),
     setting("tcp_keepalives_idle", "60", KEEPALIVE_TIME),
     setting("tcp_keepalives_interval", "10", KEEPALIVE_TIME),

@@ -64,6 +64,13 @@ pub struct CreateExtension {
     pub version: Option<String>,
 }
 
+/// ALTER EXTENSION … UPDATE.
+#[derive(Debug)]
+pub struct UpdateExtension {
+    pub name: String,
+    pub version: Option<String>,
+}
+
 /// CREATE STATISTICS.
 #[derive(Debug)]
 pub struct CreateStatistics {

@@ -35,6 +35,7 @@ pub struct Program {
 pub struct Variable {
     pub name: String,
     pub declared: Declared,
+    pub collation: Option<super::name::QualifiedName>,
     pub is_constant: bool,
     pub is_not_null: bool,
     pub default: Option<Sql>,

@@ -22,7 +22,7 @@ fn values_are_checked_and_shown_as_postgresql_does() {
     assert_eq!(**settings.search_path(), ["ann", "public"]);
     assert_eq!(settings.show("nope").unwrap_err().state(), SqlState::UNDEFINED_OBJECT);
     assert_eq!(settings.set("server_version", Some("1"), false, false).unwrap_err().state().as_str(), "55P02");
-    assert!(settings.set("synchronous_commit", Some("off"), false, false).is_err(), "durability is not for sale");
+    assert!(settings.set("fsync", Some("off"), false, false).is_err(), "durability is not for sale");
 }
 
 #[test]

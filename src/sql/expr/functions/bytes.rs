@@ -1,12 +1,12 @@
 //! Digests and encodings.
 
-use super::{append, bytea, charged, check_length, hash::hash, integer, text};
+use super::{Call, append, bytea, charged, check_length, hash::hash, integer, text};
 use crate::{
     base::{fiber, json_field, sqlstate::SqlState, text::shorten, value::Value},
     error::{Error, Result},
     sql::expr::{
         kinds::{BYTEA, INT4, INT8, NAME, TEXT},
-        registry::{Entry, overload, overloaded},
+        registry::{Entry, overload, overloaded, scalar},
     },
 };
 use base64::{Engine, alphabet::STANDARD, engine::GeneralPurpose, engine::general_purpose::PAD};
@@ -25,6 +25,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded("HashTextExtended", &[overload(115, "hashtextextended", &[TEXT, INT8], INT8)], |_, arguments| {
         Ok(Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64))
     }),
+    scalar("hashint4", &[INT4], INT4, hash_integer).recent(),
+    scalar("hashint8", &[INT8], INT4, hash_integer).recent(),
     overloaded("Md5", &[overload(116, "md5", &[TEXT], TEXT), overload(117, "md5", &[BYTEA], TEXT)], |_, arguments| {
         Ok(Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))))
     }),
@@ -81,6 +83,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
         Ok(Value::bytea(bytes))
     }),
 ];
+
+/// The halves are folded so that an integer has one hash in every width.
+fn hash_integer(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let number = integer(arguments, 0)?;
+    let high = (number >> 32) as u32;
+    let folded = number as u32 ^ if number < 0 { !high } else { high };
+    Ok(Value::Int4(hash(&folded.to_le_bytes(), 0) as i32))
+}
 
 fn digest<D: Digest>(bytes: &[u8]) -> sha2::digest::Output<D> {
     let mut state = D::new();

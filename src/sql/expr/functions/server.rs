@@ -3,6 +3,7 @@
 use super::{Call, integer, rows_of};
 use crate::{
     base::{
+        sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -38,6 +39,12 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // Transaction ids do not wrap around, so nothing ages.
     scalar("mxid_age", &[Slot::Exact(DataType::of(TypeKind::Xid))], INT4, |_, _| Ok(Value::Int4(0))).stable(),
     // No node is a standby.
+    scalar("pg_is_wal_replay_paused", &[], BOOL, |_, _| {
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress")
+            .with_hint("Call it only if pg_is_in_recovery() is true."))
+    })
+    .volatile()
+    .recent(),
     absent("pg_last_wal_receive_lsn", &[], LSN),
     absent("pg_last_wal_replay_lsn", &[], LSN),
     absent("pg_last_xact_replay_timestamp", &[], TIMESTAMPTZ),

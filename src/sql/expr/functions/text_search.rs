@@ -6,6 +6,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{
+            context::SettingChange,
             kinds::{BOOL, FLOAT4, TEXT},
             registry::{Entry, operator, scalar},
         },
@@ -18,10 +19,19 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("similarity", &[TEXT, TEXT], FLOAT4, |_, it| similarity(it).map(Value::Float4)).of_extension("pg_trgm"),
     operator("<->", &[TEXT, TEXT], FLOAT4, |_, it| Ok(Value::Float4(1.0 - similarity(it)?))).of_extension("pg_trgm"),
     operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().reads_settings().of_extension("pg_trgm"),
+    scalar("show_limit", &[], FLOAT4, show_limit).stable().reads_settings().recent().of_extension("pg_trgm"),
+    scalar("set_limit", &[FLOAT4], FLOAT4, set_limit)
+        .volatile()
+        .reads_settings()
+        .on_coordinator()
+        .recent()
+        .of_extension("pg_trgm"),
     scalar("unaccent", &[TEXT], TEXT, |_, it| without_accents(text(it, 0)?).map(Value::text))
         .stable()
         .of_extension("unaccent"),
 ];
+
+const SIMILARITY_THRESHOLD: &str = "pg_trgm.similarity_threshold";
 
 /// The distinct trigrams of a text's words, in order.
 pub(crate) fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
@@ -51,12 +61,25 @@ fn is_similar(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(f64::from(similarity(arguments)?) >= threshold_of("%", call.context)?))
 }
 
+fn show_limit(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::Float4(threshold_of("%", call.context)? as f32))
+}
+
+fn set_limit(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Float4(limit @ 0.0..=1.0)] = arguments else {
+        let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, "the limit of similarity is out of range");
+        return Err(error.with_hint("Give a number from 0 to 1."));
+    };
+    let change = SettingChange { name: SIMILARITY_THRESHOLD.into(), value: limit.to_string(), local: false };
+    call.context.change_setting(change).map(|()| Value::Float4(*limit))
+}
+
 /// The least similarity for which an operator holds.
 pub(crate) fn threshold_of(operator: &str, context: &crate::sql::expr::Context) -> Result<f64> {
     let (setting, default) = match operator {
         "<%" | "%>" => ("pg_trgm.word_similarity_threshold", 0.6),
         "<<%" | "%>>" => ("pg_trgm.strict_word_similarity_threshold", 0.5),
-        _ => ("pg_trgm.similarity_threshold", 0.3),
+        _ => (SIMILARITY_THRESHOLD, 0.3),
     };
     let Some(value) = context.setting(setting).filter(|value| !value.is_empty()) else { return Ok(default) };
     value.parse::<f64>().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or_else(|| {

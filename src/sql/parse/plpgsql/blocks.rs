@@ -135,8 +135,8 @@ impl Parser<'_> {
     fn typed_variable(&mut self, variable: &mut Variable) -> Result<()> {
         variable.is_constant = self.accept("constant");
         variable.declared = self.declared_type(&["not", "default", ":=", "=", "collate"])?;
-        if self.peek(0) == "collate" {
-            return Err(Error::unsupported("COLLATE on a variable").with_hint("Put it on the expressions that use it."));
+        if self.accept("collate") {
+            variable.collation = Some(crate::sql::syntax::name::QualifiedName::from_parts(self.dotted_name()?)?);
         }
         variable.is_not_null = self.accept("not");
         if variable.is_not_null {
