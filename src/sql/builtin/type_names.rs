@@ -19,10 +19,34 @@ const NUMERIC_SCALE_MAX: i64 = 1_000;
 const FRACTION_DIGITS_MAX: u64 = 6;
 /// What a type modifier of a length or precision is more than the number.
 const MODIFIER_OFFSET: i32 = 4;
-/// Types that PostgreSQL has and distdb lacks.
-const MISSING_TYPES: &str = "money,xml,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
-    tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange,\
-    anyrange,anymultirange,pg_snapshot,txid_snapshot";
+/// Types that PostgreSQL has and distdb lacks, with their oids. `regtype` knows them, since tools compare with them in catalog queries.
+pub const MISSING_TYPES: &[(&str, u32)] = &[
+    ("money", 790),
+    ("xml", 142),
+    ("point", 600),
+    ("line", 628),
+    ("lseg", 601),
+    ("box", 603),
+    ("path", 602),
+    ("polygon", 604),
+    ("circle", 718),
+    ("int4range", 3904),
+    ("int8range", 3926),
+    ("numrange", 3906),
+    ("tsrange", 3908),
+    ("tstzrange", 3910),
+    ("daterange", 3912),
+    ("int4multirange", 4451),
+    ("int8multirange", 4536),
+    ("nummultirange", 4532),
+    ("tsmultirange", 4533),
+    ("tstzmultirange", 4534),
+    ("datemultirange", 4535),
+    ("anyrange", 3831),
+    ("anymultirange", 4537),
+    ("pg_snapshot", 5038),
+    ("txid_snapshot", 2970),
+];
 
 /// The built-in type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
@@ -105,7 +129,7 @@ pub fn without_foreign_modifier(tree: &ast::DataType) -> Option<DataType> {
 
 fn unknown_type(name: &str) -> Error {
     let bare = name.split('(').next().unwrap_or(name);
-    if MISSING_TYPES.split(',').any(|missing| missing == bare) {
+    if MISSING_TYPES.iter().any(|(missing, _)| *missing == bare) {
         return Error::unsupported(format_args!("type {bare}")).with_hint("Store the values as text.");
     }
     Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))

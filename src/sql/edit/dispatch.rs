@@ -58,5 +58,6 @@ fn executable(statement: &EditStatement) -> &dyn CatalogEdit {
         Edit::DropObjects(node) => &**node,
         Edit::Refresh(node) => &**node,
         Edit::SchemaScript(node) => &**node,
+        Edit::UpdateExtension(node) => &**node,
     }
 }

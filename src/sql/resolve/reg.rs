@@ -12,6 +12,7 @@ use crate::{
         builtin::{
             functions,
             relations::{self, namespace_oid},
+            type_names::MISSING_TYPES,
         },
         names,
     },
@@ -136,9 +137,11 @@ pub fn reg_oid(scope: Names<'_>, login: &str, kind: TypeKind, written: &str) -> 
                 Ok(found) => found,
                 // The row type of a system relation has the relation's oid.
                 Err(error) => {
-                    let name = qualified(scope, written).ok();
-                    let relation = name.and_then(|(schema, name)| relations::relation(schema.as_deref(), &name));
-                    return relation.map(|relation| relation.oid).ok_or(error);
+                    let Ok((schema, name)) = qualified(scope, written) else { return Err(error) };
+                    let relation = relations::relation(schema.as_deref(), &name).map(|relation| relation.oid);
+                    let is_built_in = matches!(schema.as_deref(), None | Some("pg_catalog"));
+                    let lacking = MISSING_TYPES.iter().find(|(known, _)| is_built_in && *known == name);
+                    return relation.or(lacking.map(|(_, oid)| *oid)).ok_or(error);
                 }
             };
             Ok(scope.catalog.nameable_type(scope.role, found)?.oid())

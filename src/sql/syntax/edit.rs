@@ -4,7 +4,7 @@ use super::{
     locale::CreateCollation,
     objects::{
         AlterObject, AlterStatistics, Comment, CreateExtension, CreateStatistics, DropAbsent, DropDatabaseByForce,
-        DropObjects, SchemaScript,
+        DropObjects, SchemaScript, UpdateExtension,
     },
     policy::DefinePolicy,
     routine::{AlterRoutine, CreateRoutine, CreateTrigger},
@@ -61,4 +61,5 @@ edits! {
     DropObjects,
     Refresh,
     SchemaScript,
+    UpdateExtension,
 }

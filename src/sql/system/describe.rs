@@ -141,7 +141,10 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
             crate::catalog::collation::by_oid(viewer.catalog, oid).map(|it| viewer.names().collation(it))
         }
         TypeKind::Regconfig | TypeKind::Regdictionary => text_search::name(viewer.names(), kind, oid),
-        TypeKind::Regtype => is_type_visible(&viewer, oid).map(|_| format_type(&viewer, oid, None)),
+        TypeKind::Regtype => match crate::sql::builtin::type_names::MISSING_TYPES.iter().find(|(_, it)| *it == oid) {
+            Some((name, _)) => Some((*name).to_owned()),
+            None => is_type_visible(&viewer, oid).map(|_| format_type(&viewer, oid, None)),
+        },
         TypeKind::Regclass => {
             class::find(&viewer, oid).map(|it| viewer.shortest(it.schema, it.name, is_class_visible(&viewer, &it)))
         }

@@ -31,20 +31,24 @@ pub enum Securable {
     Type,
     Language,
     Tablespace,
+    Parameter,
 }
 
 impl Securable {
-    fn privileges(self) -> &'static str {
+    fn privileges(self) -> &'static [&'static str] {
         match self {
-            Securable::Table => "select insert update delete truncate references trigger maintain rule",
-            Securable::Column | Securable::AnyColumn => "select insert update references",
-            Securable::Schema => "create usage",
-            Securable::Database => "create connect temporary temp",
-            Securable::Role => "member usage set",
-            Securable::Sequence => "usage select update",
-            Securable::Function => "execute",
-            Securable::Type | Securable::Language => "usage",
-            Securable::Tablespace => "create",
+            Securable::Table => {
+                &["select", "insert", "update", "delete", "truncate", "references", "trigger", "maintain", "rule"]
+            }
+            Securable::Column | Securable::AnyColumn => &["select", "insert", "update", "references"],
+            Securable::Schema => &["create", "usage"],
+            Securable::Database => &["create", "connect", "temporary", "temp"],
+            Securable::Role => &["member", "usage", "set"],
+            Securable::Sequence => &["usage", "select", "update"],
+            Securable::Function => &["execute"],
+            Securable::Type | Securable::Language => &["usage"],
+            Securable::Tablespace => &["create"],
+            Securable::Parameter => &["set", "alter system"],
         }
     }
 }
@@ -71,6 +75,8 @@ pub(crate) fn has_privilege(context: &Context, kind: Securable, arguments: &[Val
         Securable::Type => function_or_type(context, object, TypeKind::Regtype, Privileges::USAGE)?,
         Securable::Language => built_in(object, "language", &functions::LANGUAGES, Privileges::USAGE)?,
         Securable::Tablespace => built_in(object, "tablespace", &super::database::TABLESPACES, Privileges::NONE)?,
+        // Privileges on settings cannot be granted.
+        Securable::Parameter => Some(Target::System(Privileges::NONE)),
         Securable::Schema => schema(context, object)?,
         Securable::Database => database(context, object)?.map(|id| Target::Object(Object::Database(id))),
         Securable::Role => Some(Target::Role(role_id(context, object)?)),
@@ -81,10 +87,10 @@ pub(crate) fn has_privilege(context: &Context, kind: Securable, arguments: &[Val
         let admin = lower.strip_suffix(" with admin option").filter(|_| kind == Securable::Role);
         let with_option = lower.strip_suffix(" with grant option").or(admin);
         let privilege = with_option.unwrap_or(&lower);
-        if !kind.privileges().split(' ').any(|known| known == privilege) {
+        if !kind.privileges().contains(&privilege) {
             let error =
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{written}\""));
-            return Err(error.with_hint(format!("The privileges are: {}.", kind.privileges().replace(' ', ", "))));
+            return Err(error.with_hint(format!("The privileges are: {}.", kind.privileges().join(", "))));
         }
         has_any |= found.is_some_and(|target| target.is_held(catalog, role, privilege, with_option.is_some()));
     }
