@@ -2,7 +2,7 @@
 
 use super::{
     Edit, denied,
-    grants::{check_not_circular, choose_grantor, edit_acl, invalid},
+    grants::{check_not_circular, choose_grantor, edit_acl, incomplete_change, invalid},
     too_many,
 };
 use crate::{
@@ -129,11 +129,6 @@ fn warn_of_missing_options(
         return Err(denied(format!("permission denied for {place}"))
             .with_hint("Only the owner, and roles with the grant option, can grant and revoke."));
     }
-    let (state, verb) = match change.is_grant {
-        true => (SqlState::PRIVILEGE_NOT_GRANTED, "were granted"),
-        false => (SqlState::PRIVILEGE_NOT_REVOKED, "could be revoked"),
-    };
-    let some = if allowed.is_empty() { "no" } else { "not all" };
-    edit.warnings.push(Error::new(state, format!("{some} privileges {verb} for {place}")));
+    edit.warnings.push(incomplete_change(change, allowed, &place));
     Ok(())
 }

@@ -104,14 +104,19 @@ fn warn_of_missing_options(
         return Err(error.with_hint("Only the owner, and roles with the grant option, can grant and revoke."));
     }
     if allowed.is_empty() || change.privileges.is_some() {
-        let (state, verb) = match change.is_grant {
-            true => (SqlState::PRIVILEGE_NOT_GRANTED, "were granted"),
-            false => (SqlState::PRIVILEGE_NOT_REVOKED, "could be revoked"),
-        };
-        let some = if allowed.is_empty() { "no" } else { "not all" };
-        edit.warnings.push(Error::new(state, format!("{some} privileges {verb} for \"{name}\"")));
+        edit.warnings.push(incomplete_change(change, allowed, &format!("\"{name}\"")));
     }
     Ok(())
+}
+
+/// The warning that only the `allowed` privileges were granted or revoked for `place`.
+pub(super) fn incomplete_change(change: &PrivilegeChange, allowed: Privileges, place: &str) -> Error {
+    let (state, verb) = match change.is_grant {
+        true => (SqlState::PRIVILEGE_NOT_GRANTED, "were granted"),
+        false => (SqlState::PRIVILEGE_NOT_REVOKED, "could be revoked"),
+    };
+    let some = if allowed.is_empty() { "no" } else { "not all" };
+    Error::new(state, format!("{some} privileges {verb} for {place}"))
 }
 
 /// Fails if the grantor has the grant options only through the grantee.
