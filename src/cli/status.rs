@@ -66,7 +66,9 @@ impl Status {
         if self.safe_to_stop && check["safe_to_stop"] != true {
             let reasons = check.get("reasons").map_or("the node does not say".into(), plain);
             return Err(Error::new(SqlState::OBJECT_IN_USE, format!("the node may not be stopped now: {reasons}"))
-                .with_hint("Wait until the other nodes are up and have caught up."));
+                .with_hint(
+                    "Wait until the other nodes are up and have caught up. A single node is never safe to stop.",
+                ));
         }
         Ok(())
     }
