@@ -6,7 +6,7 @@ use super::{
     collation::collated_sides,
     expression::operator_symbol,
     position::Start,
-    row_identity_texts::checked_sides,
+    row_identity_texts::{checked_elements, checked_sides},
     scope::Scope,
     share::{Shared, repeat},
 };
@@ -254,7 +254,7 @@ impl Binder<'_> {
         }
         let right_bound = self.expression(right, scope)?;
         let left_bound = self.expression(left, scope)?;
-        let [left_bound, right_bound] = checked_sides(self, [left_bound, right_bound], span)?;
+        let [left_bound, right_bound] = checked_elements(self, [left_bound, right_bound], span)?;
         self.quantified_over((left_bound, span), (right_bound, right.start()), comparison, all)
     }
 

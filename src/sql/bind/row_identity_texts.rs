@@ -39,8 +39,17 @@ impl Texts {
     }
 }
 
-/// The sides of a comparison, with a check of a string that `ctid` meets. The right one may be an array.
-pub(super) fn checked_sides(binder: &mut Binder<'_>, mut sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
+/// The sides of a comparison, with a check of a string that `ctid` meets.
+pub(super) fn checked_sides(binder: &mut Binder<'_>, sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
+    checked(binder, sides, false, span)
+}
+
+/// The same for a value and the array of ANY or ALL.
+pub(super) fn checked_elements(binder: &mut Binder<'_>, sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
+    checked(binder, sides, true, span)
+}
+
+fn checked(binder: &mut Binder<'_>, mut sides: [Expr; 2], has_array: bool, span: Span) -> Result<[Expr; 2]> {
     if !binder.source.names_row_identity() {
         return Ok(sides);
     }
@@ -48,7 +57,8 @@ pub(super) fn checked_sides(binder: &mut Binder<'_>, mut sides: [Expr; 2], span:
     let place = (span, *identity.texts.counts.entry(span).and_modify(|count| *count += 1).or_default());
     if identity.is_key {
         if let Some(&side) = identity.texts.sides.get(&place) {
-            sides[side] = as_key(binder, sides[side].clone(), sides[1 - side].data_type(), span)?;
+            let key = DataType { array: has_array && side == 1, ..sides[1 - side].data_type() };
+            sides[side] = as_key(binder, sides[side].clone(), key, span)?;
         }
         return Ok(sides);
     }
@@ -104,14 +114,14 @@ fn cast(value: Expr, kind: TypeKind) -> Expr {
     Expr::Cast { operand: Box::new(value), to, explicit: true }
 }
 
-/// A value that is compared with a key of this type, and must not be the text of a `tid`.
+/// A value that stands for a key or an array of keys, and must not have the text of a `tid`.
 fn as_key(binder: &mut Binder<'_>, mut value: Expr, key: DataType, span: Span) -> Result<Expr> {
     if !is_string(key) {
         return Ok(value);
     }
     if is_unknown(value.data_type()) {
         let common = operator::comparison("=", key.element(), value.data_type())?;
-        value = binder.implicit(value, common, span)?;
+        value = binder.implicit(value, DataType { array: key.array, ..common }, span)?;
     }
     let data_type = value.data_type();
     call(KEY_TEXT, value, data_type)
