@@ -156,7 +156,8 @@ fn has_parameter(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Parameter { .. }))
 }
 
-/// Whether a scan checks a parameter against a column by which it could seek, or which a partial index may select by.
+/// Whether a scan checks a parameter against a column by which it could seek, or which a partial index may select by. A
+/// condition without columns may make the scan needless.
 fn may_use_other_index(scan: &Scan) -> bool {
     let table: &Table = &scan.table;
     let is_indexed = |position: usize| {
@@ -169,7 +170,7 @@ fn may_use_other_index(scan: &Scan) -> bool {
     let mut checked = scan.filter.iter().flat_map(parts).filter(|part| !matches!(part, Expr::CompareRows { .. }));
     checked.any(|part| {
         let mut read = columns_of(part).into_iter().filter_map(|position| scan.columns.get(position).copied());
-        has_parameter(part) && (has_stored_sql || read.any(is_indexed))
+        has_parameter(part) && (has_stored_sql || is_free_of_columns(part) || read.any(is_indexed))
     })
 }
 
