@@ -212,12 +212,16 @@ pub(super) async fn rebuild_for_function(execution: &mut Execution<'_>, id: Tabl
     rebuilt.map_err(|error| if error.state().as_str().starts_with('2') { error.with_hint(hint) } else { error })
 }
 
-/// A rebuild runs functions as the table's owner, so another role may cause one only if it cannot have written them. A stale index
-/// waits for its owner.
+/// A rebuild runs functions as the table's owner, so another role may cause one only if it has no say in what they do: by their
+/// bodies, by its settings, or by temporary objects that hide others. A stale index waits for its owner.
 fn runs_only_owners_code(catalog: &Catalog, table: &Table, index: &Index) -> bool {
     let path = index.zone_rules.as_ref().map(|rules| rules.search_path.as_slice()).unwrap_or_default();
-    let is_trusted = |oid| catalog.is_owned_by(Object::Table(table.id), catalog.owner(Object::Routine(oid)));
+    let is_trusted = |oid| {
+        catalog.is_owned_by(Object::Table(table.id), catalog.owner(Object::Routine(oid)))
+            && catalog.routine(oid).is_some_and(|it| !it.body.to_ascii_lowercase().contains("current_setting"))
+    };
     index.state == IndexState::Valid
+        && !catalog.has_temporary_schema()
         && !has_unknown_settings(index)
         && routines_of(catalog, index, path, &mut Callees::new()).into_iter().all(is_trusted)
 }

@@ -26,6 +26,9 @@ const ZONE_WORDS: [&str; 7] =
 /// The settings that change how values are converted to and from text.
 const TEXT_SETTINGS: [&str; 4] = ["DateStyle", "IntervalStyle", "bytea_output", "extra_float_digits"];
 
+/// The setting that is recorded only if it has another value than this one.
+const SEARCH_DEFAULT: (&str, &str) = ("default_text_search_config", "pg_catalog.english");
+
 /// What to record for an index that this node fills. `None` if it computes nothing.
 pub fn current_rules(
     catalog: &Catalog,
@@ -35,7 +38,8 @@ pub fn current_rules(
 ) -> Option<ZoneRules> {
     index.stored_sql().next()?;
     let time_zone = setting("TimeZone").unwrap_or_default();
-    let names = TEXT_SETTINGS.into_iter().filter(|_| calls_routines(index));
+    let search = setting(SEARCH_DEFAULT.0).filter(|value| value != SEARCH_DEFAULT.1).map(|_| SEARCH_DEFAULT.0);
+    let names = TEXT_SETTINGS.into_iter().chain(search).filter(|_| calls_routines(index));
     Some(ZoneRules {
         release: tzdb::version().to_owned(),
         zones: zones_of(catalog, index, Some(&time_zone), path),
@@ -56,6 +60,7 @@ pub fn recorded_settings(index: &Index) -> Vec<(String, String)> {
     let Some(rules) = &index.zone_rules else { return Vec::new() };
     let path = Vec::from_iter(rules.search_path.iter().map(|schema| quote(schema))).join(", ");
     let mut settings = vec![("TimeZone".to_owned(), rules.time_zone.clone()), ("search_path".to_owned(), path)];
+    settings.push((SEARCH_DEFAULT.0.to_owned(), SEARCH_DEFAULT.1.to_owned()));
     settings.extend_from_slice(&rules.text_settings);
     settings
 }
