@@ -1,7 +1,7 @@
 //! Index bounds for a number column that is compared with a value of a wider type: `integer` with a `bigint` that is not known yet,
 //! or `real` with `double precision`. The bound is the nearest value of the column's type, and the comparison stays in the filter.
 
-use super::key_value::is_integer;
+use super::{folded, key_value::is_integer};
 use crate::{
     base::{
         types::{DataType, TypeKind},
@@ -42,7 +42,7 @@ pub fn limit(value: &Expr, column: DataType, is_upper: bool) -> Option<Expr> {
         TypeKind::Float4 if from == DOUBLE => beyond_reals(value, is_upper),
         _ => return None,
     };
-    Some(Expr::Case { branches, otherwise: Some(Box::new(cast(value, data_type))), data_type })
+    Some(folded(Expr::Case { branches, otherwise: Some(Box::new(cast(value, data_type))), data_type }))
 }
 
 /// The branches for an integer outside the ends of a type.
