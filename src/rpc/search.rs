@@ -166,10 +166,14 @@ pub(super) async fn start_fragment(
     budget: &Budget,
 ) -> Result<Location> {
     let (network, mut form) = (router.require_network()?, usual_form(router));
+    // The leader itself decides whether such a read may go on with another version of its table.
+    let checks_schema = request.modify.is_none() && request.view.schema.is_some() && !network.is_multi(tablet);
     loop {
         let (node, core, body) = address(encode_with(router, tablet, request, &router.catalog(), form)?);
         let answer = network.transport.stream(node, core, Class::Fragments, body, time).await?;
         match Distant::open(router.env(), budget, answer).await {
+            outcome if form == CatalogForm::WholeWithTables => return outcome.map(Location::Node),
+            Err(error) if checks_schema && codec::lacks_table_version(&error) => form = CatalogForm::WholeWithTables,
             Err(error) if form != CatalogForm::Whole && needs_whole_catalog(router, &error) => {
                 form = CatalogForm::Whole
             }

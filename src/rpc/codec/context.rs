@@ -191,6 +191,8 @@ pub(crate) enum CatalogForm {
     VersionOrDelta,
     /// With all its rows, which any receiver can read.
     Whole,
+    /// The same, and the tables of its plan with all that they have.
+    WholeWithTables,
 }
 
 /// Whether a request was refused unread because the receiver has another catalog than the one that it refers to. Any schema change
@@ -205,7 +207,7 @@ fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
     if !to.needs().catalog {
         return to.byte(ANY);
     }
-    let base = to.catalog().filter(|_| to.catalog_form != CatalogForm::Whole);
+    let base = to.catalog().filter(|_| !matches!(to.catalog_form, CatalogForm::Whole | CatalogForm::WholeWithTables));
     if base.is_some_and(|known| Arc::ptr_eq(known, catalog) || known == catalog) {
         to.byte(VERSION);
         return catalog.version().write(to);

@@ -57,6 +57,7 @@ pub(crate) use envelope::{Place, Refused, decode_answer, decode_ask, encode_answ
 pub(super) use form::Form;
 pub(super) use reader::Reader;
 use reader::broken;
+pub(crate) use tables::lacks_table_version;
 pub(super) use writer::Writer;
 
 use super::{FragmentRequest, Request, Response, Summary};

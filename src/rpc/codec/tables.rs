@@ -2,6 +2,7 @@
 //! its own. A table that no catalog has (a transaction has made or changed it, and is still open) travels with all it has.
 
 use super::{
+    context::CatalogForm,
     form::Form,
     reader::{Reader, broken, unknown_tag},
     writer::Writer,
@@ -16,11 +17,22 @@ use std::sync::Arc;
 const VERSION: u8 = 0;
 const WHOLE: u8 = 1;
 
+/// The end of the message with which a receiver refuses a version. Senders recognize it, so it is part of the protocol.
+const OTHER_VERSION: &str = "\" has another version on another node";
+
+/// Whether a request was refused unread because a change of one of its tables has reached only one of the two nodes.
+pub(crate) fn lacks_table_version(error: &Error) -> bool {
+    error.is_stale_catalog() && error.message().ends_with(OTHER_VERSION)
+}
+
 impl Form for Arc<Table> {
     const BYTES_MIN: usize = 2;
 
     fn write(&self, to: &mut Writer<'_>) {
-        let known = to.catalog().and_then(|catalog| catalog.table(self.id));
+        let known = to
+            .catalog()
+            .filter(|_| to.catalog_form != CatalogForm::WholeWithTables)
+            .and_then(|catalog| catalog.table(self.id));
         if known.is_some_and(|known| Arc::ptr_eq(known, self) || known == self) {
             to.byte(VERSION);
             self.id.write(to);
@@ -37,7 +49,7 @@ impl Form for Arc<Table> {
                 match from.catalog()?.table(id) {
                     Some(table) if table.version == version => Ok(table.clone()),
                     Some(table) => {
-                        let message = format!("table \"{}\" has another version on another node", table.name);
+                        let message = format!("table \"{}{OTHER_VERSION}", table.name);
                         Err(other_version(&message, u64::from(version), u64::from(table.version)))
                     }
                     None => {
