@@ -3,7 +3,7 @@
 //! Invariant: they enter the buffer in the same step as their row, under its statement. So the row's checks of conflicts and of
 //! ownership hold for them, and a rollback takes both or neither. From then on the row's lock, or its open version, keeps others off.
 
-use super::{Transactions, buffer::Buffer, write::Writer};
+use super::{Transactions, buffer::Buffer, pending::Pending, write::Writer};
 use crate::{
     base::write::{Write, WriteKind},
     catalog::put_own_entries_first,
@@ -18,7 +18,7 @@ pub(super) fn own_entries<'w>(transactions: &Transactions, row: &Write, followin
 }
 
 /// Takes these entries right after their row was buffered, and returns their number. It takes none if they do not fit into the
-/// buffer: they are then written like any other key, with spills in between.
+/// buffer, or if a commit of one is under way: they are then written like any other key, with spills and waits in between.
 #[inline]
 pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entries: &mut [Write]) -> usize {
     let bytes = || entries.iter().map(|entry| Buffer::bytes_of(&entry.key, entry.value())).sum();
@@ -26,6 +26,11 @@ pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entri
         return 0;
     }
     let mut state = transactions.0.state.borrow_mut();
+    // Who has inserted a row and deleted it again commits the tombstones of its entries, but nothing of the row.
+    let others = |pending: &Pending| pending.transaction != Some(writer.transaction);
+    if !state.pending.is_empty() && entries.iter().any(|entry| state.pending.on_key(&entry.key, others).is_some()) {
+        return 0;
+    }
     let Ok(open) = writer.open(&mut state) else { return 0 };
     let before = open.buffer.bytes();
     for entry in &mut *entries {
