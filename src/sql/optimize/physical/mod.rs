@@ -189,7 +189,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         }
         Logical::Sequential { input, operation } => window::placed(*input, next(), operation, rows, known),
         Logical::Nested { outer, inner, nesting } => {
-            nested::placed(placed(*outer, next(), known), (*inner, next()), nesting, rows, known)
+            nested::placed((placed(*outer, next(), known), 0.0), (*inner, next()), nesting, rows, known)
         }
         Logical::Append { inputs } => {
             appended(inputs.into_iter().map(|input| placed(input, next(), known)).collect(), rows)

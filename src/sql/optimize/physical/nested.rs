@@ -21,9 +21,10 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Either of them, with what is expected of its inner plan; `rows` come out.
+/// Either of them, with what is expected of its inner plan; `rows` come out. The outer plan may go on to `outer_rows_max`, if a
+/// limit above is reached later than expected.
 pub fn placed(
-    outer: Placed,
+    (outer, outer_rows_max): (Placed, f64),
     (inner, expected): (Logical, Rows),
     mut nesting: Box<Nesting>,
     rows: f64,
@@ -37,7 +38,7 @@ pub fn placed(
         {
             return first_rows::placed(choice, outer, inner.width(), rows);
         }
-        candidate = for_batches(&inner, lateral, outer.rows());
+        candidate = for_batches(&inner, lateral, outer.rows().max(outer_rows_max));
     }
     let inner = gathered(super::placed(inner, expected, known), None);
     let runs = if let Nesting::Recursive { .. } = *nesting { estimate::ITERATIONS } else { outer.rows() };

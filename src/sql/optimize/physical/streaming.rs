@@ -162,7 +162,7 @@ impl<'a> Search<'a> {
         }
         let needed = (wanted * of_outer.rows / expected.rows.max(1.0)).ceil().max(1.0);
         let first = self.streamed((outer, of_outer), keys, needed)?;
-        Some(nested::placed(first, copy(inner, of_inner), nesting.clone(), rows, self.known))
+        Some(nested::placed((first, of_outer.rows), copy(inner, of_inner), nesting.clone(), rows, self.known))
     }
 
     /// The same for an operator with one input.
