@@ -8,6 +8,7 @@ use crate::{
     base::{
         ids::IndexId,
         types::{DataType, TextRules, TypeKind},
+        value::Value,
     },
     catalog::{IndexColumn, Table},
     sql::{
@@ -129,7 +130,7 @@ impl Order<'_> {
                 .zip(bounds)
                 .any(|(part, bound)| part.column == column && matches!(bound, Bound::Equal(_) | Bound::Null))
         };
-        let has_say = |key: &&OrderKey<'_>| !single(key.column) && !matches!(key.expression, Expr::Literal { .. });
+        let has_say = |key: &&OrderKey<'_>| !single(key.column) && !is_fixed(key.expression);
         let mut wanted = self.keys.iter().filter(has_say).peekable();
         let mut reverse = None;
         for (place, part) in parts.iter().enumerate() {
@@ -151,6 +152,15 @@ impl Order<'_> {
             wanted.next();
         }
         (wanted.peek().is_none() && !parts.is_empty()).then_some(reverse.unwrap_or(false))
+    }
+}
+
+/// Whether a sort key is a constant, or a `CASE` whose branches a parameter has all turned off.
+fn is_fixed(key: &Expr) -> bool {
+    let is_off = |when: &Expr| matches!(when, Expr::Literal { value: Value::Bool(false) | Value::Null, .. });
+    match key {
+        Expr::Case { branches, otherwise: None, .. } => branches.iter().all(|(when, _)| is_off(when)),
+        _ => matches!(key, Expr::Literal { .. }),
     }
 }
 
