@@ -12,12 +12,7 @@ pub type Callees = BTreeMap<(u32, Vec<String>), Vec<u32>>;
 
 /// Their oids, for an index that was built under the search path `path`.
 pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
-    let called = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid);
-    with_callees(catalog, called.collect(), path, callees)
-}
-
-/// The oids of some routines, and of all that they may call.
-pub fn with_callees(catalog: &Catalog, mut open: Vec<u32>, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
+    let mut open: Vec<u32> = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
     let mut seen = BTreeSet::new();
     while let Some(oid) = open.pop() {
         if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {

@@ -3,13 +3,14 @@
 //! A write replaces whatever row has its key, also one that is written at the same time or waits in a hint. No read can find
 //! that row, so the key alone must tell whether the policies hide it.
 
-use super::index_routines::{Callees, with_callees};
+use super::index_routines::{named_callees, reach_of};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     catalog::{Catalog, Object, Table},
     error::{Error, Result},
     sql::{actor::Need, expr::Expr, parse::names_in, plan::expressions::columns_of},
 };
+use std::collections::BTreeSet;
 
 /// Fails with 0A000 unless conditions over the scan of a table say the same of all rows with one key. `needs` are those of their
 /// subqueries and calls, which functions look up under the search path `path`.
@@ -35,18 +36,36 @@ pub(super) fn require_decided_by_key(
         .with_hint("Let USING read only columns of the primary key, or use replication = 'raft'."))
 }
 
-/// A function counts if its body has the table's name.
+/// A function counts if its body has the name of the table, or of a view that leads to it.
 fn reads_table(catalog: &Catalog, table: &Table, needs: &[Need], path: &[String]) -> bool {
-    let mut called = Vec::new();
+    let mut open = Vec::new();
     for need in needs {
         match *need {
             Need::Table(id, _) | Need::ThroughView(_, Object::Table(id), _) if id == table.id => return true,
-            Need::Routine { oid, .. } => called.push(oid),
+            Need::Routine { oid, .. } => open.push(oid),
             _ => {}
         }
     }
-    let mut routines =
-        with_callees(catalog, called, path, &mut Callees::new()).into_iter().filter_map(|it| catalog.routine(it));
-    routines
-        .any(|it| it.uses.contains(&table.id.0) || it.meanings.is_none() && names_in(&it.body).contains(&table.name))
+    let mut seen = BTreeSet::new();
+    while let Some(oid) = open.pop() {
+        if oid == table.id.0 {
+            return true;
+        }
+        if !seen.insert(oid) {
+            continue;
+        }
+        if let Some(view) = catalog.view(oid).filter(|it| !it.is_materialized) {
+            let meanings = view.query.meanings();
+            open.extend(meanings.relations.iter().chain(&meanings.routines).map(|it| it.oid));
+        }
+        let Some(routine) = catalog.routine(oid) else { continue };
+        open.extend_from_slice(&routine.uses);
+        if routine.meanings.is_none() {
+            let (names, is_in_reach) = (names_in(&routine.body), reach_of(catalog, routine, path));
+            open.extend(names.contains(&table.name).then_some(table.id.0));
+            open.extend(catalog.views().filter(|it| names.contains(&it.name) && is_in_reach(it.schema)).map(|it| it.oid));
+            open.extend(named_callees(catalog, routine, path));
+        }
+    }
+    false
 }
