@@ -57,7 +57,8 @@ fn checked(binder: &mut Binder<'_>, mut sides: [Expr; 2], has_array: bool, span:
     let place = (span, *identity.texts.counts.entry(span).and_modify(|count| *count += 1).or_default());
     if identity.is_key {
         if let Some(&side) = identity.texts.sides.get(&place) {
-            let key = DataType { array: has_array && side == 1, ..sides[1 - side].data_type() };
+            let other = sides[1 - side].data_type();
+            let key = DataType { array: if has_array { side == 1 } else { other.array }, ..other };
             sides[side] = as_key(binder, sides[side].clone(), key, span)?;
         }
         return Ok(sides);
