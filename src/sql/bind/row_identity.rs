@@ -85,8 +85,13 @@ impl RowIdentity {
 
     pub fn note_literal(&self, written: &str, to: DataType) {
         if to.kind == TypeKind::Tid {
-            let found = if starts_like_tid(written) { &self.means_tid } else { &self.has_key_literal };
-            found.set(true);
+            let starts_so = starts_like_tid(written);
+            if starts_so {
+                self.means_tid.set(true);
+            }
+            if !starts_so || written.contains(char::is_alphabetic) {
+                self.has_key_literal.set(true);
+            }
         }
     }
 }
@@ -97,12 +102,15 @@ pub(super) fn bind_either_way(
     bind: impl Fn(RowIdentity) -> (Result<BoundStatement>, RowIdentity),
 ) -> Result<BoundStatement> {
     let (by_tid, found) = bind(RowIdentity::default());
-    if found.means_tid.get() {
+    let has_keys = context.catalog.database_by_id(context.database).is_none_or(|it| it.defaults == Defaults::Distdb);
+    // A key such as '(12, Main St)' only begins like a `tid`.
+    let is_mistaken = has_keys && by_tid.is_err() && found.has_key_literal.get();
+    if found.means_tid.get() && !is_mistaken {
         return by_tid;
     }
     let texts = found.texts.for_second_binding();
     let by_key = || bind(RowIdentity { is_key: true, texts, ..RowIdentity::default() }).0;
-    if context.catalog.database_by_id(context.database).is_none_or(|database| database.defaults == Defaults::Distdb) {
+    if has_keys {
         return by_key().or_else(|error| by_tid.map_err(|_| error));
     }
     match by_tid {
