@@ -65,6 +65,12 @@ pub fn recorded_settings(index: &Index) -> Vec<(String, String)> {
     settings
 }
 
+/// The default text search configuration that an index was built with, unless it is the usual one.
+pub fn search_default(index: &Index) -> Option<&str> {
+    let mut settings = index.zone_rules.as_ref()?.text_settings.iter();
+    settings.find(|(name, _)| name == SEARCH_DEFAULT.0).map(|(_, value)| value.as_str())
+}
+
 /// Whether an index calls routines under settings that were not recorded. Only its user can rebuild it, so it stays in use.
 pub fn has_unknown_settings(index: &Index) -> bool {
     index.zone_rules.is_none() && calls_routines(index)
