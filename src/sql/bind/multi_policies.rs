@@ -63,7 +63,9 @@ fn reads_table(catalog: &Catalog, table: &Table, needs: &[Need], path: &[String]
         if routine.meanings.is_none() {
             let (names, is_in_reach) = (names_in(&routine.body), reach_of(catalog, routine, path));
             open.extend(names.contains(&table.name).then_some(table.id.0));
-            open.extend(catalog.views().filter(|it| names.contains(&it.name) && is_in_reach(it.schema)).map(|it| it.oid));
+            open.extend(
+                catalog.views().filter(|it| names.contains(&it.name) && is_in_reach(it.schema)).map(|it| it.oid),
+            );
             open.extend(named_callees(catalog, routine, path));
         }
     }

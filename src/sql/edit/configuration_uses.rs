@@ -34,7 +34,8 @@ impl<'a> Configuration<'a> {
     /// Whether an index of `catalog` that was built under the search path `path` calls a function that may use it.
     pub fn is_used_through(self, catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> bool {
         let called = routines_of(catalog, index, path, callees);
-        let is_default = search_default(index).is_some_and(|it| it.rsplit('.').next() == Some(&*quote(&self.object.name)));
+        let is_default =
+            search_default(index).is_some_and(|it| it.rsplit('.').next() == Some(&*quote(&self.object.name)));
         let mut routines = called.into_iter().filter_map(|oid| catalog.routine(oid));
         // This operator parses a text with the default configuration.
         routines.any(|routine| self.is_used_by(routine, path) || is_default && routine.body.contains("@@"))

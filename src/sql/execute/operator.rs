@@ -145,10 +145,25 @@ fn is_correlated(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Correlated { .. }))
 }
 
+/// Names in the registry. A projection with both kinds must read the clock for a row before it sleeps for the next.
+const SLEEPS: [&str; 3] = ["Sleep", "pg_sleep_for", "pg_sleep_until"];
+const CLOCKS: [&str; 2] = ["ClockTimestamp", "TimeOfDay"];
+
+fn calls_one_of(expressions: &[Expr], names: &[&str]) -> bool {
+    let is_named = |part: &Expr| {
+        let Expr::Call { function, .. } = part else { return false };
+        function.entry().is_some_and(|entry| names.contains(&entry.signature.name))
+    };
+    expressions.iter().any(|expr| any(expr, &is_named))
+}
+
 /// Whether the effects of a projection must happen row by row, and only for the rows that are fetched.
 fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     let subplans = context.correlated.as_deref().unwrap_or_default();
     let is_volatile_subquery = |part: &Expr| matches!(part, Expr::Correlated { number, .. } if subplans.get(*number).is_some_and(|it| it.is_volatile));
+    if calls_one_of(expressions, &SLEEPS) && calls_one_of(expressions, &CLOCKS) {
+        return true;
+    }
     match expressions.iter().map(effects).sum::<usize>() {
         count @ 2.. => count != sequences_drawn(expressions),
         1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,

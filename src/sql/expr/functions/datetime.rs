@@ -86,8 +86,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded("TimeOfDay", &[overload(160, "timeofday", &[], TEXT).volatile()], |call, _| {
         let now = Value::Timestamptz(call.context.clock_timestamp());
         to_char(&now, "Dy Mon DD HH24:MI:SS.US YYYY TZ", call.context.zone())
-    })
-    .once_per_batch(),
+    }),
     overloaded("CurrentDate", &[overload(161, "current_date", &[], DATE).stable()], |call, _| {
         Ok(Value::Date(range::timestamp_to_date(local_now(call)?)))
     }),
