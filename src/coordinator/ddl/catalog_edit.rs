@@ -120,12 +120,12 @@ async fn edit_and_fill<T>(
     Err(catalog_keeps_changing())
 }
 
-/// Whether a role, a database or a function has a setting that a node without the feature `recent_sql` refuses.
+/// Whether a role or a database has a setting that a node without the feature `recent_sql` refuses. Functions do not count: such a
+/// node stores any value for them, so one may be in the catalog already, and would then fail every edit.
 fn stores_recent_setting(catalog: &Catalog) -> bool {
     let is_asynchronous = |name: &str, value: &str| name == "synchronous_commit" && value == "off";
     let is_for_tools = |name: &str| FOR_TOOLS.iter().any(|it| it.name == name);
     catalog.roles().settings().any(|it| is_for_tools(&it.name) || is_asynchronous(&it.name, &it.value))
-        || catalog.routines().any(|it| it.settings.iter().any(|(name, value)| is_asynchronous(name, value)))
 }
 
 /// Whether a role, a database or a function sets `default_text_search_config`.
