@@ -21,10 +21,9 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Either of them, with what is expected of its inner plan; `rows` come out. The outer plan may go on to `outer_rows_max`, if a
-/// limit above is reached later than expected.
+/// Either of them, with what is expected of its inner plan; `rows` come out. Batches are planned for at least `batch_min` outer rows.
 pub fn placed(
-    (outer, outer_rows_max): (Placed, f64),
+    (outer, batch_min): (Placed, f64),
     (inner, expected): (Logical, Rows),
     mut nesting: Box<Nesting>,
     rows: f64,
@@ -38,7 +37,7 @@ pub fn placed(
         {
             return first_rows::placed(choice, outer, inner.width(), rows);
         }
-        candidate = for_batches(&inner, lateral, outer.rows().max(outer_rows_max));
+        candidate = for_batches(&inner, lateral, outer.rows().max(batch_min));
     }
     let inner = gathered(super::placed(inner, expected, known), None);
     let runs = if let Nesting::Recursive { .. } = *nesting { estimate::ITERATIONS } else { outer.rows() };

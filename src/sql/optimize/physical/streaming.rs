@@ -40,6 +40,8 @@ const PREFIX_KEYS_MAX: usize = 4;
 const KEY_NODES_MAX: usize = 64;
 /// Dependent joins within the inner plan of one. That plan is made twice, and so for each level.
 const INNER_JOINS_MAX: usize = 2;
+/// Outer rows of a dependent join for which batches are planned, although a limit should take fewer: most may have no inner rows.
+const BATCH_GUESS: f64 = 16.0;
 /// Rows that SKIP LOCKED is expected to pass over.
 const SKIPPED_GUESS: f64 = 8.0;
 
@@ -162,7 +164,8 @@ impl<'a> Search<'a> {
         }
         let needed = (wanted * of_outer.rows / expected.rows.max(1.0)).ceil().max(1.0);
         let first = self.streamed((outer, of_outer), keys, needed)?;
-        Some(nested::placed((first, of_outer.rows), copy(inner, of_inner), nesting.clone(), rows, self.known))
+        let batch_min = of_outer.rows.min(BATCH_GUESS);
+        Some(nested::placed((first, batch_min), copy(inner, of_inner), nesting.clone(), rows, self.known))
     }
 
     /// The same for an operator with one input.
