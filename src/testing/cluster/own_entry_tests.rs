@@ -12,6 +12,7 @@ use crate::{
     shard,
     sql::modify::Layout,
 };
+use futures_lite::future::zip;
 use std::sync::Arc;
 
 const ROWS: usize = 40;
@@ -42,6 +43,26 @@ fn only_rows_and_entries_of_global_indexes_are_locked() {
         assert_eq!(locks_of(&meter, "DELETE FROM t").await, 2 * ROWS);
         meter.setup(&["CREATE INDEX ON t USING hash (a)"]).await;
         assert_eq!(locks_of(&meter, "DELETE FROM t").await, 3 * ROWS, "the control");
+    });
+}
+
+#[test]
+fn an_insert_waits_for_the_commit_that_has_inserted_and_deleted_its_row() {
+    with_meter_of(Plan { adjust: keep_writes_in_memory, ..plan(1) }, Shape::Single { cores: 2 }, |meter| async move {
+        meter.setup(&["CREATE TABLE t (id int PRIMARY KEY, a int)", "CREATE INDEX ON t (a)"]).await;
+        meter.setup(&["CREATE TABLE spread (id serial PRIMARY KEY, n int)"]).await;
+        let (mut first, mut second) = (meter.session(0, 0), meter.session(0, 1));
+        // So that both commit in two phases.
+        let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO spread (n) SELECT generate_series(1, 10)";
+        for id in 0..10 {
+            let insert = format!("INSERT INTO t VALUES ({id}, 5)");
+            ask(&mut first, &format!("{begin}; {insert}; DELETE FROM t WHERE id = {id}")).await.unwrap();
+            ask(&mut second, begin).await.unwrap();
+            let again = format!("{insert}; COMMIT");
+            let (inserted, deleted) = zip(ask(&mut second, &again), ask(&mut first, "COMMIT")).await;
+            inserted.and(deleted).unwrap();
+        }
+        assert!(ask(&mut first, "SELECT count(*) FROM t WHERE a = 5").await.unwrap().starts_with("Int8(10)"));
     });
 }
 
