@@ -10,8 +10,8 @@ use postgres::Client;
 use std::thread;
 
 const ROWS: u64 = 4000;
-/// What a query for a few rows may read. Each tablet or core reads its own first rows.
-const FEW: u64 = ROWS / 4;
+/// What a query for a few rows may read. Each of six cores reads its own first rows, on both sides of a join.
+const FEW: u64 = ROWS / 2;
 
 /// Each with its first row.
 const QUERIES: &[(&str, &str)] = &[
