@@ -1,7 +1,7 @@
 //! `crypt` and `gen_salt` of the extension `pgcrypto`, with the schemes bcrypt (`$2a$`) and MD5 (`$1$`).
 //!
-//! The caller chooses the cost of bcrypt, up to days of work. It is computed here and not by a crate, so that it yields the core
-//! and can be cancelled.
+//! The caller chooses the cost of bcrypt, up to days of work. So the loop over its rounds is here, where it can yield the core and
+//! be cancelled.
 
 use super::{Call, bytea, integer, text};
 use crate::{
@@ -17,9 +17,9 @@ use base64::{
     Engine, alphabet,
     engine::{GeneralPurpose, general_purpose::NO_PAD},
 };
+use blowfish::Blowfish;
 use md5::{Digest, Md5};
-use num_bigint::BigUint;
-use std::{ops::RangeInclusive, sync::OnceLock};
+use std::ops::RangeInclusive;
 
 pub(crate) const ENTRIES: &[Entry] = &[
     scalar("crypt", &[TEXT, TEXT], TEXT, crypt).recent().of_extension("pgcrypto"),
@@ -34,6 +34,9 @@ const MD5_DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghij
 /// The logarithms of bcrypt's number of rounds.
 const COSTS: RangeInclusive<i64> = 4..=31;
 const DEFAULT_COST: i64 = 6;
+const BCRYPT_KEY_BYTES: usize = 72;
+/// The work of one round, in the units of [`fiber::charge`].
+const BCRYPT_ROUND_UNITS: usize = 60_000;
 const MD5_SALT_BYTES: usize = 8;
 
 fn invalid(message: &str, hint: &str) -> Error {
@@ -85,86 +88,19 @@ fn bcrypt_salt(written: &str) -> Option<(i64, [u8; 16])> {
 }
 
 fn bcrypt(password: &[u8], cost: i64, salt: [u8; 16]) -> String {
-    let key: [u32; SUBKEYS] = repeated_words(password.iter().chain(&[0]));
-    let salt_key: [u32; SUBKEYS] = repeated_words(salt.iter());
-    let mut cipher = Blowfish::initial();
-    cipher.expand(&key, repeated_words(salt.iter()));
+    let key: Vec<u8> = password.iter().copied().chain([0]).take(BCRYPT_KEY_BYTES).collect();
+    let mut cipher = Box::new(Blowfish::bc_init_state());
+    cipher.salted_expand_key(&salt, &key);
     for _ in 0..1_u64 << cost {
-        cipher.expand(&key, [0; 4]);
-        cipher.expand(&salt_key, [0; 4]);
+        fiber::charge(BCRYPT_ROUND_UNITS);
+        cipher.bc_expand_key(&key);
+        cipher.bc_expand_key(&salt);
     }
-    let blocks: [u32; 6] = repeated_words(b"OrpheanBeholderScryDoubt".iter());
-    let encrypted = |block: &[u32]| (0..64).fold([block[0], block[1]], |block, _| cipher.encrypt(block));
-    let hash: Vec<u8> = blocks.chunks_exact(2).flat_map(encrypted).flat_map(u32::to_be_bytes).take(23).collect();
+    let blocks = [[b"Orph", b"eanB"], [b"ehol", b"derS"], [b"cryD", b"oubt"]];
+    let blocks = blocks.into_iter().map(|block| block.map(|word| u32::from_be_bytes(*word)));
+    let encrypted = |block: [u32; 2]| (0..64).fold(block, |block, _| cipher.bc_encrypt(block));
+    let hash: Vec<u8> = blocks.flat_map(encrypted).flat_map(u32::to_be_bytes).take(23).collect();
     format!("$2a${cost:02}${}{}", BCRYPT_BASE64.encode(salt), BCRYPT_BASE64.encode(hash))
-}
-
-/// Big-endian words of the bytes, which begin again at their end.
-fn repeated_words<'b, const N: usize>(bytes: impl Iterator<Item = &'b u8> + Clone) -> [u32; N] {
-    let mut bytes = bytes.cycle();
-    std::array::from_fn(|_| bytes.by_ref().take(4).fold(0, |word, byte| (word << 8) | u32::from(*byte)))
-}
-
-const SUBKEYS: usize = 18;
-const STATE_WORDS: usize = SUBKEYS + 4 * 256;
-/// The work of [`Blowfish::expand`], in the units of [`fiber::charge`].
-const EXPAND_UNITS: usize = 30_000;
-
-/// The subkeys, and then the four substitution boxes.
-#[derive(Clone)]
-struct Blowfish(Box<[u32; STATE_WORDS]>);
-
-impl Blowfish {
-    /// The state before any key: the fraction of π, by Machin's formula.
-    fn initial() -> Blowfish {
-        // It is computed outside the lock, because the fiber may be suspended meanwhile.
-        static KEPT: OnceLock<Blowfish> = OnceLock::new();
-        if let Some(kept) = KEPT.get() {
-            return kept.clone();
-        }
-        // Two more words take the rounding errors.
-        let one = BigUint::from(1_u32) << (32 * (STATE_WORDS + 2));
-        let pi = arccotangent(5, &one) * 16_u32 - arccotangent(239, &one) * 4_u32;
-        let digits = pi.to_u32_digits();
-        let state = Blowfish(Box::new(std::array::from_fn(|at| digits[STATE_WORDS + 1 - at])));
-        KEPT.get_or_init(|| state).clone()
-    }
-
-    fn encrypt(&self, [mut left, mut right]: [u32; 2]) -> [u32; 2] {
-        let state = &*self.0;
-        for subkey in &state[..SUBKEYS - 2] {
-            left ^= subkey;
-            let [a, b, c, d] = left.to_be_bytes();
-            let boxed = |number: usize, byte: u8| state[SUBKEYS + 256 * number + usize::from(byte)];
-            let mixed = (boxed(0, a).wrapping_add(boxed(1, b)) ^ boxed(2, c)).wrapping_add(boxed(3, d));
-            (left, right) = (right ^ mixed, left);
-        }
-        [right ^ state[SUBKEYS - 1], left ^ state[SUBKEYS - 2]]
-    }
-
-    /// Mixes a key and a salt into the state.
-    fn expand(&mut self, key: &[u32; SUBKEYS], salt: [u32; 4]) {
-        fiber::charge(EXPAND_UNITS);
-        self.0.iter_mut().zip(key).for_each(|(subkey, word)| *subkey ^= word);
-        let mut block = [0; 2];
-        for at in (0..STATE_WORDS).step_by(2) {
-            block = self.encrypt([block[0] ^ salt[at % 4], block[1] ^ salt[at % 4 + 1]]);
-            self.0[at..at + 2].copy_from_slice(&block);
-        }
-    }
-}
-
-/// In units of `1 / one`.
-fn arccotangent(of: u32, one: &BigUint) -> BigUint {
-    let (mut power, mut sums, mut number) = (one / of, [BigUint::ZERO; 2], 0_u32);
-    while power.bits() > 0 {
-        fiber::charge(power.bits() as usize / 4);
-        sums[number as usize % 2] += &power / (2 * number + 1);
-        power /= of * of;
-        number += 1;
-    }
-    let [added, subtracted] = sums;
-    added - subtracted
 }
 
 fn md5_digit(bits: u32) -> char {
