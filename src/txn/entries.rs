@@ -26,7 +26,7 @@ pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entri
         return 0;
     }
     let mut state = transactions.0.state.borrow_mut();
-    // Who has inserted a row and deleted it again commits the tombstones of its entries, but nothing of the row.
+    // A transaction that inserts a row and deletes it again commits the tombstones of its entries, but nothing of the row.
     let others = |pending: &Pending| pending.transaction != Some(writer.transaction);
     if !state.pending.is_empty() && entries.iter().any(|entry| state.pending.on_key(&entry.key, others).is_some()) {
         return 0;

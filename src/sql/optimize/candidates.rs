@@ -106,7 +106,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         Expr::Column { position, data_type } if *data_type == BOOL => Some((*position, Kind::Is(true))),
         Expr::Not(operand) => match &**operand {
             Expr::Column { position, .. } => Some((*position, Kind::Is(false))),
-            Expr::Compare { operator, left, right } => compared(opposite(*operator), left, right),
+            Expr::Compare { operator, left, right } => compared(operator.negated(), left, right),
             Expr::IsNull { operand, negated: true } if !operand.data_type().kind.is_row() => {
                 Some((column_of(operand)?, Kind::Null))
             }
@@ -188,20 +188,6 @@ pub fn mirrored(operator: Comparison) -> Comparison {
         Comparison::Greater => Comparison::Less,
         Comparison::GreaterOrEqual => Comparison::LessOrEqual,
         same => same,
-    }
-}
-
-/// The operator that is true where this one is false.
-fn opposite(operator: Comparison) -> Comparison {
-    match operator {
-        Comparison::Equal => Comparison::NotEqual,
-        Comparison::NotEqual => Comparison::Equal,
-        Comparison::Less => Comparison::GreaterOrEqual,
-        Comparison::LessOrEqual => Comparison::Greater,
-        Comparison::Greater => Comparison::LessOrEqual,
-        Comparison::GreaterOrEqual => Comparison::Less,
-        Comparison::DistinctFrom => Comparison::NotDistinctFrom,
-        Comparison::NotDistinctFrom => Comparison::DistinctFrom,
     }
 }
 
