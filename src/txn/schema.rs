@@ -11,7 +11,7 @@
 //! That leaves the statements that begin while a change commits. They go on too if it has only added or completed indexes, which
 //! the old plan does not read.
 //!
-//! A read of a row's latest version has asked nobody for the catalog. If its node has missed a change, the plan may rest on revoked
+//! A read of a row's latest version has asked no other node for the catalog. If its node has missed a change, the plan may rest on revoked
 //! privileges or outdated policies, although the table is the same. So the leader also rejects such a read from before that change.
 //!
 //! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.

@@ -3,7 +3,8 @@
 //! A write is checked once, when it is made; from then on the transaction holds the key's lock, and whoever commits the key
 //! without taking locks dooms it. So commit reads nothing. A write of a key whose newest version is later than the
 //! transaction's snapshot is refused as *stale*: the lock is kept, so that the statement may be run again at a later
-//! snapshot and then meets nobody else. A row's lock and check also cover its own index entries (`entries.rs`). Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
+//! snapshot and then meets nobody else. A row's lock and check also cover its own index entries (`entries.rs`).
+//! Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
 
 use super::{
     Failure, TableUse, TableUses, Transactions,

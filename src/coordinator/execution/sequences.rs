@@ -54,7 +54,7 @@ pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Optio
     blocks(&core.shard).take(sequence, validity)
 }
 
-/// Undoes the draws of values that nobody has seen, which followed `kept`. It does nothing if others have drawn between or after
+/// Undoes the draws of values that no statement has seen, which followed `kept`. It does nothing if others have drawn between or after
 /// them, or in a cluster, where that cannot be told.
 pub(super) fn give_back(connection: &Connection, (oid, kept): (u32, i64), unused: impl Iterator<Item = i64>) {
     let (catalog, shard) = (connection.catalog(), &connection.core.shard);

@@ -6,7 +6,7 @@
 //!
 //! - Earlier releases had only the key, and programs have stored it. So a database with their defaults uses it in every statement
 //!   that has no `tid` of its own.
-//! - With PostgreSQL's defaults the key is used where nobody can tell, as in a statement that deletes duplicates.
+//! - With PostgreSQL's defaults the key is used where the result is the same, as in a statement that deletes duplicates.
 //!
 //! A change that picks its rows by hashes fails if two of them have the same.
 
