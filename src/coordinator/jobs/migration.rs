@@ -70,8 +70,6 @@ pub(super) struct Migration<'a> {
     pub span: Span,
     pub source: TabletClient<'a>,
     pub target: TabletClient<'a>,
-    /// Those of the source, which this core leads.
-    pub transactions: Transactions,
     pub meter: &'a Meter,
 }
 
@@ -100,6 +98,11 @@ impl Migration<'_> {
             }
         }
         self.switch(token, since).await
+    }
+
+    /// The source's open transactions. They go to each new leader, so the move ends if that is on another core.
+    fn transactions(&self) -> Result<Transactions> {
+        super::led_here(self.core, self.source.tablet).ok_or_else(changed)
     }
 
     /// Has the target accept copies, after deleting what earlier attempts or an earlier ownership left at these positions.
@@ -146,11 +149,12 @@ impl Migration<'_> {
         let env = self.core.shard.env();
         let (began, mut has_met_large) = (env.now(), false);
         loop {
-            let writers = self.transactions.writers_of(self.span.keyspace);
+            let transactions = self.transactions()?;
+            let writers = transactions.writers_of(self.span.keyspace);
             let wait_max = match writers {
                 Writers::None => Duration::ZERO,
                 Writers::Small => SMALL_WRITERS_WAIT,
-                Writers::Large => self.transactions.options().large_writers_wait,
+                Writers::Large => transactions.options().large_writers_wait,
             };
             if env.now() < began + wait_max && !self.core.stopping.get() {
                 has_met_large |= writers == Writers::Large;
@@ -229,12 +233,14 @@ impl Migration<'_> {
         let (span, catalog) = (&self.span, transaction.catalog());
         let keyspace = catalog.keyspace(span.keyspace).ok_or_else(changed)?;
         let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
-        let (env, drain) = (self.core.shard.env(), self.transactions.drain_span(span.clone()));
-        let until = env.now() + DRAIN_MAX;
+        let (env, transactions) = (self.core.shard.env(), self.transactions()?);
+        let (drain, until) = (transactions.drain_span(span.clone()), env.now() + DRAIN_MAX);
         while !drain.is_done() && env.now() < until && !self.core.stopping.get() {
             env.sleep(WRITERS_POLL).await;
         }
         let row = self.source.read_ownership(span.keyspace).await?;
+        // A leader that has stepped down sees no writers, although its successor has them.
+        transactions.check_leads().map_err(|_| changed())?;
         self.source.commit(row, |ownership| ownership.set_closed(Some(span.clone()))).await?;
         drop(drain);
         self.pass(token, self.wanted(since, Vec::new(), None), Pace::Unlimited).await?;

@@ -175,7 +175,7 @@ async fn migrate(
         Box::pin(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
     } else {
         let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
-        Migration { core, span, source: from, target: to, transactions, meter }.run().await?;
+        Migration { core, span, source: from, target: to, meter }.run().await?;
     }
     tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
     Ok(())
