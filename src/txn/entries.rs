@@ -18,7 +18,7 @@ pub(super) fn own_entries<'w>(transactions: &Transactions, row: &Write, followin
 }
 
 /// Takes these entries right after their row was buffered, and returns their number. It takes none if they do not fit into the
-/// buffer, or if a commit of one is under way: they are then written like any other key, with spills and waits in between.
+/// buffer, or if another transaction is committing one. The caller then writes them like any other key, and may spill or wait.
 #[inline]
 pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entries: &mut [Write]) -> usize {
     let bytes = || entries.iter().map(|entry| Buffer::bytes_of(&entry.key, entry.value())).sum();
