@@ -55,10 +55,8 @@ pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatc
 
 /// Sends all writes, and waits for their locks in their order. No fragment of the transaction may be writing meanwhile.
 pub async fn send_in_row_order(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Result<()> {
-    let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
-    // Boxed: every statement would have to have room for it.
-    let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
-    sent.map_err(|error| execution.connection.named(error))
+    static NO_LINES: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
+    send_lines(execution, batch, &NO_LINES).await
 }
 
 /// The same, where an error about one of these keys names its line of the input.
@@ -68,6 +66,7 @@ pub async fn send_lines(
     lines: &BTreeMap<Vec<u8>, u64>,
 ) -> Result<()> {
     let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+    // Boxed: every statement would have to have room for it.
     let sent = cancel.race(Box::pin(execution.transaction().send_in_row_order(batch, lock_timeout))).await;
     sent.map_err(|error| match error.key().and_then(|key| lines.get(key)) {
         Some(line) => execution.connection.named(error.with_row(*line)),

@@ -49,8 +49,7 @@ pub async fn check_row(
     values: &[Value],
     context: &Context,
 ) -> Result<()> {
-    let input = input_of(program, &[values], |values, position| values[position].clone());
-    first_violation(&evaluate(execution, program, input, context).await?)
+    first_violation(&messages_of_row(execution, program, values, context).await?)
 }
 
 /// The same with the program [`PolicyChecks::replaced`]. PostgreSQL would take the row, so this fails with 0A000.
@@ -60,11 +59,21 @@ pub async fn check_replaceable(
     values: &[Value],
     context: &Context,
 ) -> Result<()> {
-    let input = input_of(program, &[values], |values, position| values[position].clone());
-    let Some(message) = first_message(&evaluate(execution, program, input, context).await?) else { return Ok(()) };
+    let messages = messages_of_row(execution, program, values, context).await?;
+    let Some(message) = first_message(&messages) else { return Ok(()) };
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
         .with_detail("An insert into a multi-leader table could replace a hidden row that has not arrived yet.")
         .with_hint("Let the policies for SELECT and UPDATE accept the new key, or use replication = 'raft'."))
+}
+
+async fn messages_of_row(
+    execution: &mut Execution<'_>,
+    program: &RowProgram,
+    values: &[Value],
+    context: &Context,
+) -> Result<Batch> {
+    let input = input_of(program, &[values], |values, position| values[position].clone());
+    evaluate(execution, program, input, context).await
 }
 
 fn first_message(messages: &Batch) -> Option<String> {
