@@ -40,7 +40,7 @@ use crate::{
     base::{fiber, types::DataType},
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr, functions::locks::locks_or_notifies},
+        expr::{Context, Expr, function::Function, functions::locks::locks_or_notifies},
         plan::{
             Node, Scan,
             coordinated::{Batching, Nesting, Operation},
@@ -145,23 +145,18 @@ fn is_correlated(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Correlated { .. }))
 }
 
-/// Names in the registry. A projection with both kinds must read the clock for a row before it sleeps for the next.
-const SLEEPS: [&str; 3] = ["Sleep", "pg_sleep_for", "pg_sleep_until"];
-const CLOCKS: [&str; 2] = ["ClockTimestamp", "TimeOfDay"];
-
-fn calls_one_of(expressions: &[Expr], names: &[&str]) -> bool {
-    let is_named = |part: &Expr| {
-        let Expr::Call { function, .. } = part else { return false };
-        function.entry().is_some_and(|entry| names.contains(&entry.signature.name))
-    };
-    expressions.iter().any(|expr| any(expr, &is_named))
+fn has_call(expressions: &[Expr], is_wanted: fn(Function) -> bool) -> bool {
+    expressions
+        .iter()
+        .any(|expr| any(expr, &|part| matches!(part, Expr::Call { function, .. } if is_wanted(*function))))
 }
 
 /// Whether the effects of a projection must happen row by row, and only for the rows that are fetched.
 fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     let subplans = context.correlated.as_deref().unwrap_or_default();
     let is_volatile_subquery = |part: &Expr| matches!(part, Expr::Correlated { number, .. } if subplans.get(*number).is_some_and(|it| it.is_volatile));
-    if calls_one_of(expressions, &SLEEPS) && calls_one_of(expressions, &CLOCKS) {
+    // The clock must be read for a row before the sleep for the next.
+    if has_call(expressions, Function::sleeps) && has_call(expressions, Function::reads_clock) {
         return true;
     }
     match expressions.iter().map(effects).sum::<usize>() {

@@ -96,6 +96,16 @@ impl Function {
         self.entry().is_some_and(|entry| entry.on_coordinator)
     }
 
+    /// Whether its result is the time of the call.
+    pub fn reads_clock(self) -> bool {
+        self.entry().is_some_and(|entry| entry.reads_clock)
+    }
+
+    /// Whether it makes the statement wait.
+    pub fn sleeps(self) -> bool {
+        self.entry().is_some_and(|entry| entry.sleeps)
+    }
+
     /// Whether it returns a set of rows.
     pub fn returns_set(self) -> bool {
         self.entry().is_some_and(|entry| matches!(entry.kernel, Kernel::Table(_)))

@@ -154,6 +154,8 @@ pub(crate) struct Entry {
     pub reads_catalog: bool,
     pub reads_settings: bool,
     pub reads_sizes: bool,
+    pub reads_clock: bool,
+    pub sleeps: bool,
     pub once_per_batch: bool,
     pub needs_array_type: bool,
     /// Only nodes with this feature know it.
@@ -178,6 +180,8 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         reads_catalog: false,
         reads_settings: false,
         reads_sizes: false,
+        reads_clock: false,
+        sleeps: false,
         once_per_batch: false,
         needs_array_type: matches!(arguments, [Slot::AnyArray, ..]),
         feature: None,
@@ -316,6 +320,16 @@ impl Entry {
     /// It reads the sizes of tables, which the coordinator brings up to date in the catalog first.
     pub const fn reads_sizes(self) -> Entry {
         Entry { reads_sizes: true, ..self.reads_catalog() }
+    }
+
+    /// It reads the clock at each call. Make it volatile too.
+    pub const fn reads_clock(self) -> Entry {
+        Entry { reads_clock: true, ..self }
+    }
+
+    /// It makes the statement wait. Make it volatile too.
+    pub const fn sleeps(self) -> Entry {
+        Entry { sleeps: true, ..self }
     }
 
     /// Although it is volatile, one call with constant arguments serves all rows of a batch.

@@ -32,7 +32,6 @@ const EXPRESSION_PARTS_MAX: usize = 64;
 
 /// Volatile functions without side effects, whose results a program may discard.
 const RANDOM: &[&str] = &["random", "gen_random_uuid", "uuid_generate_v4", "uuidv4"];
-const CLOCKS: &[&str] = &["clock_timestamp", "timeofday", "uuidv7"];
 
 /// The compiled form of a statement.
 #[derive(Clone, Debug)]
@@ -71,7 +70,7 @@ fn has_effects(part: &Expr) -> bool {
 }
 
 fn reads_clock(part: &Expr) -> bool {
-    calls(part, CLOCKS)
+    matches!(part, Expr::Call { function, .. } if function.reads_clock())
 }
 
 fn calls(part: &Expr, names: &[&str]) -> bool {

@@ -82,11 +82,13 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     overloaded("ClockTimestamp", &[overload(159, "clock_timestamp", &[], TIMESTAMPTZ).volatile()], |call, _| {
         Ok(Value::Timestamptz(call.context.clock_timestamp()))
-    }),
+    })
+    .reads_clock(),
     overloaded("TimeOfDay", &[overload(160, "timeofday", &[], TEXT).volatile()], |call, _| {
         let now = Value::Timestamptz(call.context.clock_timestamp());
         to_char(&now, "Dy Mon DD HH24:MI:SS.US YYYY TZ", call.context.zone())
-    }),
+    })
+    .reads_clock(),
     overloaded("CurrentDate", &[overload(161, "current_date", &[], DATE).stable()], |call, _| {
         Ok(Value::Date(range::timestamp_to_date(local_now(call)?)))
     }),

@@ -28,8 +28,8 @@ const fn absent(name: &'static str, arguments: &'static [Slot], result: Slot) ->
 }
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("pg_sleep_for", &[INTERVAL], VOID, sleep_for).volatile(),
-    scalar("pg_sleep_until", &[TIMESTAMPTZ], VOID, sleep_until).volatile(),
+    scalar("pg_sleep_for", &[INTERVAL], VOID, sleep_for).volatile().sleeps(),
+    scalar("pg_sleep_until", &[TIMESTAMPTZ], VOID, sleep_until).volatile().sleeps(),
     // The statistics views are read anew by each statement, and count it at once.
     scalar("pg_stat_clear_snapshot", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),

@@ -86,6 +86,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
         }
         Ok(Value::text(""))
     })
+    .sleeps()
     .once_per_batch(),
     overloaded("BackendPid", &[overload(233, "pg_backend_pid", &[], INT4).stable()], |call, _| {
         Ok(Value::Int4(call.context.session.process_id))
