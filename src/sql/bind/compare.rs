@@ -69,7 +69,7 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<(Expr, Expr)> {
         fiber::charge(RESOLVE_UNITS);
-        let [checked_left, checked_right] = checked_sides(self, [left.0, right.0], span)?;
+        let [checked_left, checked_right] = checked_sides(self, comparison, [left.0, right.0], span)?;
         let (left, right) = ((checked_left, left.1), (checked_right, right.1));
         let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
         let common = common.map_err(|error| self.at(error, span))?;
@@ -146,7 +146,7 @@ impl Binder<'_> {
             let item = item?;
             let mut value = self.expression(&item, scope)?;
             if self.source.names_row_identity() {
-                [_, value] = checked_sides(self, [bound.clone(), value], item.start())?;
+                [_, value] = checked_sides(self, Comparison::Equal, [bound.clone(), value], item.start())?;
             }
             items.push((value, item.start()));
         }
@@ -254,7 +254,7 @@ impl Binder<'_> {
         }
         let right_bound = self.expression(right, scope)?;
         let left_bound = self.expression(left, scope)?;
-        let [left_bound, right_bound] = checked_elements(self, [left_bound, right_bound], span)?;
+        let [left_bound, right_bound] = checked_elements(self, comparison, [left_bound, right_bound], span)?;
         self.quantified_over((left_bound, span), (right_bound, right.start()), comparison, all)
     }
 

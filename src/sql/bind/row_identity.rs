@@ -5,7 +5,7 @@
 //! if that has one column, else the stored key as text.
 //!
 //! - Earlier releases had only the key, and programs have stored it. So a database with their defaults uses it in every statement
-//!   that has no `tid` of its own.
+//!   that has no `tid` of its own. In an equality, a literal such as `'(1,2)'` is first tried as a key, since no hash is that low.
 //! - With PostgreSQL's defaults the key is used where the result is the same, as in a statement that deletes duplicates.
 //!
 //! A change that picks its rows by hashes fails if two of them have the same.
@@ -86,7 +86,7 @@ impl RowIdentity {
     pub fn note_literal(&self, written: &str, to: DataType) {
         if to.kind == TypeKind::Tid {
             let starts_so = starts_like_tid(written);
-            if starts_so {
+            if starts_so && !self.texts.is_possible_key(written) {
                 self.means_tid.set(true);
             }
             if !starts_so || written.contains(char::is_alphabetic) {
@@ -105,7 +105,8 @@ pub(super) fn bind_either_way(
     let has_keys = context.catalog.database_by_id(context.database).is_none_or(|it| it.defaults == Defaults::Distdb);
     // A key such as '(12, Main St)' only begins like a `tid`.
     let is_mistaken = has_keys && by_tid.is_err() && found.has_key_literal.get();
-    if found.means_tid.get() && !is_mistaken {
+    let means_tid = found.means_tid.get() || !has_keys && found.texts.has_possible_keys();
+    if means_tid && !is_mistaken {
         return by_tid;
     }
     let texts = found.texts.for_second_binding();
@@ -177,7 +178,7 @@ pub(super) fn is_string(data_type: DataType) -> bool {
     data_type.kind.is_collatable() || data_type.kind.is_citext()
 }
 
-fn is_integer(key: &Expr) -> bool {
+pub(super) fn is_integer(key: &Expr) -> bool {
     key.data_type().kind.is_integer() && !key.data_type().array
 }
 

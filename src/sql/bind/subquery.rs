@@ -165,7 +165,7 @@ impl Binder<'_> {
             // There are no arrays of arrays, but an array can be the only field of a row.
             value if matches!(&inner.query.fields[..], [only] if only.data_type.array) => vec![value],
             value => {
-                let (value, checked) = checked_query(self, value, inner.query, operand.start())?;
+                let (value, checked) = checked_query(self, comparison, value, inner.query, operand.start())?;
                 inner.query = checked;
                 let array = self.array_of_column(inner, query)?;
                 return self.quantified_over((value, operand.start()), (array, query.start()), comparison, all);
@@ -211,7 +211,7 @@ impl Binder<'_> {
         }
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
         for (place, (left, data_type)) in fields.into_iter().zip(types).enumerate() {
-            let [left, right] = checked_sides(self, [left, expressions::column(place, data_type)], span)?;
+            let [left, right] = checked_sides(self, comparison, [left, expressions::column(place, data_type)], span)?;
             let common = operator::comparison(symbol(comparison), left.data_type(), right.data_type());
             let common = common.map_err(|error| self.at(error, span))?;
             let mut left = self.implicit(left, common, span)?;

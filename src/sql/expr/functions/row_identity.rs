@@ -29,6 +29,8 @@ pub(crate) const TID_OF_INTEGER: &str = "tid_of_integer";
 pub(crate) const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
 /// Gives its argument, a text or an array that is compared with keys, and fails if that has the text of a `tid`.
 pub(crate) const KEY_TEXT: &str = "key_text";
+/// The same where only equality matters and the rows' `tid`s are hashes. It fails only for a text that could be one of those.
+pub(crate) const UNHASHED_KEY_TEXT: &str = "unhashed_key_text";
 /// Takes the number of a row among those with its `tid`, and fails unless that is 1.
 pub(crate) const IS_ONLY_ROW: &str = "is_only_row_of_tid";
 
@@ -42,7 +44,10 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(TID_OF_INTEGER, |_, arguments| Ok(of_integer(integer(arguments, 0)?))),
     internal(INTEGER_BOUNDS[0], |call, arguments| bound(call, &arguments[0], i64::MIN)),
     internal(INTEGER_BOUNDS[1], |call, arguments| bound(call, &arguments[0], i64::MAX)),
-    internal(KEY_TEXT, |_, arguments| check_key_text(&arguments[0]).map(|()| arguments[0].clone())),
+    internal(KEY_TEXT, |_, arguments| check_key_text(&arguments[0], starts_like_tid).map(|()| arguments[0].clone())),
+    internal(UNHASHED_KEY_TEXT, |_, arguments| {
+        check_key_text(&arguments[0], has_hashed_block).map(|()| arguments[0].clone())
+    }),
     internal(IS_ONLY_ROW, |_, arguments| is_only_row(integer(arguments, 0)?)),
 ];
 
@@ -62,13 +67,19 @@ pub(crate) fn starts_like_tid(written: &str) -> bool {
     block.is_some_and(|(block, _)| block.trim().parse::<u64>().is_ok())
 }
 
-fn check_key_text(value: &Value) -> Result<()> {
+/// Whether the text of a `tid`, or of an array of them, names a block of hashes.
+pub(crate) fn has_hashed_block(written: &str) -> bool {
+    let mut blocks = written.split('(').filter_map(|rest| rest.split_once(',')?.0.trim().parse::<u32>().ok());
+    blocks.any(|block| u64::from(block) >= FIRST_HASHED_BLOCK)
+}
+
+fn check_key_text(value: &Value, is_suspect: fn(&str) -> bool) -> Result<()> {
     if let Value::Array(array) = value {
         fiber::charge(10 * array.values.len());
-        return array.values.iter().try_for_each(check_key_text);
+        return array.values.iter().try_for_each(|value| check_key_text(value, is_suspect));
     }
     let is_tid =
-        |text: &&str| starts_like_tid(text) && parse_tid(text, DataType::of(TypeKind::Tid), &Style::default()).is_ok();
+        |text: &&str| is_suspect(text) && parse_tid(text, DataType::of(TypeKind::Tid), &Style::default()).is_ok();
     let Some(text) = value.as_text().filter(is_tid) else { return Ok(()) };
     Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("cannot compare ctid with the text \"{text}\""))
         .with_detail("In this database ctid is the row's key, unless the statement has a tid.")
