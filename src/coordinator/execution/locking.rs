@@ -41,6 +41,13 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::LockRow { table, key, mode, wait } => {
             execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
             before_nested_reads(execution).await?;
+            // A row that the cursor would leave out must not count toward its LIMIT.
+            if let Some(usage) = execution.connection.cursor_rows.fetching_under_limit(execution.state.depth)
+                && execution.connection.transaction.as_ref().is_some_and(|open| open.cursors.contains(&usage))
+                && Box::pin(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
+            {
+                return Ok(Value::Bool(false));
+            }
             execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
             // The lock needs the snapshot.
             execution.transaction();
@@ -116,18 +123,33 @@ pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &Cursor
     };
     let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
     for chunk in locked.chunks(ROWS_COMPARED_AT_ONCE) {
-        let (keys, now) = (Vec::from_iter(chunk.iter().map(|(_, key)| key.clone())), execution.transaction().view());
-        let before = unrecorded_values(execution, &keys, ReadView { statement: seen + 1, ..now }).await?;
-        let after = unrecorded_values(execution, &keys, now).await?;
-        for ((row, _), (before, after)) in chunk.iter().zip(before.into_iter().zip(after)) {
-            is_kept[*row] &= before == after;
+        let keys = Vec::from_iter(chunk.iter().map(|(_, key)| key.clone()));
+        for ((row, _), is_unchanged) in chunk.iter().zip(are_unchanged(execution, &keys, seen).await?) {
+            is_kept[*row] &= is_unchanged;
         }
     }
     if !is_kept.contains(&false) {
         return Ok(rows);
     }
+    if cursor.has_limit {
+        let warning = Error::new(SqlState::WARNING, "rows that the cursor has skipped count toward its LIMIT")
+            .with_detail("The transaction has changed or deleted them after the cursor locked them.")
+            .with_hint("Open the cursor again to get further rows.");
+        execution.connection.warning(warning);
+    }
     cursor.skip(&is_kept);
     Ok(rows.filter(&is_kept))
+}
+
+/// For each key, whether the transaction has left its row as it was after the statement `seen`.
+async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u32) -> Result<Vec<bool>> {
+    if execution.transaction().statement() <= seen {
+        return Ok(vec![true; keys.len()]);
+    }
+    let now = execution.transaction().view();
+    let before = unrecorded_values(execution, keys, ReadView { statement: seen + 1, ..now }).await?;
+    let after = unrecorded_values(execution, keys, now).await?;
+    Ok(before.into_iter().zip(after).map(|(before, after)| before == after).collect())
 }
 
 /// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants

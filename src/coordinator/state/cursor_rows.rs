@@ -32,6 +32,8 @@ pub struct CursorRow {
     /// The tables that its locking clause names, or without one those that it scans. Each comes as often as in the query.
     tables: Vec<TableId>,
     has_locks: bool,
+    /// Whether a LIMIT or OFFSET counts the rows that it locks.
+    pub has_limit: bool,
     current: RefCell<Option<(Vec<Value>, Keys)>>,
     /// Those of the rows that were not fetched yet.
     locked: RefCell<VecDeque<Keys>>,
@@ -50,7 +52,7 @@ pub enum CurrentRow {
 impl CursorRow {
     /// That of a cursor which stands before its first row.
     pub fn new(fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
-        let locked = if let Body::Query(plan) = body { locked_tables(plan) } else { Vec::new() };
+        let (locked, has_limit) = if let Body::Query(plan) = body { locked_tables(plan) } else { (Vec::new(), false) };
         let has_locks = !locked.is_empty();
         let tables = match body {
             Body::PointRead(read) => vec![read.table.id],
@@ -58,7 +60,7 @@ impl CursorRow {
             _ => locked,
         };
         let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
-        Rc::new(CursorRow { fields, tables, has_locks, current, locked, held, usage: OnceCell::new() })
+        Rc::new(CursorRow { fields, tables, has_locks, has_limit, current, locked, held, usage: OnceCell::new() })
     }
 
     /// The tables of which it may be able to name a row.
@@ -134,17 +136,21 @@ impl CursorRow {
     }
 }
 
-/// The tables of the locking clause at the top of a plan.
-fn locked_tables(mut plan: &Node) -> Vec<TableId> {
-    let mut tables = Vec::new();
+/// The tables of the locking clause at the top of a plan, and whether there is a limit too.
+fn locked_tables(mut plan: &Node) -> (Vec<TableId>, bool) {
+    let (mut tables, mut has_limit) = (Vec::new(), false);
     loop {
         plan = match plan {
-            Node::Project { input, .. } | Node::Limit { input, .. } => input,
+            Node::Project { input, .. } => input,
+            Node::Limit { input, .. } => {
+                has_limit = true;
+                input
+            }
             Node::Filter { input, predicate } => {
                 walk(predicate, &mut |part| tables.extend(locked_table(part)));
                 input
             }
-            _ => return tables,
+            _ => return (tables, has_limit),
         };
     }
 }
@@ -228,6 +234,12 @@ impl CursorRows {
     /// Whether the query that runs at this depth is that of a cursor with a locking clause.
     pub fn is_recording(&self, depth: u32) -> bool {
         self.recording.row.strong_count() > 0 && self.recording.depth == depth
+    }
+
+    /// The cursor with a limit whose query runs at this depth for a FETCH.
+    pub fn fetching_under_limit(&self, depth: u32) -> Option<Rc<CursorUse>> {
+        let row = self.recording.row.upgrade().filter(|row| row.has_limit && self.recording.depth == depth)?;
+        row.usage.get().cloned()
     }
 
     /// The statement at this depth locks a row.
