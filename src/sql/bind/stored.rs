@@ -227,6 +227,14 @@ pub(in crate::sql) fn trace_query(
     Ok(binder.lookup.trace.take().unwrap_or_default().into_inner())
 }
 
+/// The columns of a stored query.
+pub(in crate::sql) fn describe_stored(stored: &StoredSql, context: &BindContext<'_>) -> Result<Vec<Field>> {
+    parse::with_query(stored.text(), |tree, source| {
+        let lookup = Lookup { only_describes: true, ..Lookup::replaying(stored) };
+        Binder::with_lookup(context, source, lookup).described(tree)
+    })
+}
+
 /// The columns of a query that is about to run.
 pub fn describe_query(text: &str, context: &BindContext<'_>) -> Result<Vec<Field>> {
     let fields = parse::with_query(text, |tree, source| {

@@ -17,7 +17,7 @@ use super::{
     actor::Actor,
     bind::{
         policy_sql::trace_condition,
-        stored::{Row, describe_query, trace_expression, trace_query},
+        stored::{Row, describe_query, describe_stored, trace_expression, trace_query},
         trace::Trace,
     },
     parse::{self, SourceText},
@@ -107,6 +107,12 @@ pub fn view(view: &View, names: Names<'_>, pretty: bool) -> Result<String> {
             format!(" {};", view.query.text())
         })
     })
+}
+
+/// For each column of a view, the relation and the column number that it shows unchanged, if any.
+pub fn view_origins(view: &View, names: Names<'_>) -> Result<Vec<Option<(u32, u16)>>> {
+    let fields = with_context(names, |context| describe_stored(&view.query, context))?;
+    Ok(fields.iter().map(|field| field.origin).collect())
 }
 
 /// Binding for printing needs no session: no privilege is checked, and no plan is made.

@@ -51,6 +51,8 @@ pub enum StoredAt {
     PolicyCheck(u32),
 }
 
+const RULE_START: &str = "({QUERY ";
+
 impl fmt::Display for StoredAt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -70,6 +72,9 @@ impl fmt::Display for StoredAt {
 
 impl StoredAt {
     pub fn parse(text: &str) -> Option<StoredAt> {
+        if let Some(rest) = text.strip_prefix(RULE_START) {
+            return Some(StoredAt::Query(rest.split(' ').next()?.parse().ok()?));
+        }
         let mut words = text.strip_prefix('{')?.strip_suffix('}')?.split(' ');
         let (kind, oid) = (words.next()?, words.next()?.parse().ok()?);
         Some(match kind {
@@ -147,6 +152,18 @@ pub(super) fn expression(
 /// The query of a view.
 pub fn view(viewer: &Viewer<'_>, view: &View, pretty: bool) -> Result<String> {
     deparse::view(view, viewer.names(), pretty)
+}
+
+/// `ev_action`: a reference to the query of a view, with the origins of its columns in the form of PostgreSQL's query trees.
+/// PostgREST finds the keys behind views there.
+pub fn rule_action(viewer: &Viewer<'_>, view: &View) -> String {
+    let origins = deparse::view_origins(view, viewer.names()).unwrap_or_default();
+    let entry = |(origin, number): (Option<(u32, u16)>, usize)| {
+        let (relation, column) = origin.unwrap_or_default();
+        format!("{{TARGETENTRY :resno {number} :resorigtbl {relation} :resorigcol {column}}}")
+    };
+    let entries = Vec::from_iter(origins.into_iter().zip(1..).map(entry)).join(" ");
+    format!("{RULE_START}{} :targetList ({entries})}})", view.oid)
 }
 
 /// For each column of a view, whether it can be written; none if the view cannot.

@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Provider] = &[
     ("pg_tables", tables),
     ("pg_views", views),
     ("pg_matviews", materialized_views),
-    ("pg_rewrite", |viewer| viewer.views().map(rule).collect()),
+    ("pg_rewrite", |viewer| viewer.views().map(|view| rule(viewer, view)).collect()),
     ("pg_sequence", |viewer| viewer.sequences().map(sequence_row).collect()),
     ("pg_sequences", |viewer| viewer.sequences().map(|sequence| sequence_listing(viewer, sequence)).collect()),
 ];
@@ -218,7 +218,7 @@ pub fn rule_oid(view: u32) -> u32 {
     view.wrapping_add(RULE_OID_OFFSET)
 }
 
-fn rule(view: &View) -> Row {
+fn rule(viewer: &Viewer<'_>, view: &View) -> Row {
     row! {
         oid: rule_oid(view.oid),
         rulename: "_RETURN",
@@ -227,7 +227,7 @@ fn rule(view: &View) -> Row {
         ev_enabled: 'O',
         is_instead: true,
         ev_qual: "<>",
-        ev_action: StoredAt::Query(view.oid).to_string(),
+        ev_action: definitions::rule_action(viewer, view),
     }
 }
 
