@@ -195,6 +195,11 @@ impl Coordinator {
         self.0.sessions_max.set(Some(sessions));
     }
 
+    /// Says where the server listens, for `port` to show.
+    pub(crate) fn set_pg_port(&self, port: u16) {
+        self.0.pg_port.set(Some(port));
+    }
+
     /// Whether the stored setting `distdb.require_tls` is on for a client. Unknown names get the more general value.
     pub fn requires_tls(&self, startup: &Startup) -> bool {
         let catalog = self.shard().catalog();

@@ -118,6 +118,9 @@ impl Connection {
         let (mut settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
         let locale = database.locale.iter().flat_map(|it| [("lc_collate", &it.collate), ("lc_ctype", &it.ctype)]);
         locale.for_each(|(name, value)| settings.show_as(name, value));
+        if let Some(port) = core.pg_port.get() {
+            settings.show_as("port", &port.to_string());
+        }
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(login.role);

@@ -107,7 +107,10 @@ impl Server {
     ) -> Result<Server> {
         coordinator.set_sessions_max(options.sessions_max);
         let authenticator = Authenticator::new(env, options.security.clone());
-        Server::open_with(env, Engine { coordinator, authenticator }, options, local).await
+        let engine = Engine { coordinator: coordinator.clone(), authenticator };
+        let server = Server::open_with(env, engine, options, local).await?;
+        coordinator.set_pg_port(server.address.port());
+        Ok(server)
     }
 
     /// Listens for a node that does not serve yet: every client is refused with 57P03 and the text of `reason`.

@@ -187,6 +187,8 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("parallel_tuple_cost", "0.1", Kind::Real(0.0, f64::MAX)),
     setting("password_encryption", "scram-sha-256", Kind::Word(&["md5", "scram-sha-256"])),
     setting("plan_cache_mode", "auto", Kind::Word(&["auto", "force_generic_plan", "force_custom_plan"])),
+    // 0 on a node that does not serve PostgreSQL's protocol.
+    setting("port", "0", Kind::Fixed(&Kind::Integer(0, 65535))),
     setting("quote_all_identifiers", "off", Kind::Only(&["off"], &["on"])),
     setting("random_page_cost", "4", Kind::Real(0.0, f64::MAX)),
     setting("role", "none", Kind::Text),
