@@ -68,7 +68,7 @@ impl Door {
             password: self.login.password(None)?,
             user: self.login.user,
             token: self.token_file.as_deref().map(read_secret).transpose()?,
-            control_token: is_local.then(|| config::access::control_token(&config.data_dir)).flatten(),
+            data_dir: is_local.then(|| config.data_dir.clone()),
             ..Login::default()
         };
         let host = self.host.map_or_else(|| ip.to_string(), |host| host.trim().trim_matches(['[', ']']).to_owned());

@@ -6,7 +6,7 @@ use super::{
     http,
     login::{self, DEFAULT_USER, PasswordSource},
 };
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{Error, Result, base::sqlstate::SqlState, config::access::control_token};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
@@ -14,6 +14,7 @@ use serde_json::Value;
 use std::{
     fmt,
     net::SocketAddr,
+    path::PathBuf,
     sync::{Arc, OnceLock},
 };
 
@@ -36,8 +37,8 @@ pub struct Login {
     pub password: PasswordSource,
     /// From `--token-file`. It is used instead of all else.
     pub token: Option<String>,
-    /// From the data directory of a node on this machine, which need not be the one at this port.
-    pub control_token: Option<String>,
+    /// For the control token of a node on this machine, which need not be the one at this port.
+    pub data_dir: Option<PathBuf>,
     /// Go on without credentials if there are none.
     pub is_optional: bool,
     pub identity: OnceLock<Identity>,
@@ -91,7 +92,7 @@ impl Endpoint {
     }
 
     fn choose(&self, ask: impl Fn(&Identity) -> Result<(u16, Value)>) -> Result<Identity> {
-        let Login { user, password, token, control_token, is_optional, .. } = &self.login;
+        let Login { user, password, token, data_dir, is_optional, .. } = &self.login;
         if self.tls.is_none() && !self.is_local {
             let message =
                 format!("the node at {self} requires credentials, which are not sent to another machine without TLS");
@@ -103,11 +104,12 @@ impl Endpoint {
         }
         let name = user.as_deref().unwrap_or(DEFAULT_USER);
         let given = password.given()?.map(|password| basic(name, &password.text)).transpose()?;
-        if let Some(token) = control_token.as_ref().filter(|_| user.is_none()) {
+        // Not earlier: a node that has just got its first password may have made the token only when it was asked.
+        if let Some(token) = data_dir.as_deref().filter(|_| user.is_none()).and_then(control_token) {
             // A node that is starting cannot check passwords yet, but it knows its token.
             let is_checked = |(status, answer): (u16, Value)| status == 401 || answer["user"].is_string();
             if !given.as_ref().map(&ask).transpose()?.is_some_and(is_checked) {
-                let token = bearer(token)?;
+                let token = bearer(&token)?;
                 if ask(&token)?.0 == 200 {
                     return Ok(token);
                 }

@@ -9,7 +9,10 @@ use super::{
     row_identity::{call, is_integer, is_string},
 };
 use crate::{
-    base::{sqlstate::SqlState, types::{DataType, TypeKind}},
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
     error::Result,
     sql::{
         expr::{
@@ -52,16 +55,32 @@ impl Texts {
 }
 
 /// The sides of a comparison, with a check of a string that `ctid` meets.
-pub(super) fn checked_sides(binder: &mut Binder<'_>, comparison: Comparison, sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
+pub(super) fn checked_sides(
+    binder: &mut Binder<'_>,
+    comparison: Comparison,
+    sides: [Expr; 2],
+    span: Span,
+) -> Result<[Expr; 2]> {
     checked(binder, comparison, sides, false, span)
 }
 
 /// The same for a value and the array of ANY or ALL.
-pub(super) fn checked_elements(binder: &mut Binder<'_>, comparison: Comparison, sides: [Expr; 2], span: Span) -> Result<[Expr; 2]> {
+pub(super) fn checked_elements(
+    binder: &mut Binder<'_>,
+    comparison: Comparison,
+    sides: [Expr; 2],
+    span: Span,
+) -> Result<[Expr; 2]> {
     checked(binder, comparison, sides, true, span)
 }
 
-fn checked(binder: &mut Binder<'_>, comparison: Comparison, mut sides: [Expr; 2], has_array: bool, span: Span) -> Result<[Expr; 2]> {
+fn checked(
+    binder: &mut Binder<'_>,
+    comparison: Comparison,
+    mut sides: [Expr; 2],
+    has_array: bool,
+    span: Span,
+) -> Result<[Expr; 2]> {
     if !binder.source.names_row_identity() {
         return Ok(sides);
     }
