@@ -197,7 +197,7 @@ impl Coordinator {
 
     /// Says where the server listens, for `port` to show.
     pub(crate) fn set_pg_port(&self, port: u16) {
-        self.0.pg_port.set(Some(port));
+        self.0.pg_port.set(port);
     }
 
     /// Whether the stored setting `distdb.require_tls` is on for a client. Unknown names get the more general value.

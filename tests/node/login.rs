@@ -69,6 +69,23 @@ fn commands_log_in_and_verify_the_node() {
     run.check(&[("DISTDB_DATA_DIR", &path("data"))], "stop", 0, "node1 has stopped");
 }
 
+#[test]
+fn a_node_stops_with_its_control_token_right_after_its_first_password() {
+    let folder = Folder::new();
+    let node = folder.start();
+    node.connect().batch_execute("ALTER ROLE distdb PASSWORD 's3cret'").unwrap();
+    Commands(&node).check(&[("DISTDB_DATA_DIR", text(&folder.path().join("data")))], "stop", 0, "node1 has stopped");
+}
+
+#[test]
+fn a_session_is_shown_the_port_and_cannot_set_it() {
+    let folder = Folder::new();
+    let node = folder.start();
+    Commands(&node).check(&[], "sql -t --csv -c SHOW+port", 0, &node.pg_port.to_string());
+    let refused = node.connect().batch_execute("SET port = 1").unwrap_err();
+    assert_eq!(refused.code().unwrap().code(), "55P02");
+}
+
 fn passwords(run: &Commands, path: &dyn Fn(&str) -> String) {
     let who = "sql -t --csv -c SELECT+current_user";
     run.check(&[ADMIN, ANN], &format!("{who} -U ann"), 0, "ann");

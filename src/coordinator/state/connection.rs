@@ -118,9 +118,7 @@ impl Connection {
         let (mut settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
         let locale = database.locale.iter().flat_map(|it| [("lc_collate", &it.collate), ("lc_ctype", &it.ctype)]);
         locale.for_each(|(name, value)| settings.show_as(name, value));
-        if let Some(port) = core.pg_port.get() {
-            settings.show_as("port", &port.to_string());
-        }
+        settings.show_as("port", &core.pg_port.get().to_string());
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(login.role);
@@ -128,8 +126,7 @@ impl Connection {
             .parameters
             .iter()
             .try_for_each(|(name, _)| sql::settings::check_permitted_in_session(name, is_superuser))?;
-        let cancel = Rc::new(Cancel::default());
-        let secret = core.shard.env().random_u64() as i32;
+        let (cancel, secret) = (Rc::new(Cancel::default()), core.shard.env().random_u64() as i32);
         let client =
             Client { role: login.role, user: login.name.clone(), database: database.id, remote: login.remote.clone() };
         let activity = core.register_session(secret, &cancel, client)?;

@@ -115,8 +115,8 @@ pub struct Core {
     pub closing: Cell<Option<TabletId>>,
     /// Sessions that clients may have on this core, if it serves PostgreSQL's protocol.
     pub sessions_max: Cell<Option<usize>>,
-    /// The port at which it does.
-    pub pg_port: Cell<Option<u16>>,
+    /// The port at which it does, or 0.
+    pub pg_port: Cell<u16>,
     pub access: RefCell<NodeAccess>,
     /// Set when the node stops taking statements.
     pub stopping: Cell<bool>,
@@ -148,7 +148,7 @@ impl Core {
             live: Rc::default(),
             closing: Cell::default(),
             sessions_max: Cell::new(None),
-            pg_port: Cell::new(None),
+            pg_port: Cell::new(0),
             access: RefCell::default(),
             stopping: Cell::new(false),
         });
