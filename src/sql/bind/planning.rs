@@ -14,6 +14,7 @@ use crate::{
         },
     },
 };
+use std::{cell::RefCell, collections::BTreeMap};
 
 /// A lookup in a local index takes a key range in each bucket for each key, and these must fit in memory.
 const LOOKUP_BUCKETS_PER_CORE_MAX: usize = 32;
@@ -26,7 +27,7 @@ pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
 /// The same for one batch of a constraint's keys. Estimates miss recent rows and the transaction's own, and a scan for each batch
 /// would take quadratic time, so it uses an index wherever one fits.
 pub(super) fn plan_lookup(plan: Logical, bind: &BindContext<'_>) -> Node {
-    optimize::query(plan, &WithCatalog { bind, is_lookup: true }).0
+    optimize::query(plan, &WithCatalog { is_lookup: true, ..WithCatalog::new(bind) }).0
 }
 
 /// Whether the rows of a scan for which a condition holds are best read through several indexes.
@@ -39,11 +40,13 @@ pub(in crate::sql) struct WithCatalog<'a> {
     bind: &'a BindContext<'a>,
     /// See [`plan_lookup`].
     is_lookup: bool,
+    /// By the number of the subplan.
+    subplan_rows: RefCell<BTreeMap<usize, f64>>,
 }
 
 impl<'a> WithCatalog<'a> {
     pub fn new(bind: &'a BindContext<'a>) -> WithCatalog<'a> {
-        WithCatalog { bind, is_lookup: false }
+        WithCatalog { bind, is_lookup: false, subplan_rows: RefCell::default() }
     }
 }
 
@@ -54,6 +57,14 @@ impl Statistics for WithCatalog<'_> {
 
     fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
         self.bind.statistics.analyzed(table)
+    }
+
+    fn subplan_rows(&self, number: usize) -> Option<f64> {
+        self.subplan_rows.borrow().get(&number).copied()
+    }
+
+    fn note_subplan_rows(&self, number: usize, rows: f64) {
+        self.subplan_rows.borrow_mut().insert(number, rows);
     }
 
     fn cores(&self) -> usize {

@@ -2,8 +2,9 @@
 
 use super::{
     equality::{Classes, operands, sides, with_constant},
+    indexed_expressions,
     selectivity::{self, Facts, column_under_casts},
-    system_estimates,
+    series_length, system_estimates,
     tree::{Id, Operator, Plan, Scan},
 };
 use crate::{
@@ -32,6 +33,10 @@ const CORRELATED_POWER: f64 = 0.75;
 const EXPRESSION_DISTINCT: f64 = 200.0;
 /// Rows of a set-returning function.
 const GENERATED_ROWS: f64 = 1000.0;
+/// Rows of a table that nobody has counted, beside an analyzed one of `LARGE_ROWS` or more. A large table would have been analyzed
+/// as well, unless it was filled a moment ago.
+const UNCOUNTED_ROWS: f64 = 50.0;
+const LARGE_ROWS: f64 = 10_000.0;
 
 /// Results of a set-returning function for each row of a table, and rows of one iteration of a recursive query.
 const FAN_OUT: f64 = 10.0;
@@ -108,15 +113,31 @@ pub(super) struct Estimator<'a> {
     known: &'a dyn Statistics,
     origins: BTreeMap<Id, Origin>,
     scans: Vec<Scanned>,
+    /// Whether the plans read a table, and whether they read a large one that is analyzed.
+    has_tables: bool,
+    has_large_table: bool,
 }
 
 impl<'a> Estimator<'a> {
     pub fn new(known: &'a dyn Statistics) -> Estimator<'a> {
-        Estimator { known, origins: BTreeMap::new(), scans: Vec::new() }
+        Estimator { known, origins: BTreeMap::new(), scans: Vec::new(), has_tables: false, has_large_table: false }
+    }
+
+    /// Notes the tables of a plan. They matter to the estimates of all that is joined with it.
+    pub fn note_tables(&mut self, plan: &Plan) {
+        for plan in plan.operators() {
+            if let Operator::Scan(scan) = &plan.operator {
+                self.has_tables = true;
+                self.has_large_table |= self.known.analyzed(&scan.table).is_some_and(|it| it.rows >= LARGE_ROWS);
+            }
+        }
     }
 
     /// Sets the rows of every operator, and gives those of the whole plan.
     pub fn annotate(&mut self, plan: &mut Plan) -> f64 {
+        if !plan.inputs.is_empty() {
+            self.note_tables(plan);
+        }
         plan.bottom_up(&mut |plan| plan.rows = self.rows(plan).min(ROWS_MAX));
         plan.rows
     }
@@ -151,7 +172,9 @@ impl<'a> Estimator<'a> {
     }
 
     fn scan(&mut self, scan: &Scan, ids: &[Id]) -> f64 {
-        let (place, rows) = (self.scans.len(), statistics::rows(self.known, &scan.table));
+        let (place, table) = (self.scans.len(), &scan.table);
+        let is_small = self.has_large_table && self.known.analyzed(table).is_none() && self.known.rows(table).is_none();
+        let rows = if is_small { UNCOUNTED_ROWS } else { statistics::rows(self.known, table) };
         self.scans.push(Scanned { table: scan.table.clone(), rows, kept: rows });
         for (&id, &column) in ids.iter().zip(&scan.columns) {
             let origin = Origin { stored: Some((place, column)), has_distribution: true, distinct_max: f64::INFINITY };
@@ -185,12 +208,23 @@ impl<'a> Estimator<'a> {
                     self.origins.extend(ids.iter().copied().zip((0..).map(distinct)));
                     return *expected as f64;
                 }
-                _ => GENERATED_ROWS,
+                // Without a table there are no lookups to gain, and a join of such rows keeps the order in which it was written.
+                _ if !self.has_tables => GENERATED_ROWS,
+                _ => self.generated(generator).map_or(GENERATED_ROWS, |rows| rows.clamp(1.0, GENERATED_ROWS)),
             },
             _ => GENERATED_ROWS,
         };
         self.origins.extend(ids.iter().map(|&id| (id, Origin::counted(rows.max(1.0)))));
         rows
+    }
+
+    /// Rows of a series or a WITH query, if they can be told.
+    fn generated(&self, generator: &Generator) -> Option<f64> {
+        match generator {
+            Generator::Series { start, stop, step } => series_length::estimated([start, stop, step], self.known),
+            Generator::Rows(Expr::Subplan { number, .. }) => self.known.subplan_rows(*number),
+            _ => None,
+        }
     }
 
     fn define(&mut self, ids: &[Id], expressions: &[Expr]) {
@@ -290,7 +324,7 @@ impl<'a> Estimator<'a> {
         match expr {
             Expr::Column { position, .. } => self.distinct_of_column(*position),
             Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Subplan { .. } => 1.0,
-            _ => EXPRESSION_DISTINCT,
+            _ => indexed_expressions::distinct(expr, &|id| self.facts(id)).unwrap_or(0.0).max(EXPRESSION_DISTINCT),
         }
     }
 
@@ -355,7 +389,14 @@ fn left_of(all: f64, rows: f64, kept: f64) -> f64 {
 pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
     let not_null = table.columns.get(column)?.not_null || table.key_positions().any(|key| key == column);
     let found = statistics::column(known, table, column);
-    Some(Facts { found, distinct: statistics::distinct(known, table, column), not_null, source: known })
+    let is_in_key_expression = indexed_expressions::reads_column(table, column);
+    Some(Facts {
+        found,
+        distinct: statistics::distinct(known, table, column),
+        not_null,
+        is_in_key_expression,
+        source: known,
+    })
 }
 
 /// Part of a table's rows for which all conditions hold. `columns` are the positions that conditions name.

@@ -32,6 +32,8 @@ mod for_each;
 pub(crate) mod implication;
 mod import;
 mod in_subquery;
+mod indexed_between;
+mod indexed_expressions;
 mod inverted;
 mod join_order;
 mod key_transfer;
@@ -56,6 +58,7 @@ mod scalar_subquery;
 mod scan_cost;
 mod selectivity;
 mod semi_to_inner;
+mod series_length;
 mod subquery_uses;
 mod substitution;
 mod system_estimates;
@@ -119,6 +122,7 @@ pub fn subplans(
         let used = uses.get(&number).filter(|used| batched::is_candidate(&plan, Some(kind), used));
         let candidate = used.map(|used| (plan.copy(), used));
         let (plan, estimate) = query(plan, statistics);
+        statistics.note_subplan_rows(number, estimate.rows);
         let batched =
             candidate.and_then(|(copy, used)| batched::plan(copy, Some(kind), used, (&plan, &estimate), statistics));
         Subplan { plan, kind, runs, is_volatile, estimate, batched }
@@ -179,6 +183,7 @@ impl<'a> Planner<'a> {
 
     fn optimized(&mut self, mut whole: Plan, output: &[Id]) -> Optimized {
         let plan = &mut whole;
+        indexed_between::rule(plan);
         fold::rule(plan);
         date_bounds::rule(plan);
         text_casts::rule(plan);

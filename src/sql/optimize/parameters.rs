@@ -19,7 +19,7 @@ use crate::{
     sql::{
         expr::{Context, Expr, constant, function::Function, registry},
         plan::{
-            Node, Scan,
+            Bound, Generator, Node, Scan,
             estimate::Estimate,
             expressions::{BOOL, any, change, columns_of, is_free_of_columns},
             logical::Logical,
@@ -92,6 +92,7 @@ impl<P> Sensitivity<P> {
         for (plan, estimate) in plans {
             cost += estimate.cost;
             is_sensitive |= any_scan(plan, (estimate, cost_min), &|scan| has_switches || may_use_other_index(scan));
+            is_sensitive |= joins_unknown_range(plan, estimate);
         }
         (is_sensitive || for_pattern && cost >= SCAN_COST_MIN).then(|| Sensitivity {
             is_permanent: has_switches || cost >= ALWAYS_COST_MIN,
@@ -152,6 +153,17 @@ fn any_scan(plan: &Node, (estimate, cost_min): (&Estimate, f64), test: &dyn Fn(&
     }
 }
 
+/// Whether a hash join reads a long range that ends at a parameter. If the range is short, lookups could replace the other scan.
+fn joins_unknown_range(plan: &Node, estimate: &Estimate) -> bool {
+    let is_unknown =
+        |bound: &Bound| matches!(bound, Bound::Range { .. }) && bound.values().into_iter().any(has_parameter);
+    match plan {
+        Node::HashJoin { .. } => any_scan(plan, (estimate, SCAN_COST_MIN), &|scan| scan.bounds.iter().any(is_unknown)),
+        _ => (plan.inputs().into_iter().zip(&estimate.inputs))
+            .any(|(input, estimate)| fiber::recurse(|| joins_unknown_range(input, estimate))),
+    }
+}
+
 fn has_parameter(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Parameter { .. }))
 }
@@ -174,8 +186,8 @@ fn may_use_other_index(scan: &Scan) -> bool {
     })
 }
 
-/// Whether a parameter decides what a plan asks for: `$1 IS NULL OR a = $1`, `a = coalesce($1, a)`, `a LIKE $1`, or
-/// `ORDER BY CASE WHEN $1 THEN a END`.
+/// Whether a parameter decides what a plan asks for: `$1 IS NULL OR a = $1`, `a = coalesce($1, a)`, `a LIKE $1`,
+/// `ORDER BY CASE WHEN $1 THEN a END`, or `generate_series($1, $2)`.
 pub fn has_switches(plan: &Logical) -> bool {
     let is_switch = |part: &Expr| match part {
         Expr::Or(list) => list.iter().flat_map(parts).any(is_given),
@@ -186,7 +198,12 @@ pub fn has_switches(plan: &Logical) -> bool {
     };
     let with_conditions = plan.operators().map(|(operator, _)| operator).filter(|operator| has_conditions(operator));
     with_conditions.flat_map(Logical::expressions).any(|condition| any(condition, &is_switch))
-        || plan.operators().any(|(operator, _)| !switched_keys(operator).is_empty())
+        || plan.operators().any(|(operator, _)| !switched_keys(operator).is_empty() || is_given_series(operator))
+}
+
+fn is_given_series(operator: &Logical) -> bool {
+    matches!(operator, Logical::Generate { generator: Generator::Series { start, stop, step }, .. }
+        if [start, stop, step].into_iter().any(has_parameter))
 }
 
 fn is_given(expr: &Expr) -> bool {
@@ -207,7 +224,7 @@ fn has_conditions(operator: &Logical) -> bool {
     matches!(operator, Logical::Scan { .. } | Logical::Filter { .. } | Logical::Join { .. })
 }
 
-/// Puts values in place of the parameters in all conditions of a plan, and in the sort keys that they choose.
+/// Puts values in place of the parameters in all conditions and series of a plan, and in the sort keys that they choose.
 pub fn substitute(plan: &mut Logical, given: &Given) {
     let replacement = if given.only_nulls { decided_by_nulls } else { literal_for };
     if given.values.is_empty() {
@@ -220,7 +237,7 @@ pub fn substitute(plan: &mut Logical, given: &Given) {
             }
         });
     };
-    if has_conditions(plan) {
+    if has_conditions(plan) || is_given_series(plan) {
         plan.expressions_mut().into_iter().for_each(replace);
     }
     let switched = switched_keys(plan);

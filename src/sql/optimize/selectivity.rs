@@ -6,7 +6,7 @@
 
 use super::{
     candidates::{Kind, text_prefix},
-    current_time,
+    current_time, indexed_expressions,
     key_value::{is_constant, key_value},
     zoned_bounds,
 };
@@ -56,6 +56,8 @@ pub struct Facts<'a> {
     /// Different values.
     pub distinct: f64,
     pub not_null: bool,
+    /// A key expression of an index reads it.
+    pub is_in_key_expression: bool,
     /// Tells the time, for a value that depends on it.
     pub source: &'a dyn Statistics,
 }
@@ -92,7 +94,7 @@ pub fn of_all(parts: &[Expr], known: Known<'_, '_>) -> f64 {
     while let Some(end) = ends.pop() {
         fiber::charge(ends.len());
         let mut of_range = end.selectivity;
-        let others = ends.iter().position(|other| other.column == end.column && other.upper != end.upper);
+        let others = ends.iter().position(|other| end.is_opposite(other));
         if let Some(other) = others.map(|place| ends.swap_remove(place)) {
             of_range = if end.guessed || other.guessed {
                 RANGE
@@ -108,6 +110,8 @@ pub fn of_all(parts: &[Expr], known: Known<'_, '_>) -> f64 {
 /// One end of a range.
 struct End {
     column: usize,
+    /// It limits an indexed expression over the column, and not the column itself.
+    is_computed: bool,
     upper: bool,
     selectivity: f64,
     /// Part of the rows that are not NULL.
@@ -116,15 +120,22 @@ struct End {
     guessed: bool,
 }
 
+impl End {
+    fn is_opposite(&self, other: &End) -> bool {
+        (self.column, self.is_computed) == (other.column, other.is_computed) && self.upper != other.upper
+    }
+}
+
 fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
     if let Some((text, _, operator, _)) = super::candidates::collated_sides(part) {
         // The histogram is in the order of the bytes, so it serves only as a sample.
         let (column, upper) =
             (column_under_casts(text)?, matches!(operator, Comparison::Less | Comparison::LessOrEqual));
         let (present, found) = (known(column)?.present(), tried(part, known));
-        return Some(End { column, upper, selectivity: found.unwrap_or(UNKNOWN), present, guessed: found.is_none() });
+        let (selectivity, guessed) = (found.unwrap_or(UNKNOWN), found.is_none());
+        return Some(End { column, is_computed: false, upper, selectivity, present, guessed });
     }
-    let (column, value, operator) = sides(part)?;
+    let Some((column, value, operator)) = sides(part) else { return computed_end(part, known) };
     let (upper, inclusive) = match operator {
         Comparison::Less => (true, false),
         Comparison::LessOrEqual => (true, true),
@@ -144,7 +155,26 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
         Some(below) => present - below,
         None => UNKNOWN,
     };
-    Some(End { column, upper, selectivity: selectivity.clamp(0.0, 1.0), present, guessed: below.is_none() })
+    let (selectivity, guessed) = (selectivity.clamp(0.0, 1.0), below.is_none());
+    Some(End { column, is_computed: false, upper, selectivity, present, guessed })
+}
+
+/// One end of a range of an indexed expression.
+fn computed_end(part: &Expr, known: Known<'_, '_>) -> Option<End> {
+    let Expr::Compare { operator, left, right } = part else { return None };
+    let is_less = match operator {
+        Comparison::Less | Comparison::LessOrEqual => true,
+        Comparison::Greater | Comparison::GreaterOrEqual => false,
+        _ => return None,
+    };
+    let (operand, upper) = match (is_constant(left), is_constant(right)) {
+        (false, true) => (left, is_less),
+        (true, false) => (right, !is_less),
+        _ => return None,
+    };
+    let (column, found) = (indexed_expressions::first_column(operand, known)?, tried(part, known));
+    let (selectivity, guessed) = (found.unwrap_or(UNKNOWN), found.is_none());
+    Some(End { column, is_computed: true, upper, selectivity, present: known(column)?.present(), guessed })
 }
 
 /// A column compared with a constant, the column on the left.
@@ -229,8 +259,14 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
 /// Part of the rows for which a condition finds its first operand among so many values.
 fn among(part: &Expr, values: f64, known: Known<'_, '_>) -> f64 {
     // An index on an expression can serve it.
-    let is_computed = part.children().first().is_some_and(|it| column_under_casts(it).is_none() && !is_constant(it));
-    if is_computed { tried(part, known).unwrap_or((values * EQUAL).min(UNKNOWN)) } else { UNKNOWN }
+    let operand = part.children().first().copied().filter(|it| column_under_casts(it).is_none() && !is_constant(it));
+    let Some(operand) = operand else { return UNKNOWN };
+    tried(part, known).unwrap_or_else(|| (values * equal_computed(operand, known)).min(UNKNOWN))
+}
+
+/// Part of the rows for which an expression has some value that comes with the run.
+fn equal_computed(operand: &Expr, known: Known<'_, '_>) -> f64 {
+    indexed_expressions::distinct(operand, known).map_or(EQUAL, |distinct| distinct.recip().min(EQUAL))
 }
 
 fn truth(value: bool) -> Expr {
@@ -243,7 +279,10 @@ fn compared(part: &Expr, operator: Comparison, left: &Expr, right: &Expr, known:
         return match (operator, both) {
             (Comparison::Equal, (Some(left), Some(right))) => 1.0 / left.distinct.max(right.distinct).max(1.0),
             (Comparison::NotEqual, (Some(left), Some(right))) => 1.0 - 1.0 / left.distinct.max(right.distinct).max(1.0),
-            (Comparison::Equal, _) if is_constant(left) != is_constant(right) => tried(part, known).unwrap_or(EQUAL),
+            (Comparison::Equal, _) if is_constant(left) != is_constant(right) => {
+                let operand = if is_constant(left) { right } else { left };
+                tried(part, known).unwrap_or_else(|| equal_computed(operand, known))
+            }
             _ => tried(part, known).unwrap_or(UNKNOWN),
         };
     };
@@ -359,18 +398,21 @@ fn key_bytes(value: &Expr, facts: &Facts<'_>) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+/// Whether an expression needs nothing but the values of one column.
+pub fn is_computable_on_sample(expr: &Expr) -> bool {
+    let known_later = |part: &Expr| matches!(part, Expr::Parameter { .. } | Expr::Subplan { .. });
+    columns_of(expr).len() == 1
+        && volatility(expr) == Volatility::Immutable
+        && !any(expr, &known_later)
+        && !needs_coordinator(expr)
+}
+
 /// The part of a column's sample that a condition over this column alone keeps.
 fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
-    let columns = columns_of(part);
-    let known_later = |part: &Expr| matches!(part, Expr::Parameter { .. } | Expr::Subplan { .. });
-    if columns.len() != 1
-        || volatility(part) > Volatility::Immutable
-        || any(part, &known_later)
-        || needs_coordinator(part)
-    {
+    if !is_computable_on_sample(part) {
         return None;
     }
-    let facts = known(columns.first().copied()?)?;
+    let facts = known(columns_of(part).first().copied()?)?;
     let found = facts.found?;
     let sampled = if found.histogram.len() >= SAMPLE_BOUNDS_MIN { found.histogram.as_slice() } else { &[] };
     if sampled.is_empty() && found.common.is_empty() {

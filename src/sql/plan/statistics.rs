@@ -14,6 +14,12 @@ pub trait Statistics {
     fn rows(&self, table: &Table) -> Option<f64>;
     /// What ANALYZE found, some time ago.
     fn analyzed(&self, table: &Table) -> Option<&TableStatistics>;
+    /// Rows that are expected of one of the statement's subplans, once it is planned.
+    fn subplan_rows(&self, _number: usize) -> Option<f64> {
+        None
+    }
+    /// Remembers them for the plans that read its rows.
+    fn note_subplan_rows(&self, _number: usize, _rows: f64) {}
     /// Cores that rows are spread over.
     fn cores(&self) -> usize {
         2

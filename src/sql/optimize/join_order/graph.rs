@@ -56,6 +56,7 @@ impl Graph {
         planner: &Planner<'_>,
     ) -> Graph {
         let (mut estimator, mut owners) = (Estimator::new(planner.known), BTreeMap::new());
+        relations.iter().for_each(|relation| estimator.note_tables(&relation.plan));
         for (place, relation) in relations.iter_mut().enumerate() {
             estimator.annotate(&mut relation.plan);
             owners.extend(relation.plan.defined().into_iter().map(|id| (id, place)));
@@ -170,14 +171,16 @@ fn keys_by_relation<'e>(
     keys
 }
 
-/// By other relation, the conditions other than equalities that read only that one and the relation at `place`.
+/// By other relation, the conditions that read only that one and the relation at `place`, but for equalities of its columns.
 fn searches_by_relation<'e>(
     conditions: &[&'e Expr],
     place: usize,
     owners: &BTreeMap<Id, usize>,
 ) -> BTreeMap<usize, Vec<&'e Expr>> {
     let mut searches: BTreeMap<usize, Vec<&Expr>> = BTreeMap::new();
-    for &condition in conditions.iter().filter(|condition| operands(condition).is_none()) {
+    let is_own = |operand: &Expr| column_of(operand).is_some_and(|id| owners.get(&id) == Some(&place));
+    let is_key = |condition: &Expr| operands(condition).is_some_and(|(left, right)| is_own(left) || is_own(right));
+    for &condition in conditions.iter().filter(|condition| !is_key(condition)) {
         let mut others = read_by(condition, owners);
         if others.remove(&place)
             && let [other] = Vec::from_iter(others)[..]
