@@ -43,6 +43,7 @@ mod inspect;
 mod io_backend;
 mod isolation;
 mod jobs;
+mod join_lookups;
 mod key_value;
 mod key_value_transactions;
 mod kill;
