@@ -204,6 +204,10 @@ impl Buffer {
     /// Everything, by statement: what is spilled as one set of versions per statement, so that it can be taken back.
     pub fn into_statements(self) -> BTreeMap<u32, Vec<(Vec<u8>, Option<Vec<u8>>)>> {
         let mut statements: BTreeMap<u32, Vec<_>> = BTreeMap::new();
+        // Nearly always one statement has written all keys.
+        if let Some(first) = self.entries.values().next() {
+            statements.insert(first.newest.statement, Vec::with_capacity(self.entries.len()));
+        }
         for (Key { bytes: key, .. }, entry) in self.entries {
             for version in entry.older {
                 statements.entry(version.statement).or_default().push((key.clone(), version.value));

@@ -205,11 +205,11 @@ impl Engine {
         let (bytes, entries) = {
             let (snapshot, resident) = (self.snapshot.borrow(), memory.resident());
             let active = &snapshot.active;
-            if self.options.retention.provisional.borrow().get(at).is_some() {
+            let provisional = self.options.retention.provisional.borrow();
+            if provisional.get(at).is_some() {
                 active.note_provisional(at);
             }
-            for (key, value) in writes {
-                active.insert(key, at, value);
+            let counted = writes.into_iter().inspect(|&(key, value)| {
                 if value.is_none() {
                     self.cleanup.note_delete();
                 }
@@ -219,7 +219,8 @@ impl Engine {
                     resident_bytes += bytes;
                     deletes_resident |= bytes > 0 && value.is_none();
                 }
-            }
+            });
+            active.insert_all(counted, at, &provisional);
             active.resident_bytes.update(|bytes| bytes + resident_bytes);
             (active.bytes(), active.len())
         };

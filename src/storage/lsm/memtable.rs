@@ -6,7 +6,8 @@
 //! It does not know about snapshots or limits: the engine seals it when it is large enough.
 //!
 //! Invariants: entries are ordered by user key, newest version first; an entry's bytes never change; writing a version
-//! (key and timestamp) a second time replaces it for new readers, while those who hold the old one keep it.
+//! (key and timestamp) a second time replaces it for new readers, while those who hold the old one keep it. A large batch
+//! also replaces aborted versions of its keys, which no reader sees.
 
 use super::arena::{Arena, Mark, Place};
 use super::deleted::DeletedRange;
@@ -33,6 +34,10 @@ const FILTER_SHARE: usize = 64;
 const SHORTCUTS_PER_FILTER: usize = 2;
 /// A cursor that has taken so many steps loads as many entries ahead, for they lie all over the arena.
 const PRELOAD_ENTRIES: usize = 8;
+/// A batch loads the filter's lines and the shortcuts of so many keys at once. A shorter one is inserted key by key.
+const GROUP_KEYS: usize = 16;
+/// A batch counts as scattered once so many keys in a row have each gone to another leaf.
+const SCATTERED_KEYS: usize = 3;
 
 /// One version of a key, as it lies in the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,14 +97,61 @@ impl Memtable {
 
     /// Adds a version; `None` is a tombstone.
     pub fn insert(&self, key: &[u8], timestamp: Timestamp, value: Option<&[u8]>) {
+        let hash = filter::hash(key);
+        self.insert_near(Entry { key, timestamp, value }, hash, self.leaf_of_older(hash), None);
+    }
+
+    /// Adds versions of one time. Keys that lie side by side are cheapest in ascending order.
+    #[inline]
+    pub fn insert_all<'a>(
+        &self,
+        writes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        timestamp: Timestamp,
+        provisional: &Provisional,
+    ) {
+        let mut writes = writes.fuse();
+        writes.by_ref().take(GROUP_KEYS).for_each(|(key, value)| self.insert(key, timestamp, value));
+        if let Some(next) = writes.next() {
+            let mut entries = std::iter::once(next).chain(writes).map(|(key, value)| Entry { key, timestamp, value });
+            self.insert_groups(&mut entries, provisional);
+        }
+    }
+
+    /// The rest of a large batch. Its cost per key does not depend on what the memtable holds, as long as its keys are neighbours.
+    fn insert_groups(&self, entries: &mut dyn Iterator<Item = Entry<'_>>, provisional: &Provisional) {
+        let (mut group, mut last_leaf, mut scattered) = (Vec::with_capacity(GROUP_KEYS), None, 0);
+        loop {
+            group.extend((&mut *entries).take(GROUP_KEYS).map(|entry| (entry, filter::hash(entry.key))));
+            if group.is_empty() {
+                return;
+            }
+            self.preload_slots(group.iter().map(|(_, hash)| *hash));
+            for (entry, hash) in group.drain(..) {
+                // The fuller the memtable, the more often a shortcut is another key's, and leads to a cold leaf in vain.
+                let near = if scattered < SCATTERED_KEYS { last_leaf } else { self.leaf_of_older(hash) };
+                let leaf = Some(self.insert_near(entry, hash, near, Some(provisional)));
+                scattered = if leaf == last_leaf { 0 } else { scattered + 1 };
+                last_leaf = leaf;
+            }
+        }
+    }
+
+    /// The leaf that probably has an older version of the key with this hash.
+    #[inline]
+    fn leaf_of_older(&self, hash: u64) -> Option<u32> {
+        self.shortcuts.get(hash).filter(|_| self.may_contain(hash)).map(|older| older.leaf)
+    }
+
+    /// Adds a version, and returns its leaf. For the last two arguments see [`Tree::insert`].
+    #[inline]
+    fn insert_near(&self, entry: Entry<'_>, hash: u64, near: Option<u32>, provisional: Option<&Provisional>) -> u32 {
+        let Entry { key, timestamp, value } = entry;
         let mut header = [0; HEADER_BYTES];
         header[..4].copy_from_slice(&(key.len() as u32).to_le_bytes());
         header[4..8].copy_from_slice(&value.map_or(0, |value| value.len() as u32 + 1).to_le_bytes());
         header[8..].copy_from_slice(&timestamp.0.to_le_bytes());
         let place = self.arena.push(&[&header, key, value.unwrap_or_default()]);
-        let hash = filter::hash(key);
-        let near = self.shortcuts.get(hash).filter(|_| self.may_contain(hash)).map(|older| older.leaf);
-        let (leaf, is_new) = self.tree.borrow_mut().insert(self, (key, timestamp), place, near);
+        let (leaf, is_new) = self.tree.borrow_mut().insert(self, (key, timestamp), place, near, provisional);
         self.entries.update(|entries| entries + usize::from(is_new));
         self.newest.update(|newest| newest.max(timestamp));
         self.shortcuts.set(hash, (timestamp == self.newest.get()).then_some(Shortcut { place, leaf }));
@@ -107,6 +159,7 @@ impl Memtable {
         if self.entries.get() == SMALL_FILTER_ENTRIES {
             self.shortcuts.allocate(self.filter_bytes * SHORTCUTS_PER_FILTER);
         }
+        leaf
     }
 
     fn add_to_filter(&self, hash: u64) {
@@ -216,7 +269,7 @@ impl Memtable {
         self.deleted.borrow().clone()
     }
 
-    /// Number of versions.
+    /// Number of versions, with the aborted ones that were replaced.
     pub fn len(&self) -> usize {
         self.entries.get()
     }
@@ -299,11 +352,17 @@ impl Memtable {
 
     /// Brings what the lookups of these hashes read into the processor's cache.
     pub(super) fn preload(&self, hashes: &[u64]) {
+        self.preload_slots(hashes.iter().copied());
+        hashes.iter().filter_map(|&hash| self.shortcuts.get(hash)).for_each(|it| self.preload_entry(it.place));
+    }
+
+    /// The same for the filter and the shortcuts alone.
+    #[inline]
+    fn preload_slots(&self, hashes: impl Iterator<Item = u64>) {
         let bytes = self.filter.borrow();
-        for &hash in hashes {
+        for hash in hashes {
             black_box((filter::first_byte(&bytes, hash), self.shortcuts.get(hash)));
         }
-        hashes.iter().filter_map(|&hash| self.shortcuts.get(hash)).for_each(|it| self.preload_entry(it.place));
     }
 
     /// Loads three cache lines, which hold a row of the usual length.
@@ -367,7 +426,12 @@ impl MemoryCursor {
     pub fn retreat(&mut self) {
         let Some(place) = self.place else { return };
         let tree = self.memtable.tree.borrow();
-        let before = tree.previous(self.found_again(&tree, place));
+        let before = tree.previous(if tree.is_current(self.position) {
+            self.position
+        } else {
+            let entry = self.memtable.entry(place);
+            tree.seek(&self.memtable, entry.key, entry.timestamp)
+        });
         self.position = before.unwrap_or_default();
         self.place = before.and_then(|position| tree.place(position));
     }
@@ -414,14 +478,19 @@ impl MemoryCursor {
         decided
     }
 
-    /// Where the current entry stands now: the tree may have grown since.
+    /// Where the current entry stands now: the tree may have grown since. If it was replaced, where the entry before it stands.
     #[inline]
     fn found_again(&self, tree: &Tree, place: Place) -> Position {
         if tree.is_current(self.position) {
             return self.position;
         }
         let entry = self.memtable.entry(place);
-        tree.seek(&self.memtable, entry.key, entry.timestamp)
+        let position = tree.seek(&self.memtable, entry.key, entry.timestamp);
+        let found = tree.place(position).map(|found| self.memtable.entry(found));
+        match found.is_some_and(|found| found.timestamp == entry.timestamp && found.key == entry.key) {
+            true => position,
+            false => tree.previous(position).unwrap_or(position),
+        }
     }
 
     /// The place of the current version, if the cursor stands on one.
@@ -445,6 +514,7 @@ impl MemoryCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{base::steps, storage::lsm::Resolution};
     use std::collections::BTreeMap;
 
     fn next(state: &mut u64) -> u64 {
@@ -563,6 +633,84 @@ mod tests {
         assert_eq!(since.collect::<Vec<_>>(), written);
         let all = Mark::default();
         assert_eq!(memtable.since(all).count(), 5000);
+    }
+
+    fn insert_numbers(memtable: &Memtable, numbers: impl Iterator<Item = u32>, at: u64, provisional: &Provisional) {
+        let keys = Vec::from_iter(numbers.map(u32::to_be_bytes));
+        memtable.insert_all(keys.iter().map(|key| (&key[..], None)), Timestamp(at), provisional);
+    }
+
+    #[test]
+    fn a_batch_of_neighbours_descends_once_a_leaf_however_full_the_memtable_is() {
+        for keys in [2000, 32_000] {
+            let descents_of_rewrite = |in_batch: bool| {
+                let memtable = Memtable::new(256 << 10);
+                insert_numbers(&memtable, 0..keys, 1, &Provisional::default());
+                let before = steps::taken();
+                match in_batch {
+                    true => insert_numbers(&memtable, 0..keys, 2, &Provisional::default()),
+                    false => (0..keys).for_each(|key| memtable.insert(&key.to_be_bytes(), Timestamp(2), None)),
+                }
+                (steps::taken() - before) as u32
+            };
+            let (batched, control) = (descents_of_rewrite(true), descents_of_rewrite(false));
+            assert!(batched < keys / 6 && control > keys / 3, "{keys} keys: {batched} and {control} descents");
+        }
+    }
+
+    #[test]
+    fn batches_that_are_aborted_again_and_again_leave_few_versions() {
+        const KEYS: u32 = 3000;
+        for (resolution, is_bounded) in [(Resolution::Aborted, true), (Resolution::Open, false)] {
+            let (memtable, mut provisional) = (Rc::new(Memtable::new(256 << 10)), Provisional::default());
+            for at in 1..=20 {
+                insert_numbers(&memtable, 0..KEYS, at, &provisional);
+                provisional.set(Timestamp(at), resolution);
+            }
+            assert_eq!(all(&memtable).len() < 2 * KEYS as usize, is_bounded);
+            // A bulk load learns from this count how much was written.
+            assert_eq!(memtable.len(), 20 * KEYS as usize);
+        }
+    }
+
+    #[test]
+    fn batches_replace_only_aborted_versions_also_under_cursors() {
+        let (mut state, memtable, mut provisional) = (11, Rc::new(Memtable::new(64 << 10)), Provisional::default());
+        let mut kept = BTreeSet::new();
+        let mut cursors = Vec::from_iter((0..40).map(|_| MemoryCursor::new(memtable.clone())));
+        let version = |entry: Entry<'_>| (entry.key.to_vec(), !entry.timestamp.0);
+        for at in 1..200u64 {
+            let (first, count, step) = (next(&mut state) % 300, next(&mut state) % 400, 1 + next(&mut state) % 3);
+            let mut numbers = Vec::from_iter((first..first + count).step_by(step as usize).map(|number| number as u32));
+            if at % 7 == 0 {
+                numbers.sort_by_cached_key(|_| next(&mut state));
+            }
+            cursors.iter_mut().for_each(|it| it.seek(&(next(&mut state) as u32 % 700).to_be_bytes(), Timestamp::MAX));
+            insert_numbers(&memtable, numbers.iter().copied(), at, &provisional);
+            match next(&mut state) % 4 {
+                0 => kept.extend(numbers.iter().map(|number| (number.to_be_bytes().to_vec(), !at))),
+                _ => provisional.set(Timestamp(at), Resolution::Aborted),
+            }
+            let present = Vec::from_iter(all(&memtable).into_iter().map(|(key, at, _)| (key, !at)));
+            assert!(present.windows(2).all(|pair| pair[0] < pair[1]));
+            assert!(present.iter().filter(|(_, at)| provisional.get(Timestamp(!at)).is_none()).eq(&kept));
+            for (number, cursor) in cursors.iter_mut().enumerate() {
+                let Some(old) = cursor.entry().map(version) else { continue };
+                let expected = if number % 2 == 0 {
+                    cursor.advance();
+                    present.get(present.partition_point(|other| *other <= old))
+                } else {
+                    cursor.retreat();
+                    present[..present.partition_point(|other| *other < old)].last()
+                };
+                assert_eq!(cursor.entry().map(version).as_ref(), expected);
+            }
+            for key in numbers.iter().map(|number| number.to_be_bytes()) {
+                let found = memtable.get(&View::at(Timestamp(at)), &provisional, &key).map(|(_, at)| !at.0);
+                let newest = kept.range((key.to_vec(), 0)..=(key.to_vec(), u64::MAX)).next();
+                assert_eq!(found, newest.map(|(_, at)| *at));
+            }
+        }
     }
 
     #[test]

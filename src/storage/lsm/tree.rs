@@ -2,7 +2,7 @@
 //!
 //! A node keeps, beside each entry's place, the first eight bytes of its key that differ within the node (its *head*): most
 //! comparisons are then of two integers that lie side by side, and a lookup costs a few cache misses instead of one per
-//! comparison. Nodes only ever split; nothing is removed.
+//! comparison. Nodes only ever split; an entry may be replaced, but is never removed.
 //!
 //! ```text
 //!          inner  [ head | place of the child's first entry | child ] …
@@ -16,7 +16,8 @@
 use super::arena::Place;
 use super::head::{common_bytes, compare_start, head_of, partition_point};
 use super::memtable::Memtable;
-use crate::base::time::Timestamp;
+use super::retention::{Provisional, Resolution};
+use crate::base::{steps, time::Timestamp};
 use std::{cmp::Ordering, hint::black_box};
 
 const FAN_OUT: usize = 64;
@@ -107,12 +108,14 @@ impl Tree {
     }
 
     /// Puts an entry in its order, trying the leaf `near` first. Returns its leaf, and false if it replaced the same version.
+    /// It also replaces the next older version of its key, if `provisional` calls that aborted.
     pub fn insert(
         &mut self,
         memtable: &Memtable,
         (key, timestamp): (&[u8], Timestamp),
         place: Place,
         near: Option<u32>,
+        provisional: Option<&Provisional>,
     ) -> (u32, bool) {
         self.generation += 1;
         if self.leaves.is_empty() {
@@ -120,16 +123,27 @@ impl Tree {
         }
         let mut path = Path::default();
         let run = run_of(key);
-        let (leaf, slot) =
-            self.room_in(near.unwrap_or(self.recent[run]), memtable, key, timestamp).unwrap_or_else(|| {
-                let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
-                (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
-            });
+        let replaced = |keys: &Keys, slot: usize| {
+            // The first entry of a leaf stays, because an inner node has it as a bound.
+            let is_aborted = |at| slot > 0 && provisional.and_then(|all| all.get(at)) == Some(Resolution::Aborted);
+            keys.version_at(memtable, slot, key).filter(|&at| at == timestamp || is_aborted(at))
+        };
+        // A split needs the path.
+        let needs_no_split = |&(leaf, slot): &(u32, usize)| {
+            let keys = &self.leaves[leaf as usize].keys;
+            keys.len < FAN_OUT || replaced(keys, slot).is_some()
+        };
+        let hinted = self.slot_in(near.unwrap_or(self.recent[run]), memtable, key, timestamp);
+        let (leaf, slot) = hinted.filter(needs_no_split).unwrap_or_else(|| {
+            steps::count(1);
+            let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
+            (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
+        });
         self.recent[run] = leaf;
         let keys = &mut self.leaves[leaf as usize].keys;
-        if keys.holds(memtable, slot, key, timestamp) {
+        if let Some(at) = replaced(keys, slot) {
             keys.places[slot] = Some(place);
-            return (leaf, false);
+            return (leaf, at != timestamp);
         }
         if keys.len < FAN_OUT {
             keys.insert(memtable, slot, key, place);
@@ -150,10 +164,10 @@ impl Tree {
         (target, true)
     }
 
-    /// The leaf and the slot for (key, timestamp), if that is behind the first entry of this leaf, and it need not split.
+    /// The leaf and the slot for (key, timestamp), if that lies in this leaf, behind its first entry.
     #[inline]
-    fn room_in(&self, number: u32, memtable: &Memtable, key: &[u8], timestamp: Timestamp) -> Option<(u32, usize)> {
-        let leaf = self.leaves.get(number as usize).filter(|leaf| leaf.keys.len < FAN_OUT)?;
+    fn slot_in(&self, number: u32, memtable: &Memtable, key: &[u8], timestamp: Timestamp) -> Option<(u32, usize)> {
+        let leaf = self.leaves.get(number as usize)?;
         let slot = leaf.keys.lower_bound(memtable, key, timestamp);
         let is_before_next = || {
             let next = self.leaves.get(leaf.next as usize);
@@ -473,10 +487,14 @@ impl Keys {
         entry.key.cmp(key).then(timestamp.cmp(&entry.timestamp))
     }
 
-    fn holds(&self, memtable: &Memtable, slot: usize, key: &[u8], timestamp: Timestamp) -> bool {
-        slot < self.len
-            && self.heads[slot] == head_of(key, self.shared_bytes)
-            && self.compare(memtable, slot, key, timestamp).is_eq()
+    /// The timestamp of the entry in a slot, if it is a version of this key.
+    #[inline]
+    fn version_at(&self, memtable: &Memtable, slot: usize, key: &[u8]) -> Option<Timestamp> {
+        if slot >= self.len || self.heads[slot] != head_of(key, self.shared_bytes) {
+            return None;
+        }
+        let entry = memtable.entry(self.places[slot]?);
+        (entry.key == key).then_some(entry.timestamp)
     }
 
     fn insert(&mut self, memtable: &Memtable, at: usize, key: &[u8], place: Place) {
