@@ -119,6 +119,7 @@ impl Part {
             bytes <= REPLY_BYTES
         };
         for (tables, work) in work {
+            self.tablet.transactions.check_plan(&tables)?;
             let (place, mut steps) = (results.len(), 1);
             match (work, self.writer_at(place).map(|writer| writer.using(&tables))) {
                 (Work::Read { keys, snapshot }, _) => {

@@ -36,6 +36,7 @@ impl KnownChanges {
         let (run, caller) = (self.resolve(tablet, call.step)?, call.writer);
         let writer =
             run.tablet.begin_writer(caller.transaction, caller.view.statement, &caller.view, caller.lock_timeout)?;
+        run.tablet.transactions.check_plan(&caller.tables).map_err(|failure| run.tablet.error(failure))?;
         Ok(Handling::pending(run.change(writer, caller, call.wants_row), |it| {
             Response::Fragment(FragmentReply::ChangeByProgram(it))
         }))

@@ -62,11 +62,13 @@ impl Tablet {
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                transactions.check_plan(&call.tables)?;
                 Started::Writing((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::TryWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                transactions.check_plan(&call.tables)?;
                 Started::Trying((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::Load(call) => {
@@ -292,6 +294,7 @@ impl Tablet {
                 tables,
                 participants,
             }) => {
+                transactions.check_plan(&tables)?;
                 let preparing = transactions.prepare_writes(transaction, snapshot, (writes, &tables), participants);
                 Box::pin(preparing).await.map(TabletReply::PrepareWrites)
             }
@@ -353,11 +356,13 @@ impl Tablet {
 
     async fn commit_child(&self, call: calls::CommitChild) -> Result<CommitResult, Failure> {
         let calls::CommitChild { snapshot, writes, tables, parents } = call;
+        self.transactions.check_plan(&tables)?;
         self.transactions.commit_child(snapshot, writes, &tables.uses, &parents).await.map(commit_result)
     }
 
     async fn commit_one(&self, call: calls::CommitOne) -> Result<CommitResult, Failure> {
         let calls::CommitOne { snapshot, writes, tables } = call;
+        self.transactions.check_plan(&tables)?;
         let committed = self.transactions.commit_one_with(snapshot, writes, &tables.uses, tables.follows_locks).await;
         // Reporting a duplicate is a read.
         if let Err(Failure::Duplicate { .. }) = committed {

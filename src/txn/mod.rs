@@ -203,11 +203,21 @@ pub struct TableUses {
     pub uses: Vec<TableUse>,
     /// See [`Writer::follows_locks`].
     pub follows_locks: bool,
+    /// The catalog version for [`Transactions::check_plan`], or 0. Only protobuf carries it.
+    pub planned_with: u32,
+}
+
+impl TableUses {
+    /// The tables of a call that reads no rows.
+    #[inline]
+    pub fn planned(uses: Vec<TableUse>, planned_with: u32) -> TableUses {
+        TableUses { uses, follows_locks: false, planned_with }
+    }
 }
 
 impl From<Vec<TableUse>> for TableUses {
     fn from(uses: Vec<TableUse>) -> TableUses {
-        TableUses { uses, follows_locks: false }
+        TableUses::planned(uses, 0)
     }
 }
 

@@ -13,10 +13,11 @@
 //!
 //! A read of a row's latest version has asked no other node for the catalog. If its node has missed a change, the plan may rest on revoked
 //! privileges or outdated policies, although the table is the same. So the leader also rejects such a read from before that change.
+//! The same holds for a write of one row or of constants, which names its catalog version in [`TableUses`].
 //!
 //! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.
 
-use super::{Broken, Failure, ReadView, TableUse, Transactions, failure::table_changed};
+use super::{Broken, Failure, ReadView, TableUse, TableUses, Transactions, failure::table_changed};
 use crate::{
     base::{ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
     catalog::{Catalog, Index, IndexState, Table},
@@ -147,6 +148,15 @@ impl Transactions {
             superseded.pop_front();
         }
         superseded.push_back((used, self.0.sequencer.last()));
+    }
+
+    /// Fails with 40001 if a write was planned before a change that some node has missed.
+    #[inline]
+    pub fn check_plan(&self, tables: &TableUses) -> Result<(), Failure> {
+        let is_outdated = tables.planned_with != 0
+            && u64::from(tables.planned_with) < self.0.sequencer.newest_catalog().missed()
+            && !self.is_broken(Broken::TrustsReadSchemas);
+        if is_outdated { Err(catalog_missed().into()) } else { Ok(()) }
     }
 
     /// Fails with 40001 if the view's table, or one of `scanned`, had been changed by the view's snapshot. Call it after reading:

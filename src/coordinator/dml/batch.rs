@@ -141,7 +141,9 @@ pub async fn run_batch<'a>(
     if connection.lags || !is_current(connection) || !connection.open_transaction().made.is_of(version) {
         return Ok(declined);
     }
+    execution.begin_plan_checks(version);
     let (parts, core) = (members.parts(execution), execution.connection.core.clone());
+    execution.end_plan_checks();
     let outcomes = execution.connection.cancel.race(run_parts(core.shard.router(), parts)).await?;
     let settled = members.take_results(outcomes);
     // The holder of a lock may have changed the tables of the later statements.

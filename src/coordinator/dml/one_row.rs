@@ -146,7 +146,8 @@ async fn commit(
 ) -> Result<Option<Vec<Write>>> {
     let router = execution.connection.core.shard.router();
     let snapshot = router.tablets().own().begin_snapshot();
-    let call = CommitOne { snapshot: snapshot.timestamp(), writes, tables: vec![TableUse::of(table)].into() };
+    let tables = TableUses::planned(vec![TableUse::of(table)], execution.state.checked_catalog);
+    let call = CommitOne { snapshot: snapshot.timestamp(), writes, tables };
     // Not raced against a cancel: once it is sent its outcome must be known.
     Ok(match router.call(tablet, call).await.map_err(outcome_unknown)? {
         CommitResult::Committed(at) => {
@@ -171,7 +172,7 @@ async fn buffer(
     open.begin_statement();
     open.add_contacted([tablet]);
     let uses = Vec::from_iter(open.table_use(table));
-    let tables: TableUses = if open.has_read_nothing() { uses.into() } else { open.reading_tables(uses) };
+    let tables = if open.has_read_nothing() { TableUses::planned(uses, open.planned_with) } else { open.reading_tables(uses) };
     let (transaction, snapshot, statement) = (open.id(), open.view().snapshot, open.statement());
     if may_defer && !tables.follows_locks && DeferredRow::keep(open, (catalog, table), tablet, &mut writes) {
         return Ok(());

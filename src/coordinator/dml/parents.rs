@@ -19,7 +19,7 @@ use crate::{
     kv::{KeyState, outcome_unknown},
     rpc::calls::{CommitChild, CommitResult},
     sql::program::{InsertProgram, Parent},
-    txn::TableUse,
+    txn::{TableUse, TableUses},
 };
 
 /// The row that a foreign key refers to.
@@ -62,7 +62,8 @@ pub async fn insert_child(
         let tables = Vec::from_iter(parents.iter().map(|it| &*it.parent.table).chain([table]).map(TableUse::of));
         let keys = parents.iter().map(|it| it.key.clone()).collect();
         let copy = router.leaders_can_change().then(|| writes.clone());
-        let call = CommitChild { snapshot: snapshot.timestamp(), writes, tables: tables.into(), parents: keys };
+        let tables = TableUses::planned(tables, execution.state.checked_catalog);
+        let call = CommitChild { snapshot: snapshot.timestamp(), writes, tables, parents: keys };
         // Not raced against a cancel: once it is sent its outcome must be known.
         match (router.call(tablet, call).await, copy) {
             (Ok(CommitResult::Committed(at)), _) => {

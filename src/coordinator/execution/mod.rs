@@ -86,6 +86,8 @@ pub struct StatementState {
     pub made: Made,
     /// The version of the committed catalog at that time.
     pub planned_with: u64,
+    /// The same while leaders are to check it for its writes, and otherwise 0: see [`Execution::begin_plan_checks`].
+    pub checked_catalog: u32,
     /// Holds the side effects of its expressions until they are applied.
     pub context: Option<Arc<Context>>,
     /// That of an earlier statement, for the next one to fill again.
@@ -300,6 +302,7 @@ impl Execution<'_> {
     /// The transaction, with its snapshot taken. Reads and writes go through this, so that the tables that the snapshot shows are known.
     pub fn transaction(&mut self) -> &mut kv::Transaction {
         let open = self.connection.open_transaction();
+        open.kv.planned_with = self.state.checked_catalog;
         if open.kv.snapshot().is_none() {
             open.made = self.state.made.clone();
             // No later statement may inherit an old snapshot.
@@ -309,6 +312,24 @@ impl Execution<'_> {
             open.kv.view();
         }
         &mut open.kv
+    }
+
+    /// Makes leaders reject the writes from now on if this node has missed a change of the catalog, which may be a revocation. That
+    /// is for brief statements, which ask no other node for the catalog. A long one would fail for changes that came after it began.
+    #[inline]
+    pub fn begin_plan_checks(&mut self, catalog: u64) {
+        if self.connection.core.shard.control().clock_may_lag() && !self.connection.is_administrator() {
+            self.state.checked_catalog = u32::try_from(catalog).unwrap_or(0);
+        }
+    }
+
+    /// Ends what [`Execution::begin_plan_checks`] has begun.
+    #[inline]
+    pub fn end_plan_checks(&mut self) {
+        self.state.checked_catalog = 0;
+        if let Some(open) = &mut self.connection.transaction {
+            open.kv.planned_with = 0;
+        }
     }
 
     /// Sets up a plan to be fetched from.

@@ -128,7 +128,13 @@ pub(super) async fn attempt_change(
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;
-        let (rows, batches) = run_statement(&mut session.execution(), statement, &context).await?;
+        if statement.program.is_some() || session.state.has_old_clock {
+            let catalog = session.state.planned_with;
+            session.execution().begin_plan_checks(catalog);
+        }
+        let changed = run_statement(&mut session.execution(), statement, &context).await;
+        session.execution().end_plan_checks();
+        let (rows, batches) = changed?;
         let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
     };

@@ -180,6 +180,13 @@ impl Connection {
         }
     }
 
+    /// Whether it logged in as the administrator, who cannot lose a privilege, and has taken no other role.
+    pub fn is_administrator(&self) -> bool {
+        self.login.role == RoleId::ADMINISTRATOR
+            && self.settings.role().is_none()
+            && self.settings.session_authorization() == self.login.name
+    }
+
     /// The role that it logged in as.
     pub(super) fn login_role(&self) -> RoleId {
         self.login.role

@@ -132,6 +132,8 @@ pub struct Transaction {
     needs_full_commit: bool,
     /// See [`Transaction::rely_on_names`].
     relies_on_names: bool,
+    /// What its writes send as [`TableUses::planned_with`].
+    pub(crate) planned_with: u32,
     deferred: RefCell<Option<Box<DeferredRow>>>,
 }
 
@@ -183,6 +185,7 @@ impl Transaction {
             catalog_statement: 0,
             needs_full_commit: false,
             relies_on_names: false,
+            planned_with: 0,
             deferred: RefCell::new(None),
         }
     }
@@ -431,12 +434,12 @@ impl Transaction {
         let follows_locks = self.level == Level::ReadCommitted
             && uses.iter().any(|used| !self.used_tables.contains_key(&used.table))
             && self.kv.router().is_enabled(Feature::IntegrityChecks);
-        TableUses { uses, follows_locks }
+        TableUses { uses, follows_locks, planned_with: self.planned_with }
     }
 
     /// The same for writes that the coordinator has computed. If it has read nothing, another attempt would write the same.
     fn written_tables(&self, uses: Vec<TableUse>) -> TableUses {
-        if self.reads.is_empty() { uses.into() } else { self.reading_tables(uses) }
+        if self.reads.is_empty() { TableUses::planned(uses, self.planned_with) } else { self.reading_tables(uses) }
     }
 
     /// Begins an exclusive change of the catalog: see [`CatalogLocks::begin`].

@@ -74,7 +74,7 @@ impl Form for TableUses {
         for used in &mut uses {
             used.version &= !FOLLOWS_LOCKS;
         }
-        Ok(TableUses { uses, follows_locks })
+        Ok(TableUses { uses, follows_locks, planned_with: 0 })
     }
 }
 

@@ -89,7 +89,7 @@ message!(KeyVersion { 1 value, 2 changed });
 oneof!(Lookup { 1 Committed(value), 2 Own(value) });
 
 // Writes and commits.
-message!(TableUses { 1 uses, 2 follows_locks });
+message!(TableUses { 1 uses, 2 follows_locks, 3 planned_with });
 message!(TableUse { 1 table, 2 version });
 message!(Write { 1 key, 2 kind });
 oneof!(WriteKind { 1 Put(value), 2 Insert(value), 3 Delete, 4 Lock });
