@@ -172,7 +172,8 @@ async fn buffer(
     open.begin_statement();
     open.add_contacted([tablet]);
     let uses = Vec::from_iter(open.table_use(table));
-    let tables = if open.has_read_nothing() { TableUses::planned(uses, open.planned_with) } else { open.reading_tables(uses) };
+    let tables =
+        if open.has_read_nothing() { TableUses::planned(uses, open.planned_with) } else { open.reading_tables(uses) };
     let (transaction, snapshot, statement) = (open.id(), open.view().snapshot, open.statement());
     if may_defer && !tables.follows_locks && DeferredRow::keep(open, (catalog, table), tablet, &mut writes) {
         return Ok(());

@@ -230,7 +230,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let view =
         ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema, expected: Expected::Nothing };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
-    let tables = TableUses { follows_locks: transaction.0.is_multiple_of(2), ..vec![TableUse::new(TableId(7), 8)].into() };
+    let tables =
+        TableUses { follows_locks: transaction.0.is_multiple_of(2), ..vec![TableUse::new(TableId(7), 8)].into() };
     let writes = list(random, write);
     let mut pack = Pack::default();
     (1..).zip(&writes).for_each(|(row, write)| pack.push_write(write, row));

@@ -12,18 +12,31 @@ pub type Callees = BTreeMap<(u32, Vec<String>), Vec<u32>>;
 
 /// Their oids, for an index that was built under the search path `path`.
 pub fn routines_of(catalog: &Catalog, index: &Index, path: &[String], callees: &mut Callees) -> BTreeSet<u32> {
-    let mut open: Vec<u32> = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
+    let first = index.stored_sql().flat_map(|sql| &sql.meanings().routines).map(|it| it.oid).collect();
+    let mut found = reachable(first, |oid, open| {
+        if let Some(routine) = catalog.routine(oid) {
+            let known = callees.entry((oid, path.to_vec()));
+            open.extend_from_slice(known.or_insert_with(|| used_by(catalog, routine, path)));
+        }
+    });
+    found.retain(|oid| catalog.routine(*oid).is_some());
+    found
+}
+
+/// The oids in `open`, and all that `follow` adds to it. It is called once for each.
+pub fn reachable(mut open: Vec<u32>, mut follow: impl FnMut(u32, &mut Vec<u32>)) -> BTreeSet<u32> {
     let mut seen = BTreeSet::new();
     while let Some(oid) = open.pop() {
-        if let Some(routine) = catalog.routine(oid).filter(|_| seen.insert(oid)) {
-            open.extend_from_slice(
-                callees
-                    .entry((oid, path.to_vec()))
-                    .or_insert_with(|| [named_callees(catalog, routine, path), routine.uses.clone()].concat()),
-            );
+        if seen.insert(oid) {
+            follow(oid, &mut open);
         }
     }
     seen
+}
+
+/// The objects that a routine depends on, and the routines that it may find by name.
+pub fn used_by(catalog: &Catalog, routine: &Routine, path: &[String]) -> Vec<u32> {
+    [named_callees(catalog, routine, path), routine.uses.clone()].concat()
 }
 
 /// The routines that a body may find by name when it runs.

@@ -278,6 +278,19 @@ pub fn called_names_in(text: &str) -> BTreeSet<String> {
     names
 }
 
+/// Whether a body runs strings as code, with EXECUTE or DO. Its text then does not show all the names that it uses.
+pub fn has_dynamic_sql(text: &str) -> bool {
+    let (mut scanner, mut follows_do) = (Scanner::new(text, 0..text.len()), false);
+    while let Ok(Some(lexeme)) = scanner.next() {
+        let is = |word: &str| lexeme.text.eq_ignore_ascii_case(word);
+        if is("execute") || follows_do && !is("nothing") && !is("update") {
+            return true;
+        }
+        follows_do = is("do");
+    }
+    false
+}
+
 /// Release 0.1.0 stored what `sqlparser`'s own dialect had read, such as `[1, 2]` or `1 = 1 = true`, if it was shallow.
 fn released_expression(text: &str) -> Option<ast::Expr> {
     const RECURSION_MAX: usize = 200;
