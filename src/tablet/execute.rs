@@ -55,6 +55,7 @@ impl Tablet {
     fn try_start(&self, request: TabletRequest) -> Result<Started, Failure> {
         let transactions = &self.transactions;
         let done = |reply| Started::Done(Ok(reply));
+        let checked = |writer: Writer, tables: &_| transactions.check_plan(tables).map(|()| writer.using(tables));
         Ok(match request {
             TabletRequest::Get(_) | TabletRequest::GetVouched(_) | TabletRequest::GetVersion(_) => {
                 self.start_get(request)?
@@ -62,14 +63,12 @@ impl Tablet {
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                transactions.check_plan(&call.tables)?;
-                Started::Writing((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
+                Started::Writing((checked(writer, &call.tables)?, call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::TryWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                transactions.check_plan(&call.tables)?;
-                Started::Trying((writer.using(&call.tables), call.snapshot), call.writes, call.tables.uses)
+                Started::Trying((checked(writer, &call.tables)?, call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::Load(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;

@@ -318,7 +318,8 @@ impl Execution<'_> {
     /// is for brief statements, which ask no other node for the catalog. A long one would fail for changes that came after it began.
     #[inline]
     pub fn begin_plan_checks(&mut self, catalog: u64) {
-        if self.connection.core.shard.control().clock_may_lag() && !self.connection.is_administrator() {
+        let connection = &*self.connection;
+        if connection.core.shard.control().clock_may_lag() && !connection.login.is_administrator(&connection.settings) {
             self.state.checked_catalog = u32::try_from(catalog).unwrap_or(0);
         }
     }

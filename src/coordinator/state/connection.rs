@@ -65,7 +65,7 @@ pub struct Connection {
     pub secret: i32,
     /// Of the last statement's randomness.
     pub seed: u64,
-    login: Login,
+    pub(in crate::coordinator) login: Login,
     pub database: DatabaseId,
     database_name: String,
     pub settings: Settings,
@@ -178,13 +178,6 @@ impl Connection {
             Some(Some(role)) => Actor { role: role.id, name: &role.name, ..actor },
             Some(None) => Actor { role: RoleId::NOBODY, ..actor },
         }
-    }
-
-    /// Whether it logged in as the administrator, who cannot lose a privilege, and has taken no other role.
-    pub fn is_administrator(&self) -> bool {
-        self.login.role == RoleId::ADMINISTRATOR
-            && self.settings.role().is_none()
-            && self.settings.session_authorization() == self.login.name
     }
 
     /// The role that it logged in as.

@@ -78,6 +78,11 @@ impl Login {
         Actor { role, name, session_role, session_name }
     }
 
+    /// Whether it is the administrator, who cannot lose a privilege, and has taken no other role.
+    pub fn is_administrator(&self, settings: &Settings) -> bool {
+        self.role == RoleId::ADMINISTRATOR && settings.role().is_none() && settings.session_authorization() == self.name
+    }
+
     /// The id and the shown name of the role that `name` has led to.
     fn switched<'a, E>(&self, catalog: &Catalog, name: &'a str, found: Result<&'a Role, E>) -> (RoleId, &'a str) {
         match found {
