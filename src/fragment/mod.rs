@@ -30,6 +30,7 @@ mod runner;
 mod scans;
 pub mod scratch;
 pub(crate) mod short;
+mod skip;
 mod source;
 mod stream;
 #[cfg(test)]

@@ -4,7 +4,12 @@
 //! tablet are a lane of their own, and the next entry is the least of those that the lanes stand on (the greatest when reading
 //! backwards). What is compared is the key behind the bucket's number.
 
-use super::{owner::TabletContext, ranges::bucket_of, scans::Permit};
+use super::{
+    owner::TabletContext,
+    ranges::bucket_of,
+    scans::Permit,
+    skip::{Move, Skip},
+};
 use crate::{
     base::{ids::IndexId, key, position::Intervals},
     catalog::{Keyspace, Table},
@@ -13,6 +18,7 @@ use crate::{
     storage::lsm::{Direction, segment::Segment},
     txn::{ReadView, Scan, Step},
 };
+use std::ops::Bound;
 
 /// What an open cursor takes beside its blocks, about.
 const CURSOR_BYTES: usize = 4 << 10;
@@ -71,6 +77,8 @@ pub(super) struct Position {
     pub begun: Option<usize>,
     /// The rest of a range is skipped once so many of its entries are counted.
     pub range_entries_max: Option<usize>,
+    /// Of a skip scan.
+    pub skip: Option<Box<Skip>>,
     /// It fails rather than read a block from the disk.
     pub is_cached_only: bool,
     /// That of the scans that have ended.
@@ -116,10 +124,32 @@ impl Position {
                 Some(Step::Entry) => {}
                 step => self.go_on(number, step, parts, view).await?,
             }
+            if self.skip.is_some() && self.passes_over(number, parts) {
+                self.current = Some(number);
+                parts[self.lanes[number].part].tablet.env().yield_if_needed().await;
+                continue;
+            }
             self.rank(number);
         }
         self.current = self.ready.pop();
         Ok(self.current.is_some())
+    }
+
+    /// Whether a skip scan does not want the entry of a lane. To seek, it puts what is left of the lane's range in place of its scan.
+    fn passes_over(&mut self, number: usize, parts: &[Part]) -> bool {
+        let lane = &mut self.lanes[number];
+        let (Some(skip), Some(scan)) = (&mut self.skip, &lane.scan) else { return false };
+        match skip.at(scan.key()) {
+            Move::Take => return false,
+            Move::Step => {}
+            Move::Seek(target) => {
+                self.has_passed_newer |= scan.has_passed_newer();
+                let rest = lane.scan.take().and_then(|scan| beyond(scan.into_rest(false), target, self.reverse));
+                lane.ranges.extend(rest.map(|range| (lane.part, range)));
+            }
+        }
+        parts[lane.part].tablet.fragments.router().traffic().scanned_rows.add(1);
+        true
     }
 
     fn next_unopened(&mut self) -> Option<usize> {
@@ -202,11 +232,11 @@ impl Position {
     }
 
     /// The same scan if the entries behind it can be taken without a look at their keys: no other lane can come between them,
-    /// all are at wanted positions, and they need not be counted.
+    /// all are wanted, and they need not be counted.
     #[inline]
     pub fn only_scan(&mut self, parts: &[Part]) -> Option<&mut Scan> {
         let lane = self.lanes.get_mut(self.current?)?;
-        let is_free = self.ready.is_empty() && self.range_entries_max.is_none();
+        let is_free = self.ready.is_empty() && self.range_entries_max.is_none() && self.skip.is_none();
         lane.scan.as_mut().filter(|_| is_free && !parts[lane.part].has_strays)
     }
 
@@ -254,6 +284,17 @@ impl Position {
         (self.current, self.opened) = (None, 0);
         self.ready.clear();
     }
+}
+
+/// The part of a range from a key on, or with `reverse` the part below it, if there is one.
+fn beyond((low, high): Range, key: Vec<u8>, reverse: bool) -> Option<Range> {
+    let is_left = match (reverse, &low, &high) {
+        (true, Bound::Included(low) | Bound::Excluded(low), _) => *low < key,
+        (false, _, Bound::Included(high)) => key <= *high,
+        (false, _, Bound::Excluded(high)) => key < *high,
+        _ => true,
+    };
+    is_left.then_some(if reverse { (low, Bound::Excluded(key)) } else { (Bound::Included(key), high) })
 }
 
 impl Lane {

@@ -11,8 +11,11 @@ use crate::{
     catalog::{Partitioner, Table},
     error::Result,
     sql::{
-        expr::Context,
-        plan::{Scan, bounds::fixed_columns},
+        expr::{Context, Expr},
+        plan::{
+            self, Scan,
+            bounds::{fixed_columns, unskipped},
+        },
         spans::{KeyColumn, Range, Span, check_room, key_columns, spans},
     },
 };
@@ -27,7 +30,7 @@ pub fn ranges<'p>(
     context: &Context,
 ) -> Result<Vec<(usize, Range)>> {
     let columns = key_columns(&scan.table, scan.index)?;
-    let Some(spans) = spans(&scan.bounds, &columns, context)? else { return Ok(Vec::new()) };
+    let Some(spans) = spans(unskipped(&scan.bounds), &columns, context)? else { return Ok(Vec::new()) };
     let equalities = fixed_columns(&scan.bounds);
     let is_placed = placing_columns(&scan.table, scan.index, &columns).is_some_and(|count| equalities >= count);
     // Hashed rows in one bucket have the same key ranges at any positions.
@@ -102,6 +105,21 @@ fn clipped((low, high): Range, keys: &std::ops::Range<Vec<u8>>) -> Option<Range>
 pub fn has_whole_keys(scan: &Scan) -> Result<bool> {
     let fixed = fixed_columns(&scan.bounds);
     Ok(scan.index == IndexId::PRIMARY && fixed > 0 && fixed == key_columns(&scan.table, scan.index)?.len())
+}
+
+/// Whether a bound takes so little work that it needs no fiber.
+pub fn is_one_value(bound: &plan::Bound) -> bool {
+    let is_leaf = |expr: &Expr| matches!(expr, Expr::Literal { .. } | Expr::Parameter { .. });
+    match bound {
+        plan::Bound::Equal(value) => is_leaf(value),
+        plan::Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_leaf(value)),
+        plan::Bound::Null => true,
+        plan::Bound::In(_)
+        | plan::Bound::Search(_)
+        | plan::Bound::Any(_)
+        | plan::Bound::ForEach { .. }
+        | plan::Bound::Skip { .. } => false,
+    }
 }
 
 /// How many leading columns of an index decide on an entry's position; `None` for a local index.

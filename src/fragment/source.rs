@@ -14,8 +14,9 @@ use super::{
     output::{empty, end_row, push_row, wanted},
     owner::TabletContext,
     position::{Part, Position},
-    ranges::{has_whole_keys, ranges},
+    ranges::{has_whole_keys, is_one_value, ranges},
     scans::Parked,
+    skip::Skip,
 };
 use crate::{
     base::{
@@ -33,7 +34,7 @@ use crate::{
     catalog::{Keyspace, Table},
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr, constant},
+        expr::{Context, constant},
         plan,
         program::read::covered::Covered,
         record::RecordReader,
@@ -161,8 +162,11 @@ impl Source {
             return Ok(());
         }
         let parts = self.parts.iter().map(|part| &part.positions);
-        let evaluate = || ranges(&self.plan, self.keyspace.partitioner(), parts, &self.context);
-        let ranges = match self.plan.bounds.iter().all(is_one_value) {
+        let evaluate = || {
+            let skip = Skip::of(&self.plan, &self.context)?;
+            ranges(&self.plan, self.keyspace.partitioner(), parts, &self.context).map(|ranges| (ranges, skip))
+        };
+        let (ranges, skip) = match self.plan.bounds.iter().all(is_one_value) {
             true => evaluate()?,
             false => self.tablet.fragments.env().run_preemptible(evaluate).await?,
         };
@@ -174,6 +178,7 @@ impl Source {
         match &mut self.points {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
+                self.position.skip = skip;
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {
@@ -569,17 +574,6 @@ impl Source {
             end_row(batch, &self.plan, key);
         }
         Ok(())
-    }
-}
-
-/// Whether a bound takes so little work that it needs no fiber.
-fn is_one_value(bound: &plan::Bound) -> bool {
-    let is_leaf = |expr: &Expr| matches!(expr, Expr::Literal { .. } | Expr::Parameter { .. });
-    match bound {
-        plan::Bound::Equal(value) => is_leaf(value),
-        plan::Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_leaf(value)),
-        plan::Bound::Null => true,
-        plan::Bound::In(_) | plan::Bound::Search(_) | plan::Bound::Any(_) | plan::Bound::ForEach { .. } => false,
     }
 }
 

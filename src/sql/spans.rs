@@ -188,9 +188,12 @@ fn spans_of_lists(
         PlanBound::ForEach { records, bounds } => {
             let Value::Array(records) = scope.value(records)? else { return Ok(Vec::new()) };
             for record in &records.values {
-                if let Value::Record(fields) = record {
-                    add(bounds, Scope { record: Some(&fields[..]), ..scope })?;
-                }
+                let fields = match record {
+                    Value::Null => continue,
+                    Value::Record(fields) => &fields[..],
+                    only => std::slice::from_ref(only),
+                };
+                add(bounds, Scope { record: Some(fields), ..scope })?;
             }
         }
         _ => {}
@@ -267,7 +270,9 @@ fn spans_of_row(
                 };
                 spans = spans.iter().flat_map(|span| values.iter().map(move |bytes| with(span, bytes))).collect();
             }
-            PlanBound::Search(_) => return Err(Error::internal("a search is no range of keys")),
+            PlanBound::Search(_) | PlanBound::Skip { .. } => {
+                return Err(Error::internal("a search or a skip scan is no range of keys"));
+            }
             PlanBound::Null => {
                 let column = column.clone().finding_null();
                 for span in &mut spans {

@@ -314,14 +314,15 @@ scripts!(
 #[test]
 fn older_nodes_get_no_newer_bounds() {
     let mut world = World::new();
-    world.run("CREATE TABLE t (k int PRIMARY KEY, a int, b int, c text, ids int[])");
-    for index in ["ta ON t (a)", "tb ON t (b, a)"] {
+    world.run("CREATE TABLE t (k int PRIMARY KEY, a int, b int, c text, ids int[], g int, h int)");
+    for index in ["ta ON t (a)", "tb ON t (b, a)", "tg ON t (g, h)"] {
         world.run(&format!("CREATE INDEX {index}"));
     }
-    world.run("statistics t rows=100000 a=50000 b=50000 a.nulls=0.001");
+    world.run("statistics t rows=100000 a=50000 b=50000 a.nulls=0.001 g=5 h=50000");
     for query in [
         "SELECT c FROM t WHERE a IS NULL",
         "SELECT c FROM t WHERE a = 5 OR b = 9",
+        "SELECT c FROM t WHERE h = 7",
         "SELECT c FROM t WHERE (b, a) IN ((1, 2), (3, 4))",
         "SELECT c FROM t WHERE (b, a) IN (SELECT 1, 2)",
         "DELETE FROM t WHERE k = 1 OR k > 7 AND k < 9",

@@ -32,6 +32,11 @@ const QUERIES: &[(&str, &str)] = &[
     ("EXECUTE page ('a')", "1"),
     ("EXECUTE page ('day')", "4000"),
     ("SELECT count(*) FROM t WHERE NOT (a > 2)", "5"),
+    ("SELECT count(*) FROM t WHERE NOT (a <> 5 AND id <> 9)", "3"),
+    ("SELECT count(*) FROM t WHERE a < ANY (ARRAY[1, 3])", "5"),
+    ("SELECT count(*) FROM t WHERE day IN (SELECT day::timestamp FROM t WHERE id < 3)", "2"),
+    ("SELECT count(*) FROM t WHERE serial = 7", "2"),
+    ("SELECT id FROM t WHERE serial IN (7, 900) ORDER BY state DESC, serial DESC LIMIT 1", "14"),
     ("SELECT count(*) FROM t WHERE name ^@ 'n399'", "11"),
     ("SELECT count(*) FROM t WHERE name ~ '^n399.$'", "10"),
     (
@@ -67,18 +72,22 @@ const CONTROLS: &[(&str, &str)] = &[
     ("SELECT count(*) FROM t WHERE a = 5 OR id + 0 = 9", "3"),
     ("SELECT count(*) FROM t WHERE name ~ '^n399.$|x'", "10"),
     ("SELECT max(a + id) FROM t", "6000"),
+    ("SELECT count(*) FROM t WHERE serial + 0 = 7", "2"),
 ];
 
 fn create(client: &mut Client, replication: &str) {
     let statements = [
         "DROP TABLE IF EXISTS t CASCADE",
-        &format!("CREATE TABLE t (id int PRIMARY KEY, a int, state int, day date, name varchar(9)) {replication}"),
+        &format!(
+            "CREATE TABLE t (id int PRIMARY KEY, a int, state int, day date, name varchar(9), serial int) {replication}"
+        ),
         "CREATE INDEX ON t (a)",
         "CREATE INDEX ON t (state, id)",
+        "CREATE INDEX ON t (state, serial)",
         "CREATE INDEX ON t (day)",
         "CREATE INDEX ON t (name)",
         &format!(
-            "INSERT INTO t SELECT g, g / 2, g % 3, date '2000-01-01' + g, 'n' || g FROM generate_series(1, {ROWS}) g"
+            "INSERT INTO t SELECT g, g / 2, g % 3, date '2000-01-01' + g, 'n' || g, g / 2 FROM generate_series(1, {ROWS}) g"
         ),
         "CREATE VIEW feed AS SELECT a, 'a' AS kind FROM t UNION ALL SELECT id, 'id' FROM t",
         "CREATE OR REPLACE FUNCTION own_state() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RETURN 1; END'",

@@ -107,7 +107,7 @@ fn is_short_plan(node: &Node, left: &mut usize) -> bool {
         Bound::In(values) => values.iter().all(|value| matches!(value, Expr::Subplan { .. }) || is_plain(value)),
         Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_plain(value)),
         Bound::Null => true,
-        Bound::Search(_) | Bound::Any(_) | Bound::ForEach { .. } => false,
+        Bound::Search(_) | Bound::Any(_) | Bound::ForEach { .. } | Bound::Skip { .. } => false,
     };
     let is_plain_node = match node {
         // A limit that is a parameter counts as small.

@@ -48,8 +48,8 @@ pub(super) fn is_short(mut plan: &Node, context: &Context) -> bool {
 fn reads_little(scan: &Scan, is_limited: bool, context: &Context) -> bool {
     // A small first batch without a limit means that the coordinator stops reading when it has enough.
     let is_bounded = scan.first_rows >= BATCH_ROWS && are_narrow(&scan.bounds, KEYS_MAX, context);
-    // A search may read many entries before it has one row.
-    let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_)]);
+    // A search or a skip scan may read many entries before it has one row.
+    let is_limited = is_limited && !matches!(scan.bounds[..], [Bound::Search(_) | Bound::Skip { .. }]);
     (is_limited || is_bounded) && !scan.table.is_multi() && !scan.filter.iter().any(is_volatile)
 }
 
@@ -64,7 +64,7 @@ pub(super) fn are_narrow(bounds: &[Bound], keys_max: usize, context: &Context) -
     is_closed && are_few(bounds, keys_max, context)
 }
 
-/// Whether none of the bounds is a search, or is known to list more than so many keys.
+/// Whether none of the bounds is a search or skips, or is known to list more than so many keys.
 pub(super) fn are_few(bounds: &[Bound], keys_max: usize, context: &Context) -> bool {
     let keys = |expression: &Expr| match known_value(expression, context) {
         Some(Value::Array(array)) => array.values.len(),
@@ -75,7 +75,7 @@ pub(super) fn are_few(bounds: &[Bound], keys_max: usize, context: &Context) -> b
         Bound::Any(lists) => lists.len() <= keys_max,
         Bound::ForEach { records, .. } => keys(records) <= keys_max,
         Bound::Equal(_) | Bound::Range { .. } | Bound::Null => true,
-        Bound::Search(_) => false,
+        Bound::Search(_) | Bound::Skip { .. } => false,
     })
 }
 

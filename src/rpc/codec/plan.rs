@@ -141,6 +141,7 @@ choice!(nested Bound, "bound":
     5 Any(lists),
     6 ForEach { records, bounds },
     9 Search(condition),
+    10 Skip { columns, bounds },
 );
 
 choice!(Targets, "target":

@@ -101,6 +101,7 @@ pub(super) fn bound_text(bound: &Bound, names: &[String], fields: &[String]) -> 
             let more = (lists.len() > LISTED_MAX).then(|| format!("{} more", lists.len() - LISTED_MAX));
             format!("({})", each.chain(more).collect::<Vec<_>>().join(" OR "))
         }
+        Bound::Skip { columns, bounds } => conjunction_text(bounds, names.get(*columns..).unwrap_or_default(), fields),
         Bound::ForEach { records, bounds } => {
             let last = bounds.iter().flat_map(Bound::values).flat_map(columns_of).max().unwrap_or(0);
             let records = expression(records, &[]);

@@ -9,7 +9,7 @@ use super::{
     inverted,
     order::{KeyPart, Order, key_parts},
     row_bounds::row_limits,
-    unions,
+    skip_scan, unions,
 };
 use crate::{
     base::ids::IndexId,
@@ -25,6 +25,9 @@ use crate::{
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
+
+/// Fewer entries are read rather than skipped.
+const SKIP_ROWS_MIN: f64 = 500.0;
 
 /// A way to the rows.
 pub struct Access {
@@ -268,7 +271,14 @@ impl<'a> Question<'a> {
         add_new(&mut prefix.whole, &predicate.redundant);
         let mut way = self.way_within(index, parts, unique, prefix);
         way.access.bounds.extend(further);
-        way
+        let may_gain = way.found > SKIP_ROWS_MIN && !way.access.point;
+        let Some(mut prefix) = may_gain.then(|| skip_scan::prefix(self, &parts[..own], candidates)).flatten() else {
+            return way;
+        };
+        add_new(&mut prefix.from, &predicate.implying);
+        add_new(&mut prefix.whole, &predicate.redundant);
+        let skipping = self.way_within(index, parts, unique, prefix);
+        if cost::LOOKUP_MARGIN * skipping.total < way.total { skipping } else { way }
     }
 
     /// The way through an index within bounds.
@@ -323,7 +333,8 @@ impl<'a> Question<'a> {
         further
     }
 
-    fn prefix(&self, parts: &[KeyPart], candidates: &[Candidate<'_>]) -> Prefix {
+    /// The bounds that the candidates make on these key columns.
+    pub fn prefix(&self, parts: &[KeyPart], candidates: &[Candidate<'_>]) -> Prefix {
         let mut prefix = Prefix { seeks: 1.0, ..Prefix::default() };
         for (place, part) in parts.iter().enumerate() {
             // An index may have a column twice, and the conditions on it count once.

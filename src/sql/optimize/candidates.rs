@@ -2,7 +2,7 @@
 
 use super::{
     key_value::{column_of, is_constant, key_value},
-    narrowed_bounds, prefixes, zoned_bounds,
+    narrowed_bounds, prefixes, subnets, zoned_bounds,
 };
 use crate::{
     base::{
@@ -39,6 +39,8 @@ pub enum Kind<'f> {
     Is(bool),
     /// A text that begins so.
     Begins(String),
+    /// An address that lies between these, and meets a further test.
+    Between([Value; 2]),
     NotNull,
     /// [`Kind::Less`] or [`Kind::Greater`] for the sort key of a text under a locale.
     Collated(TextRules, Box<Kind<'f>>),
@@ -95,7 +97,8 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
             [operand, array] if is_constant(array) => Some((column_of(operand)?, Kind::In(vec![array.clone()]))),
             _ => None,
         },
-        Expr::Call { function, arguments, .. } => text_prefix(*function, arguments),
+        Expr::Call { function, arguments, .. } => text_prefix(*function, arguments)
+            .or_else(|| subnets::of_call(*function, arguments).map(|(column, ends)| (column, Kind::Between(ends)))),
         Expr::IsNull { operand, negated: true } => Some((column_of(operand)?, Kind::NotNull)),
         // A row whose fields are all NULL is NULL too, but has another key.
         Expr::IsNull { operand, negated: false } if !operand.data_type().kind.is_row() => {
@@ -104,14 +107,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
         Expr::IsBool { operand, is, negated: false } => Some((column_of(operand)?, Kind::Is(*is))),
         Expr::Or(parts) => any_of_equals(parts),
         Expr::Column { position, data_type } if *data_type == BOOL => Some((*position, Kind::Is(true))),
-        Expr::Not(operand) => match &**operand {
-            Expr::Column { position, .. } => Some((*position, Kind::Is(false))),
-            Expr::Compare { operator, left, right } => compared(operator.negated(), left, right),
-            Expr::IsNull { operand, negated: true } if !operand.data_type().kind.is_row() => {
-                Some((column_of(operand)?, Kind::Null))
-            }
-            _ => None,
-        },
+        Expr::Not(operand) if let Expr::Column { position, .. } = **operand => Some((position, Kind::Is(false))),
         _ => None,
     }
 }
@@ -119,7 +115,7 @@ fn servable(part: &Expr) -> Option<(usize, Kind<'_>)> {
 /// The same for a comparison.
 fn compared<'f>(operator: Comparison, left: &'f Expr, right: &'f Expr) -> Option<(usize, Kind<'f>)> {
     let (key, value, operator) =
-        if is_constant(right) { (left, right, operator) } else { (right, left, mirrored(operator)) };
+        if is_constant(right) { (left, right, operator) } else { (right, left, operator.mirrored()) };
     if !is_constant(value) {
         return None;
     }
@@ -156,7 +152,7 @@ pub fn collated_sides(part: &Expr) -> Option<(&Expr, TextRules, Comparison, &Exp
     else {
         return None;
     };
-    let sides = [(left, right, *operator), (right, left, mirrored(*operator))];
+    let sides = [(left, right, *operator), (right, left, operator.mirrored())];
     sides.into_iter().find_map(|(key, value, operator)| {
         let (text, order) = collated_operand(key).filter(|_| is_constant(value))?;
         Some((text, order, operator, &**value))
@@ -179,16 +175,6 @@ fn any_of_equals(parts: &[Expr]) -> Option<(usize, Kind<'_>)> {
         }
     }
     Some((chosen?, Kind::In(values)))
-}
-
-pub fn mirrored(operator: Comparison) -> Comparison {
-    match operator {
-        Comparison::Less => Comparison::Greater,
-        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
-        Comparison::Greater => Comparison::Less,
-        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
-        same => same,
-    }
 }
 
 /// An included limit for a column that is compared with a value of a wider type. The comparison must still be checked.
@@ -263,10 +249,14 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
         let (value, included, end, is_upper) = match &candidate.kind {
             Kind::Less(value, included) => (value, *included, &mut high, true),
             Kind::Greater(value, included) => (value, *included, &mut low, false),
-            Kind::Begins(prefix) if low.is_none() && high.is_none() && is_text(data_type) => {
+            Kind::Begins(prefix) if low.is_none() && high.is_none() => {
+                (low, high) = text_limits(prefix, data_type);
+                from.extend(low.is_some().then_some(candidate.conjunct));
+                continue;
+            }
+            Kind::Between(ends) if low.is_none() && high.is_none() => {
                 from.push(candidate.conjunct);
-                low = Some((text(prefix), true));
-                high = after(prefix).map(|after| (text(&after), false));
+                [low, high] = ends.clone().map(|value| Some((Expr::Literal { value, data_type }, true)));
                 continue;
             }
             Kind::Widened(operator, value) => {
@@ -326,8 +316,22 @@ pub fn collated_range(key: usize, order: TextRules, candidates: &[Candidate<'_>]
     range(key, DataType::of(TypeKind::Bytea), &Vec::from_iter(limits))
 }
 
-fn is_text(data_type: DataType) -> bool {
-    matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar) && !data_type.array
+/// One end of a range, and whether it is included.
+type Limit = Option<(Expr, bool)>;
+
+/// The limits for the values of a column that begin with a prefix.
+fn text_limits(prefix: &str, column: DataType) -> (Limit, Limit) {
+    let (start, end) = match column.kind {
+        _ if column.array => return (None, None),
+        TypeKind::Text | TypeKind::Varchar => (prefix, after(prefix)),
+        // A pattern sees the blanks at the end, which neither keys nor limits have.
+        TypeKind::Bpchar => {
+            let start = prefix.trim_end_matches(' ');
+            (start, after(start).filter(|end| !end.ends_with(' ')))
+        }
+        _ => return (None, None),
+    };
+    (Some((text(start), true)), end.map(|end| (text(&end), false)))
 }
 
 fn text(text: &str) -> Expr {

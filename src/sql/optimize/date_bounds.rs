@@ -1,7 +1,7 @@
 //! `day < DATE '2020-01-01' + INTERVAL '1 month'` compares timestamps as it is written. As a comparison of dates it needs no cast for
 //! each row, and statistics and indexes apply to it.
 
-use super::{candidates::mirrored, tree::Plan};
+use super::tree::Plan;
 use crate::{
     base::{
         datetime::{MICROS_PER_DAY, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY},
@@ -25,7 +25,7 @@ pub fn rule(plan: &mut Plan) {
 pub fn one(condition: &mut Expr) {
     change(condition, &mut |part| {
         if let Expr::Compare { operator, left, right } = part
-            && let Some(found) = of_dates(*operator, left, right).or_else(|| of_dates(mirrored(*operator), right, left))
+            && let Some(found) = of_dates(*operator, left, right).or_else(|| of_dates(operator.mirrored(), right, left))
         {
             *part = found;
         }

@@ -85,6 +85,7 @@ pub fn view(
     // A column that the scan does not read gets a position that nothing in the filter has.
     let place = |stored: usize| columns.iter().position(|&it| it == stored).unwrap_or(usize::MAX - stored);
     let mut keys: Vec<Expr> = known.index_sql(table, index)?.into_iter().map(folded).collect();
+    keys[index.expressions.len()..].iter_mut().for_each(super::conditions::normalize);
     keys[index.expressions.len()..].iter_mut().for_each(super::date_bounds::one);
     keys[index.expressions.len()..].iter_mut().for_each(text_casts::one);
     keys[..index.expressions.len()].iter_mut().for_each(text_casts::remove);

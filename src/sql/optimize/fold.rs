@@ -2,7 +2,10 @@
 //!
 //! An expression whose evaluation fails (1/0) is left as it is, so that the error comes only if a row needs it.
 
-use super::tree::{Operator, Plan, Scan};
+use super::{
+    conditions,
+    tree::{Operator, Plan, Scan},
+};
 use crate::{
     base::{fiber, value::Value},
     sql::{
@@ -11,7 +14,7 @@ use crate::{
     },
 };
 
-/// Folds every expression of a plan.
+/// Folds every expression of a plan, and normalizes its conditions.
 pub fn rule(plan: &mut Plan) {
     let context = Context::default();
     plan.bottom_up(&mut |plan| {
@@ -19,10 +22,12 @@ pub fn rule(plan: &mut Plan) {
         if let Operator::Filter(list)
         | Operator::Join { condition: list, .. }
         | Operator::Scan(Scan { filter: list, .. }) = &mut plan.operator
-            && list.iter().any(|part| matches!(part, Expr::And(_)))
         {
-            // An OR may have become its only remaining branch.
-            *list = std::mem::take(list).into_iter().flat_map(conjuncts).collect();
+            list.iter_mut().for_each(conditions::normalize);
+            // An OR may have been negated, or have become its only remaining branch.
+            if list.iter().any(|part| matches!(part, Expr::And(_))) {
+                *list = std::mem::take(list).into_iter().flat_map(conjuncts).collect();
+            }
         }
         if let Operator::Scan(scan) = &mut plan.operator {
             scan.filter.retain(|part| !is_true(part));

@@ -69,6 +69,9 @@ impl Placeholders {
     }
 
     fn repeat_bounds(self, bounds: &mut Vec<Bound>, records: &Expr, field: &mut dyn FnMut(usize) -> usize) {
+        if let [Bound::Skip { bounds, .. }] = &mut bounds[..] {
+            return self.repeat_bounds(bounds, records, field);
+        }
         if !self.are_in(bounds) {
             return;
         }

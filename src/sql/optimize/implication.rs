@@ -1,7 +1,6 @@
 //! Proves that one condition implies another, as the use of a partial index needs. It knows only the forms below, so a failed
 //! proof means nothing.
 
-use super::candidates::mirrored;
 use crate::{
     base::{fiber, types::DataType, value::Value},
     sql::expr::{Comparison, Expr, function::Function},
@@ -73,7 +72,7 @@ impl<'e> Restriction<'e> {
         let (operand, operator, values): (&Expr, _, Vec<&Value>) = match condition {
             Expr::Compare { operator, left, right } => match literal(right) {
                 Some(value) => (left, *operator, vec![value]),
-                None => (right, mirrored(*operator), vec![literal(left)?]),
+                None => (right, operator.mirrored(), vec![literal(left)?]),
             },
             Expr::InList { operand, list, negated: false } => {
                 (operand, Comparison::Equal, list.iter().map(literal).collect::<Option<_>>()?)

@@ -69,7 +69,8 @@ impl Target<'_> {
     fn by_one(&self, key: &Key) -> Way {
         let access = self.access(vec![is_among(key.column.clone(), self.slot)], None);
         let reads_slot = |bound: &Bound| matches!(bound, Bound::In(values) if matches!(values[..], [Expr::Subplan { number, .. }] if number == self.slot));
-        let cost_per_key = access.bounds.iter().any(reads_slot).then_some(access.cost / ARRAY_GUESS);
+        let bounds = if let [Bound::Skip { bounds, .. }] = &access.bounds[..] { bounds } else { &access.bounds };
+        let cost_per_key = bounds.iter().any(reads_slot).then_some(access.cost / ARRAY_GUESS);
         Way { access, key: key.value.clone(), cost_per_key }
     }
 

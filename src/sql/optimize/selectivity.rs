@@ -183,7 +183,7 @@ fn sides(part: &Expr) -> Option<(usize, &Expr, Comparison)> {
     let (left, right, operator) = (&**left, &**right, *operator);
     match (column_under_casts(left), column_under_casts(right)) {
         (Some(column), _) if is_constant(right) => Some((column, right, operator)),
-        (_, Some(column)) if is_constant(left) => Some((column, left, super::candidates::mirrored(operator))),
+        (_, Some(column)) if is_constant(left) => Some((column, left, operator.mirrored())),
         _ => zoned_bounds::sides(part).map(|(column, operator, moment)| (column, moment, operator)),
     }
 }

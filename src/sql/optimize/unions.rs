@@ -77,12 +77,23 @@ pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
 
 fn has_alternatives(condition: &Expr) -> bool {
     match condition {
-        _ if listed_times(condition).is_some() => true,
+        _ if listed_times(condition).is_some() || among_times(condition).is_some() => true,
         Expr::Let { body, .. } => matches!(**body, Expr::Or(_)),
         // `(a, b) = (SELECT …)` is a list of one row.
         Expr::Call { function: Function::QuantifiedRows { comparison: Comparison::Equal, all: false }, .. } => true,
         _ => matches!(condition, Expr::Or(_) | Expr::Call { function: Function::AmongRows { negated: false }, .. }),
     }
+}
+
+/// The converted column of `day = ANY (timestamps)`, and the array.
+fn among_times(condition: &Expr) -> Option<(&Expr, &Expr)> {
+    let Expr::Call { function: Function::Quantified { comparison: Comparison::Equal, all: false }, arguments, .. } =
+        condition
+    else {
+        return None;
+    };
+    let [operand, array] = &arguments[..] else { return None };
+    widened_column(operand).map(|_| (operand, array))
 }
 
 /// The converted column of `day IN (timestamps)` and the values. Each value gives a range of keys, and not one key.
@@ -91,18 +102,14 @@ fn listed_times(condition: &Expr) -> Option<(&Expr, Vec<Expr>)> {
         Expr::InList { operand, list, negated: false } => {
             widened_column(operand).map(|_| (&**operand, list.clone()))?
         }
-        Expr::Call {
-            function: Function::Quantified { comparison: Comparison::Equal, all: false }, arguments, ..
-        } => match &arguments[..] {
-            [operand, _] if widened_column(operand).is_none() => return None,
-            [operand, Expr::Array { elements, .. }] => (operand, elements.clone()),
-            [operand, Expr::Literal { value: Value::Array(array), data_type }] if array.values.len() <= TIMES_MAX => {
+        _ => match among_times(condition)? {
+            (operand, Expr::Array { elements, .. }) => (operand, elements.clone()),
+            (operand, Expr::Literal { value: Value::Array(array), data_type }) if array.values.len() <= TIMES_MAX => {
                 let element = |value: &Value| Expr::Literal { value: value.clone(), data_type: data_type.element() };
                 (operand, array.values.iter().map(element).collect())
             }
             _ => return None,
         },
-        _ => return None,
     };
     (list.len() <= TIMES_MAX && list.iter().all(|value| !value.data_type().array)).then_some((operand, list))
 }
@@ -154,7 +161,7 @@ struct Arm {
 
 impl Arm {
     fn is_mergeable(&self) -> bool {
-        !matches!(self.way.access.bounds[..], [] | [Bound::Search(_)])
+        !matches!(self.way.access.bounds[..], [] | [Bound::Search(_) | Bound::Skip { .. }])
     }
 
     /// Whether its bounds say all that it says.
@@ -294,11 +301,16 @@ impl<'q, 'a> Split<'q, 'a> {
         Some(scans)
     }
 
-    /// The way for `(a, b) IN (SELECT …)`, whose rows are known when the scan starts.
+    /// The way for `(a, b) IN (SELECT …)` or `day IN (SELECT time …)`, whose rows are known when the scan starts.
     fn by_records(&self) -> Option<Way> {
         let Question { table, filter: all, .. } = *self.question;
-        let Expr::Call { arguments, .. } = &all[self.conjunct] else { return None };
-        let [Expr::Row(fields), records] = &arguments[..] else { return None };
+        let condition = &all[self.conjunct];
+        let Expr::Call { arguments, .. } = condition else { return None };
+        let (fields, records) = match &arguments[..] {
+            [Expr::Row(fields), records] => (&fields[..], records),
+            _ if listed_times(condition).is_some() => return None,
+            _ => among_times(condition).map(|(operand, array)| (std::slice::from_ref(operand), array))?,
+        };
         if !is_constant(records) || fields.iter().any(|field| field.data_type().kind.is_row()) {
             return None;
         }

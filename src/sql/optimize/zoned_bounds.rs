@@ -4,7 +4,7 @@
 //! moment with each offset that is in force around it and takes the widest result. The comparison stays in the filter.
 //! A `date` that is compared with a `timestamp` is bounded in the same way, by the day of that time.
 
-use super::{candidates::mirrored, key_value::is_constant};
+use super::key_value::is_constant;
 use crate::{
     base::{
         datetime::{MICROS_PER_DAY, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY},
@@ -48,7 +48,7 @@ pub fn sides(part: &Expr) -> Option<(usize, Comparison, &Expr)> {
     else {
         return None;
     };
-    [(&**left, &**right, *operator), (&**right, &**left, mirrored(*operator))].into_iter().find_map(
+    [(&**left, &**right, *operator), (&**right, &**left, operator.mirrored())].into_iter().find_map(
         |(cast, moment, operator)| {
             let position = widened_column(cast)?;
             (is_constant(moment) && size(moment) <= MOMENT_NODES_MAX).then_some((position, operator, moment))

@@ -13,6 +13,7 @@ impl Bound {
             Bound::Null => Vec::new(),
             Bound::Any(lists) => lists.iter().flatten().flat_map(Bound::values).collect(),
             Bound::ForEach { records, bounds } => bounds.iter().flat_map(Bound::values).chain([records]).collect(),
+            Bound::Skip { bounds, .. } => bounds.iter().flat_map(Bound::values).collect(),
         }
     }
 
@@ -27,6 +28,7 @@ impl Bound {
             Bound::ForEach { records, bounds } => {
                 bounds.iter_mut().flat_map(Bound::values_mut).chain([records]).collect()
             }
+            Bound::Skip { bounds, .. } => bounds.iter_mut().flat_map(Bound::values_mut).collect(),
         }
     }
 }
@@ -42,6 +44,11 @@ pub fn fixed_columns(bounds: &[Bound]) -> usize {
         }
 }
 
+/// The same bounds, or none for a skip scan, which goes through the whole index.
+pub(crate) fn unskipped(bounds: &[Bound]) -> &[Bound] {
+    if let [Bound::Skip { .. }] = bounds { &[] } else { bounds }
+}
+
 /// The bounds on the first so many columns.
 pub fn leading(bounds: &[Bound], columns: usize) -> Vec<Bound> {
     let cut = |(place, bound): (usize, &Bound)| match bound {
@@ -51,5 +58,5 @@ pub fn leading(bounds: &[Bound], columns: usize) -> Vec<Bound> {
         }
         single => single.clone(),
     };
-    bounds.iter().take(columns).enumerate().map(cut).collect()
+    unskipped(bounds).iter().take(columns).enumerate().map(cut).collect()
 }

@@ -232,8 +232,12 @@ pub enum Bound {
     Null,
     /// The keys within any of several lists of bounds, each on this column and the following ones. No key is read twice.
     Any(Vec<Vec<Bound>>),
-    /// The same with one list for each record of an array. In `bounds`, an `Expr::Column` is a field of that record.
+    /// The same with one list for each record of an array. In `bounds`, an `Expr::Column` is a field of that record, or the
+    /// element itself if that is no record.
     ForEach { records: Expr, bounds: Vec<Bound> },
+    /// The only bound of a skip scan: any values in the first so many columns, and `bounds` on those behind them. The scan finds at
+    /// least those rows, in the order of the index.
+    Skip { columns: usize, bounds: Vec<Bound> },
 }
 
 /// Where a fragment runs.

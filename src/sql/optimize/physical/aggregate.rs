@@ -14,6 +14,7 @@ use crate::{
             Aggregate, Expr,
             collation_key::{collation_key, without_collations},
             function::AggregateFunction,
+            registry::Registered,
         },
         optimize::{cost, descend, estimate::Rows},
         plan::{
@@ -84,6 +85,13 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
     let descending = match aggregate.function {
         AggregateFunction::Minimum => false,
         AggregateFunction::Maximum => true,
+        // Those of `citext`, which follow no locale.
+        AggregateFunction::Registered(Registered(entry))
+            if matches!(entry.signature.name, "min" | "max")
+                && matches!(Order::of(aggregate.data_type), Order::Caseless) =>
+        {
+            entry.signature.name == "max"
+        }
         _ => return None,
     };
     let [argument] = aggregate.arguments.as_slice() else { return None };
@@ -92,6 +100,7 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
         return None;
     }
     let expression = match order {
+        Order::Collated { .. } if matches!(aggregate.function, AggregateFunction::Registered(_)) => return None,
         Order::Collated { rules, .. } => collation_key(argument.clone(), rules).ok()?,
         _ => argument.clone(),
     };

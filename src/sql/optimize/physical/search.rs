@@ -21,7 +21,6 @@ use crate::{
         expr::{Comparison, Expr, function::Function},
         optimize::{
             access::{Wanted, access, plain_access},
-            candidates::mirrored,
             cost, descend,
             equality::equal,
             for_each::{Placeholders, as_key},
@@ -134,7 +133,7 @@ fn search_of(part: &Expr, width: usize) -> Option<Search> {
     let (operand, among) = match part {
         Expr::Compare { operator, left, right } => {
             let (operand, value, operator) =
-                if is_right(left) { (&**left, right, *operator) } else { (&**right, left, mirrored(*operator)) };
+                if is_right(left) { (&**left, right, *operator) } else { (&**right, left, operator.mirrored()) };
             let end = |is_included| Some((Expr::clone(value), is_included));
             let (low, high) = match operator {
                 Comparison::Greater | Comparison::GreaterOrEqual => (end(operator != Comparison::Greater), None),

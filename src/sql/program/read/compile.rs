@@ -449,7 +449,7 @@ impl<'a> Compiler<'a> {
 fn is_list(bound: &Bound) -> bool {
     match bound {
         Bound::In(values) => !matches!(values[..], [Expr::Subplan { .. }]),
-        Bound::Any(_) | Bound::ForEach { .. } | Bound::Search(_) => true,
+        Bound::Any(_) | Bound::ForEach { .. } | Bound::Search(_) | Bound::Skip { .. } => true,
         Bound::Equal(_) | Bound::Range { .. } | Bound::Null => false,
     }
 }
