@@ -45,6 +45,13 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT lead(id) OVER w, sum(id) OVER w FROM t WINDOW w AS (ORDER BY id) ORDER BY id LIMIT 10", "2|1"),
     ("SELECT id FROM (SELECT id, row_number() OVER (ORDER BY id) AS n FROM t) s WHERE n BETWEEN 5 AND 9", "5"),
     ("SELECT a FROM t ORDER BY a FETCH FIRST 3 ROWS WITH TIES", "0"),
+    ("SELECT id FROM t UNION SELECT a FROM t ORDER BY 1 LIMIT 10", "0"),
+    ("SELECT id, b FROM t UNION SELECT a, b FROM t UNION SELECT 7000, 1 ORDER BY 1 DESC, 2 LIMIT 5 OFFSET 1", "6000|1"),
+    ("SELECT a FROM t EXCEPT SELECT id FROM t ORDER BY 1 LIMIT 1", "0"),
+    ("SELECT count(*) FROM (SELECT id FROM t UNION SELECT a FROM t LIMIT 10) s", "10"),
+    ("SELECT n, count(*) FROM two GROUP BY n ORDER BY n LIMIT 10", "0|2"),
+    ("SELECT n, rank() OVER (ORDER BY n DESC) FROM two LIMIT 10", "6000|1"),
+    ("SELECT t.id FROM two JOIN t ON t.id = two.n + 1 ORDER BY two.n LIMIT 10", "1"),
     ("SELECT a FROM all_rows() WHERE id = 5", "1"),
     (
         "WITH RECURSIVE c AS (SELECT 5950 AS id UNION ALL SELECT t.id FROM c JOIN t ON t.id = c.id + 1) SELECT count(*) FROM c",
@@ -61,6 +68,7 @@ const QUERIES: &[(&str, &str)] = &[
 /// No index has their order, or the function has to be called.
 const CONTROLS: &[(&str, &str)] = &[
     ("SELECT id FROM t ORDER BY -id LIMIT 1 FOR UPDATE SKIP LOCKED", "6000"),
+    ("SELECT -id FROM t UNION SELECT a FROM t ORDER BY 1 LIMIT 1", "-6000"),
     ("SELECT count(*) OVER () FROM t ORDER BY id LIMIT 1", "6000"),
     ("SELECT a FROM all_rows() WITH ORDINALITY WHERE id = 5", "1"),
 ];
@@ -72,6 +80,7 @@ fn create(client: &mut Client, placement: &str) {
          CREATE INDEX ON t (a);
          CREATE INDEX ON t (b, a DESC, id) WHERE state = 'new';
          INSERT INTO t SELECT g, CASE WHEN g % 10 > 0 THEN 'new' END, g / 3, g % 7 FROM generate_series(1, {ROWS}) g;
+         CREATE VIEW two AS SELECT id AS n FROM t UNION ALL SELECT a FROM t;
          CREATE FUNCTION all_rows() RETURNS SETOF t LANGUAGE sql STABLE AS 'SELECT * FROM t';
          CREATE OR REPLACE FUNCTION take_one() RETURNS int LANGUAGE plpgsql AS $$ DECLARE taken int; BEGIN
            WITH next AS (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)

@@ -34,6 +34,7 @@ choice!(nested Node, "plan node":
     16 Sample { input, seed },
     17 Sequential { input, operation },
     40 Incremental { input, incremental },
+    41 MergeAppend { inputs, keys },
     18 Nested { outer, inner, nesting },
     19 MergeJoin { left, right, kind, keys, order, residual },
     20 Exchange(exchange),

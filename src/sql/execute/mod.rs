@@ -40,6 +40,7 @@ mod loop_join;
 mod measure;
 pub mod memory;
 pub mod merge;
+mod merge_append;
 pub(crate) mod merge_join;
 pub(crate) mod normalized;
 mod operator;

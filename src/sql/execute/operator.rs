@@ -19,6 +19,7 @@ use super::{
     loop_join::LoopJoin,
     measure::{Clock, Measured, Watched},
     memory::Memory,
+    merge_append::MergeAppend,
     merge_join::MergeJoin,
     portions::Portions,
     project::Project,
@@ -126,6 +127,7 @@ pub(crate) enum Operator {
     /// Rows that another operator has spilled.
     Spilled(Run),
     Append(Append),
+    MergeAppend(Box<MergeAppend>),
     Sample(Box<Sample>),
     Window(Box<WindowAggregate>),
     Numbering(Box<Numbering>),
@@ -186,6 +188,7 @@ impl Operator {
             Node::Filter { .. } | Node::Project { .. } | Node::Sequential { .. } | Node::Incremental { .. } => {
                 was_limited
             }
+            Node::MergeAppend { .. } => was_limited,
             _ => false,
         };
         let operator = fiber::recurse(|| Operator::build_one(node, context, sources))?;
@@ -241,9 +244,9 @@ impl Operator {
                 let (left, right) = (typed(input(left)?, left), typed(input(right)?, right));
                 Operator::MergeJoin(Box::new(MergeJoin::new(left, right, *kind, (keys, order), residual.clone())))
             }
-            Node::Append { inputs } => {
-                let operators = inputs.iter().map(|node| Operator::build(node, context, sources));
-                Operator::Append(Append::new(operators.collect::<Result<Vec<_>>>()?))
+            Node::Append { inputs } => Operator::Append(Append::new(Operator::build_all(inputs, context, sources)?)),
+            Node::MergeAppend { inputs, keys } => {
+                Operator::MergeAppend(Box::new(MergeAppend::new(Operator::build_all(inputs, context, sources)?, keys)))
             }
             Node::Sample { input: below, seed } => {
                 Operator::Sample(Box::new(Sample::new(input(below)?, &super::output_types(below), *seed)))
@@ -262,6 +265,10 @@ impl Operator {
                 Operator::leaf(sources, Source::Virtual { relation, columns, types }, None)
             }
         })
+    }
+
+    fn build_all(nodes: &[Node], context: &Context, sources: &mut Leaves) -> Result<Vec<Operator>> {
+        nodes.iter().map(|node| Operator::build(node, context, sources)).collect()
     }
 
     fn projection(
@@ -389,6 +396,7 @@ impl Operator {
             Operator::MergeJoin(operator) => operator.next(environment),
             Operator::Spilled(run) => environment.spill.read(run).map(Step::from),
             Operator::Append(operator) => operator.next(environment),
+            Operator::MergeAppend(operator) => operator.next(environment),
             Operator::Sample(operator) => operator.next(environment),
             Operator::Window(operator) => operator.next(environment),
             Operator::Numbering(operator) => operator.next(environment),

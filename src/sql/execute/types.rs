@@ -71,6 +71,8 @@ fn types_of(node: &Node) -> Vec<DataType> {
                 output_types(left)
             }
         }
-        Node::Append { inputs } => inputs.first().map(output_types).unwrap_or_default(),
+        Node::Append { inputs } | Node::MergeAppend { inputs, .. } => {
+            inputs.first().map(output_types).unwrap_or_default()
+        }
     }
 }

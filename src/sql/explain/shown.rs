@@ -18,7 +18,7 @@ use crate::{
         execute::{Measured, Measurements, NO_TABLET, Sent, output_types},
         expr::{Aggregate, Expr},
         plan::{
-            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Subplan,
+            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, SortKey, Statement, Subplan,
             coordinated::{Batched, Batching, Incremental, Lateral, Nesting},
             estimate::Estimate,
             write::Change,
@@ -359,12 +359,16 @@ impl Builder<'_, '_> {
                 shown
             }
             Node::Nested { outer, inner, nesting } => self.nested(outer, inner, nesting),
-            Node::Append { inputs } => {
-                let inputs: Vec<Shown> = inputs.iter().map(|input| self.input(input)).collect();
-                let names = inputs.first().map(|input| input.names.clone()).unwrap_or_default();
-                Shown { title: "Append".to_owned(), inputs, names, ..Shown::default() }
-            }
+            Node::Append { inputs } => self.union("Append", inputs, &[]),
+            Node::MergeAppend { inputs, keys } => self.union("Merge Append", inputs, keys),
         }
+    }
+
+    fn union(&mut self, title: &str, inputs: &[Node], keys: &[SortKey]) -> Shown {
+        let inputs: Vec<Shown> = inputs.iter().map(|input| self.input(input)).collect();
+        let names = inputs.first().map(|input| input.names.clone()).unwrap_or_default();
+        let details = Vec::from_iter((!keys.is_empty()).then(|| ("Sort Key", Detail::List(sort_keys(keys, &names)))));
+        Shown { title: title.to_owned(), details, inputs, names, ..Shown::default() }
     }
 
     fn aggregate(&mut self, input: &Node, mode: AggregateMode, groups: &[Expr], aggregates: &[Aggregate]) -> Shown {

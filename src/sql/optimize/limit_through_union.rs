@@ -8,8 +8,8 @@ use super::{
 };
 use crate::sql::plan::expressions::{calls_volatile, is_volatile};
 
-/// Inputs of a union up to which each gets a copy of the sort.
-const INPUTS_MAX: usize = 64;
+/// Inputs of a union up to which each is read in the wanted order.
+pub const INPUTS_MAX: usize = 64;
 
 /// Copies each limit with its sort into the union below them.
 pub fn rule(plan: &mut Plan) {

@@ -37,7 +37,8 @@ pub fn in_unions(plan: &mut Plan, planner: &Planner<'_>) {
     });
 }
 
-fn is_never_true(part: &Expr) -> bool {
+/// Whether a condition is the constant false or NULL.
+pub fn is_never_true(part: &Expr) -> bool {
     matches!(part, Expr::Literal { value: Value::Bool(false) | Value::Null, .. })
 }
 

@@ -3,12 +3,11 @@
 //! Within a partition entries come in key order, forwards or backwards; whoever reads merges the partitions. A column that
 //! is bound to one value has no say in the order.
 
-use super::field_index::virtual_column;
+use super::{field_index::virtual_column, never_true::is_never_true};
 use crate::{
     base::{
         ids::IndexId,
         types::{DataType, TextRules, TypeKind},
-        value::Value,
     },
     catalog::{IndexColumn, Table},
     sql::{
@@ -157,9 +156,8 @@ impl Order<'_> {
 
 /// Whether a sort key is a constant, or a `CASE` whose branches a parameter has all turned off.
 fn is_fixed(key: &Expr) -> bool {
-    let is_off = |when: &Expr| matches!(when, Expr::Literal { value: Value::Bool(false) | Value::Null, .. });
     match key {
-        Expr::Case { branches, otherwise: None, .. } => branches.iter().all(|(when, _)| is_off(when)),
+        Expr::Case { branches, otherwise: None, .. } => branches.iter().all(|(when, _)| is_never_true(when)),
         _ => matches!(key, Expr::Literal { .. }),
     }
 }

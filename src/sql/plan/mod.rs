@@ -115,6 +115,11 @@ pub enum Node {
     Append {
         inputs: Vec<Node>,
     },
+    /// All rows of inputs that are each sorted by `keys`, in that order. Only on the coordinator.
+    MergeAppend {
+        inputs: Vec<Node>,
+        keys: Vec<SortKey>,
+    },
     /// ANALYZE's reading: all rows in, a [`Sample`](crate::sql::statistics::Sample) of them out.
     Sample {
         input: Box<Node>,
@@ -402,7 +407,7 @@ impl Node {
             Node::HashJoin { left, right, .. }
             | Node::LoopJoin { left, right, .. }
             | Node::MergeJoin { left, right, .. } => vec![left, right],
-            Node::Append { inputs } => inputs.iter().collect(),
+            Node::Append { inputs } | Node::MergeAppend { inputs, .. } => inputs.iter().collect(),
         }
     }
 
@@ -434,7 +439,7 @@ impl Node {
             Node::HashJoin { left, right, .. }
             | Node::LoopJoin { left, right, .. }
             | Node::MergeJoin { left, right, .. } => vec![&mut **left, &mut **right],
-            Node::Append { inputs } => inputs.iter_mut().collect(),
+            Node::Append { inputs } | Node::MergeAppend { inputs, .. } => inputs.iter_mut().collect(),
         }
     }
 }

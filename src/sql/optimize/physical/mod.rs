@@ -12,6 +12,7 @@ mod exchange;
 mod first_rows;
 mod join;
 mod lookup;
+mod merge_append;
 mod merge_join;
 mod nested;
 mod partitioning;

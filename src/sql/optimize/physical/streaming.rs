@@ -1,15 +1,19 @@
 //! Plans that stop reading when a LIMIT has its rows, although operators of the coordinator lie between it and the scan.
 //!
-//! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates, lookups and
-//! dependent joins, to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has no
-//! limit of its own, because the planner cannot know how many rows the operators above will need: it gets only an estimate.
+//! The wanted order and number of rows are passed down through projections, filters, row locks, windows, aggregates, unions, lookups
+//! and dependent joins, to an index that has at least the first keys of that order. An [`Incremental`] operator completes the order. The scan has
+//! no limit of its own, because the planner cannot know how many rows the operators above will need: it gets only an estimate.
 
-use super::{Placed, lookup, nested, project, run_condition::RunCondition, sort, ties::tied_rows};
+use super::{Placed, lookup, merge_append, nested, project, run_condition::RunCondition, sort, ties::tied_rows};
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{
+        limits::BATCH_ROWS,
+        types::{DataType, Order, TypeKind},
+    },
     sql::{
         expr::{
             Aggregate, Expr,
+            collation_key::collation_key,
             function::{Volatility, volatility},
             functions::{
                 locks::{locks_or_notifies, skips_locked},
@@ -46,7 +50,7 @@ const BATCH_GUESS: f64 = 16.0;
 const SKIPPED_GUESS: f64 = 8.0;
 
 /// A plan with the rows that are expected of its operators.
-type Source<'p> = (&'p Logical, &'p Rows);
+pub type Source<'p> = (&'p Logical, &'p Rows);
 
 /// The rows of a plan on the coordinator, made as they are read. `None` for a scan alone, which takes the limit into its fragments.
 pub fn first_rows(plan: &Logical, expected: &Rows, wanted: f64, known: &dyn Statistics) -> Option<Placed> {
@@ -133,8 +137,18 @@ impl<'a> Search<'a> {
             _ if is_scan(plan) => sort::streamed_by_index(plan, keys, wanted.ceil(), self.known),
             Logical::Join { .. } => lookup::in_order(plan, expected, keys, wanted, self.known),
             Logical::Nested { .. } => descend(|| self.dependent(source, keys, wanted)),
+            Logical::Append { .. } => {
+                let of_input = |input: Source<'_>| descend(|| self.input_of_union(input, keys, wanted));
+                merge_append::streamed(source, keys, wanted, of_input, self.known)
+            }
             _ => descend(|| self.over_input(source, keys, wanted)),
         }
+    }
+
+    /// The same for an input of a union. A scan takes none of this search's steps, because a union may have many.
+    fn input_of_union(&self, source: Source<'_>, keys: &[SortKey], wanted: f64) -> Option<Placed> {
+        let own = Search { may_sort: self.may_sort, ..Search::new(self.known) };
+        if is_scan(source.0) { &own } else { self }.sorted(source, keys, wanted.min(source.1.rows).max(1.0), None)
     }
 
     /// The same for a dependent join. It keeps the order of its outer rows, and for a single outer row that of the inner ones.
@@ -185,7 +199,9 @@ impl<'a> Search<'a> {
                 let predicate = conjunction(predicate.clone())?;
                 Some(below.over(rows, checks, |input| Node::Filter { input, predicate }))
             }
-            Logical::Sort { input, keys: own } => self.sorted((input, below), longer_order(own, keys)?, wanted, None),
+            Logical::Sort { input, keys: own } => {
+                self.sorted((input, below), longer_order(own, keys, input)?, wanted, None)
+            }
             Logical::Sequential { input, operation } => {
                 let source = Some((&**input, below)).filter(|_| are_within(keys, input.width()))?;
                 let (needed, calls) = match &**operation {
@@ -202,14 +218,31 @@ impl<'a> Search<'a> {
                 Some(below.over(rows, own_cost, |input| Node::Sequential { input, operation }))
             }
             Logical::Aggregate { input, groups, aggregates } => {
+                let needed = needed.min(self.rows_in_union((input, below), groups, wanted));
                 self.grouped((input, below), (groups, aggregates), keys, (rows, needed))
             }
-            // Without an order, the ordinary operator puts its rows out as they come.
-            Logical::Distinct { input } if !keys.is_empty() => {
-                self.grouped((input, below), (&columns(input.types()), &[]), keys, (rows, needed))
+            Logical::Distinct { input } => {
+                let groups = columns(input.types());
+                let needed = needed.min(self.rows_in_union((input, below), &groups, wanted));
+                if !keys.is_empty() {
+                    return self.grouped((input, below), (&groups, &[]), keys, (rows, needed));
+                }
+                // The ordinary operator puts its rows out as they come too, and drops duplicates in the fragments.
+                let source = Some((&**input, below)).filter(|_| needed < below.rows.min(BATCH_ROWS as f64))?;
+                let below = self.streamed(source, keys, needed)?;
+                let own_cost = below.rows() * cost::PROBED;
+                Some(below.over(rows, own_cost, |input| Node::Distinct { input }))
             }
             _ => None,
         }
+    }
+
+    /// The rows that so many groups of a union have, whose columns have no estimates of their own. Infinite for another plan.
+    fn rows_in_union(&self, (plan, expected): Source<'_>, groups: &[Expr], count: f64) -> f64 {
+        if !merge_append::has_union(plan) {
+            return f64::INFINITY;
+        }
+        count * tied_rows(plan, expected, &Vec::from_iter(groups.iter().cloned().map(ascending)), self.known)
     }
 
     /// An aggregate in the order of some of its groups, of which `rows` are wanted. Those take `needed` rows of its input.
@@ -229,10 +262,13 @@ impl<'a> Search<'a> {
             Some((self.presorted(source, &of_input, needed)?, keys))
         };
         let by_group = |(position, group): (usize, &Expr)| {
-            // The binder gives the keys of a collation another form.
-            let data_type =
-                Some(group.data_type()).filter(|it| it.collation().is_none_or(|it| it.locale().is_none()))?;
-            by(vec![SortKey { expression: column(position, data_type), descending: false, nulls_first: false }])
+            let group = column(position, group.data_type());
+            // Any order keeps a group together. An index has that of the collation, and a primary key that of the bytes.
+            let collated = match Order::of(group.data_type()) {
+                Order::Collated { rules, .. } => collation_key(group.clone(), rules).ok(),
+                _ => None,
+            };
+            collated.into_iter().chain([group]).find_map(|key| by(vec![ascending(key)]))
         };
         let ((below, presorted), keys) = match keys {
             [] => groups.iter().enumerate().take(PREFIX_KEYS_MAX).find_map(by_group)?,
@@ -252,6 +288,10 @@ fn effects_of_queues(condition: &Expr) -> usize {
     let mut count = usize::from(locks_or_notifies(condition));
     walk(condition, &mut |part| count += needed_by(part).map_or(0, |_| effects(part)));
     count
+}
+
+fn ascending(expression: Expr) -> SortKey {
+    SortKey { expression, descending: false, nulls_first: false }
 }
 
 fn is_volatile_call(call: &SetCall) -> bool {
@@ -305,10 +345,15 @@ fn is_one_for_equal_values(key: &Expr) -> bool {
         || !any(key, &|part| matches!(part, Expr::Column { data_type, .. } if !has_one_form(*data_type)))
 }
 
-/// The order that satisfies two, if one begins with the other.
-fn longer_order<'k>(one: &'k [SortKey], other: &'k [SortKey]) -> Option<&'k [SortKey]> {
+/// The order that satisfies two over a plan, if one begins with the other. One may compute a key that the other has as a column.
+fn longer_order<'k>(one: &'k [SortKey], other: &'k [SortKey], plan: &Logical) -> Option<&'k [SortKey]> {
+    let computed = |key: &SortKey| match plan {
+        Logical::Project { expressions, .. } => key_behind(key, expressions).map(|key| key.expression),
+        _ => None,
+    };
     let is_same = |(a, b): (&SortKey, &SortKey)| {
-        (a.descending, a.nulls_first) == (b.descending, b.nulls_first) && a.expression.is_same(&b.expression)
+        (a.descending, a.nulls_first) == (b.descending, b.nulls_first)
+            && (a.expression.is_same(&b.expression) || computed(a).zip(computed(b)).is_some_and(|(a, b)| a.is_same(&b)))
     };
     one.iter().zip(other).all(is_same).then_some(if one.len() >= other.len() { one } else { other })
 }

@@ -45,6 +45,11 @@ fn tied_part(plan: &Logical, expected: &Rows, mut read: BTreeSet<usize>, known: 
         Logical::Join { left: input, .. }
         | Logical::Nested { outer: input, .. }
         | Logical::Sequential { input, .. } => (input, 0, read.range(..input.width()).copied().collect()),
+        Logical::Append { inputs } => {
+            let tied = |(input, below): (&Logical, &Rows)| below.rows * tied_part(input, below, read.clone(), known);
+            let rows: f64 = descend(|| inputs.iter().zip(&expected.inputs).map(tied).sum());
+            return (rows / expected.rows.max(1.0)).min(1.0);
+        }
         _ => return 1.0,
     };
     expected.inputs.get(place).map_or(1.0, |below| descend(|| tied_part(input, below, read, known)))
