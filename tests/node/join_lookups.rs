@@ -27,10 +27,12 @@ const QUERIES: &[(&str, &str)] = &[
     ),
     ("EXECUTE series (1, 10)", "20"),
     ("EXECUTE below (6)", "10"),
+    ("EXECUTE page (5)", "5"),
     (
         "WITH m AS (UPDATE few SET name = name WHERE id = 1 RETURNING id) SELECT count(*) FROM m JOIN big ON a = m.id",
         "2",
     ),
+    ("SELECT count(*) FROM big WHERE id IN (SELECT id FROM unanalyzed)", "2"),
     ("SELECT count(*) FROM unanalyzed u JOIN big ON a = u.id", "4"),
 ];
 
@@ -58,12 +60,13 @@ fn check(nodes: &[Node]) {
         "ANALYZE big, few",
         "PREPARE series (int, int) AS SELECT count(*) FROM generate_series($1, $2) g JOIN big ON a = g",
         "PREPARE below (int) AS SELECT count(*) FROM big o JOIN big ON big.a = o.id WHERE o.id < $1",
+        "PREPARE page (int) AS SELECT count(*) FROM (SELECT id FROM big ORDER BY id LIMIT $1) o JOIN big USING (id)",
         "CREATE TABLE unanalyzed AS SELECT id FROM few WHERE id < 3",
     ];
     for statement in statements {
         ask(&mut client, |client| client.batch_execute(statement));
     }
-    // The last query comes first, before the rows of its table are counted.
+    // The last queries come first, before the rows of their table are counted.
     for &query in QUERIES.iter().rev() {
         let read = scanned(nodes, &mut client, query);
         assert!(read < FEW, "{read} rows for {query:?}");

@@ -44,6 +44,8 @@ const FAN_OUT: f64 = 10.0;
 pub const ITERATIONS: f64 = 10.0;
 /// Rows that a query locks under a LIMIT whose count is not known yet: as a rule the next jobs of a queue.
 const LOCKED_ROWS: f64 = 10.0;
+/// Rows of any other LIMIT whose count is not known yet.
+pub(super) const LIMIT_GUESS: f64 = 100.0;
 /// Keeps the products of many joins finite.
 const ROWS_MAX: f64 = 1e100;
 
@@ -113,21 +115,21 @@ pub(super) struct Estimator<'a> {
     known: &'a dyn Statistics,
     origins: BTreeMap<Id, Origin>,
     scans: Vec<Scanned>,
-    /// Whether the plans read a table, and whether they read a large one that is analyzed.
-    has_tables: bool,
+    /// The scans that were noted, and whether one of them reads a large table that is analyzed.
+    noted_scans: usize,
     has_large_table: bool,
 }
 
 impl<'a> Estimator<'a> {
     pub fn new(known: &'a dyn Statistics) -> Estimator<'a> {
-        Estimator { known, origins: BTreeMap::new(), scans: Vec::new(), has_tables: false, has_large_table: false }
+        Estimator { known, origins: BTreeMap::new(), scans: Vec::new(), noted_scans: 0, has_large_table: false }
     }
 
     /// Notes the tables of a plan. They matter to the estimates of all that is joined with it.
     pub fn note_tables(&mut self, plan: &Plan) {
         for plan in plan.operators() {
             if let Operator::Scan(scan) = &plan.operator {
-                self.has_tables = true;
+                self.noted_scans += 1;
                 self.has_large_table |= self.known.analyzed(&scan.table).is_some_and(|it| it.rows >= LARGE_ROWS);
             }
         }
@@ -161,6 +163,12 @@ impl<'a> Estimator<'a> {
             }
             Operator::Distinct => self.grouped(&plan.ids, below),
             Operator::Sort(_) | Operator::Barrier(_) => below,
+            // The guess lets a join look up the rows of a large table.
+            Operator::Limit { limit: Some(limit), .. }
+                if self.has_large_table && self.noted_scans > 1 && !matches!(limit, Expr::Literal { .. }) =>
+            {
+                below.min(LIMIT_GUESS)
+            }
             Operator::Limit { limit, .. } => below.min(literal_count(limit.as_ref())),
             Operator::Join { kind, condition } => self.join(*kind, condition, below, &plan.inputs[1]),
             Operator::Append { .. } => plan.inputs.iter().map(|input| input.rows).sum(),
@@ -209,7 +217,7 @@ impl<'a> Estimator<'a> {
                     return *expected as f64;
                 }
                 // Without a table there are no lookups to gain, and a join of such rows keeps the order in which it was written.
-                _ if !self.has_tables => GENERATED_ROWS,
+                _ if self.noted_scans == 0 => GENERATED_ROWS,
                 _ => self.generated(generator).map_or(GENERATED_ROWS, |rows| rows.clamp(1.0, GENERATED_ROWS)),
             },
             _ => GENERATED_ROWS,

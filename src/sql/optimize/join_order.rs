@@ -11,7 +11,7 @@ mod search;
 use super::{
     Planner, descend,
     equality::Classes,
-    estimate::{literal_count, locks_rows},
+    estimate::{LIMIT_GUESS, literal_count, locks_rows},
     physical::sum_of_limits,
     tree::{Operator, Plan},
 };
@@ -31,8 +31,6 @@ use std::collections::BTreeSet;
 
 /// Relations for which every order is weighed.
 const EXACT_MAX: usize = 10;
-/// Rows of a LIMIT whose count is not known yet.
-const LIMIT_GUESS: f64 = 100.0;
 
 /// Only so many rows are read, in the order of some keys.
 #[derive(Clone, Copy)]

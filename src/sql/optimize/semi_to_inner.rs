@@ -3,6 +3,7 @@
 //! If few right rows can be looked up in a large left table, their duplicates are removed to make it so.
 
 use super::{
+    cost,
     equality::{key_of, sides},
     estimate::Estimator,
     key_value::column_of,
@@ -12,7 +13,11 @@ use super::{
 };
 use crate::sql::{
     expr::Expr,
-    plan::{JoinKind, expressions::is_volatile, statistics::Statistics},
+    plan::{
+        JoinKind,
+        expressions::{columns_of, is_volatile},
+        statistics::Statistics,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -38,9 +43,19 @@ fn keys_to_look_up(left: &Plan, right: &mut Plan, condition: &[Expr], known: &dy
     let defined = right.defined();
     let keys = condition.iter().map(|part| key_of(part, &defined)).collect::<Option<BTreeSet<Id>>>()?;
     let mut targets: Vec<Id> = condition.iter().filter_map(|part| column_of(sides(part, &defined)?.1)).collect();
-    let first = *targets.first()?;
+    let first = match targets.first() {
+        Some(first) => *first,
+        None => *columns_of(sides(condition.first()?, &defined)?.1).first()?,
+    };
     let scan = left.operators().find(|plan| plan.ids.contains(&first))?;
     targets.retain(|id| scan.ids.contains(id));
-    let lookup = scan_cost::of_lookup(scan, &targets, known)?;
-    (Estimator::new(known).annotate(right) * lookup < scan_cost::of_all(scan, known)).then_some(keys)
+    let lookup = if targets.is_empty() {
+        // An index on an expression may serve it.
+        cost::LOOKUP_MARGIN * scan_cost::of_search(scan, &Vec::from_iter(condition), known)?
+    } else {
+        scan_cost::of_lookup(scan, &targets, known)?
+    };
+    let mut estimator = Estimator::new(known);
+    estimator.note_tables(scan);
+    (estimator.annotate(right) * lookup < scan_cost::of_all(scan, known)).then_some(keys)
 }
