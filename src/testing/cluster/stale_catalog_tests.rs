@@ -124,15 +124,21 @@ fn a_plan_from_before_a_missed_revocation_is_caught() {
 
 const WRITABLE: &str = "DROP TABLE IF EXISTS d, c; CREATE TABLE d (id INT PRIMARY KEY, a INT); INSERT INTO d VALUES (7, 7); \
                         CREATE TABLE c (id INT PRIMARY KEY, d INT REFERENCES d); GRANT ALL ON d, c TO team; GRANT team TO clerk";
-const ONE_ROW: &str = "INSERT INTO d VALUES (8, 8)";
+const WRITES: [&str; 5] = [
+    "INSERT INTO d VALUES (8, 8)",
+    "INSERT INTO d VALUES (8, 8), (9, 9), (10, 10), (11, 11)",
+    "INSERT INTO c VALUES (1, 7)",
+    "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO d VALUES (8, 8); COMMIT",
+    "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE d SET a = 8 WHERE id = 7; COMMIT",
+];
 
 /// What the third node answers to each write of a role right after it has missed that the role lost its privileges.
-async fn writes_after_missing_revocation(scenario: &Scenario, writes: &[&str]) -> Vec<String> {
+async fn writes_after_missing_revocation(scenario: &Scenario) -> Vec<String> {
     scenario.env.sleep(BALANCED).await;
     let administrator = &mut session(&scenario.machines.all[0]);
     ask(administrator, "CREATE ROLE clerk; CREATE ROLE team").await.unwrap();
     let mut answers = Vec::new();
-    for write in writes {
+    for write in WRITES {
         let answer = after_missing_with(scenario, (WRITABLE, "SET ROLE clerk"), LEAVE, write).await;
         let rows = ask(administrator, "SELECT sum(a) + (SELECT count(*) FROM c) FROM d").await.unwrap();
         assert_eq!(answer.contains("permission denied"), rows == "Int8(7)\nSELECT 1", "{write}: {answer}, {rows}");
@@ -144,14 +150,7 @@ async fn writes_after_missing_revocation(scenario: &Scenario, writes: &[&str]) -
 #[test]
 fn a_node_that_missed_a_revocation_writes_no_row() {
     with_table(|scenario| async move {
-        let writes = [
-            ONE_ROW,
-            "INSERT INTO d VALUES (8, 8), (9, 9), (10, 10), (11, 11)",
-            "INSERT INTO c VALUES (1, 7)",
-            "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO d VALUES (8, 8); COMMIT",
-            "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE d SET a = 8 WHERE id = 7; COMMIT",
-        ];
-        let answers = writes_after_missing_revocation(&scenario, &writes).await;
+        let answers = writes_after_missing_revocation(&scenario).await;
         assert!(answers.iter().all(|answer| answer.contains("permission denied")), "{answers:?}");
     });
 }
@@ -160,7 +159,9 @@ fn a_node_that_missed_a_revocation_writes_no_row() {
 fn a_tablet_that_trusts_the_plan_of_a_write_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsReadSchemas);
     with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
-        assert_eq!(writes_after_missing_revocation(&scenario, &[ONE_ROW]).await, ["INSERT 0 1"]);
+        // Some writes look for their leader until the catalog has arrived.
+        let answers = writes_after_missing_revocation(&scenario).await;
+        assert!(answers.iter().any(|answer| !answer.contains("permission denied")), "{answers:?}");
     });
 }
 
