@@ -33,7 +33,7 @@ const CORRELATED_POWER: f64 = 0.75;
 const EXPRESSION_DISTINCT: f64 = 200.0;
 /// Rows of a set-returning function.
 const GENERATED_ROWS: f64 = 1000.0;
-/// Rows of a table that nobody has counted, beside an analyzed one of `LARGE_ROWS` or more. A large table would have been analyzed
+/// Rows of a table that has no row count yet, beside an analyzed one of `LARGE_ROWS` or more. A large table would have been analyzed
 /// as well, unless it was filled a moment ago.
 const UNCOUNTED_ROWS: f64 = 50.0;
 const LARGE_ROWS: f64 = 10_000.0;

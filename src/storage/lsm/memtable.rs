@@ -6,7 +6,7 @@
 //! It does not know about snapshots or limits: the engine seals it when it is large enough.
 //!
 //! Invariants: entries are ordered by user key, newest version first; an entry's bytes never change; writing a version
-//! (key and timestamp) a second time replaces it for new readers, while those who hold the old one keep it. A large batch
+//! (key and timestamp) a second time replaces it for new readers, while readers that hold the old one keep it. A large batch
 //! also replaces aborted versions of its keys, which no reader sees.
 
 use super::arena::{Arena, Mark, Place};
