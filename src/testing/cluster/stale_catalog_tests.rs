@@ -122,36 +122,45 @@ fn a_plan_from_before_a_missed_revocation_is_caught() {
     }
 }
 
-const WRITABLE: &str = "DROP TABLE IF EXISTS d, c; CREATE TABLE d (id INT PRIMARY KEY, a INT); INSERT INTO d VALUES (7, 7); \
-                        CREATE TABLE c (id INT PRIMARY KEY, d INT REFERENCES d); GRANT ALL ON d, c TO team; GRANT team TO clerk";
+const WRITABLE: &str = "DROP TABLE IF EXISTS d, c, e; CREATE TABLE d (id INT PRIMARY KEY, a INT); \
+                        INSERT INTO d SELECT g, 0 FROM generate_series(1, 9) g; CREATE TABLE e (id INT PRIMARY KEY); \
+                        CREATE TABLE c (id INT PRIMARY KEY, d INT REFERENCES d); GRANT ALL ON d, c, e TO team; GRANT team TO clerk";
+const CHANGED_ROWS: &str = "SELECT sum(a) + (SELECT count(*) FROM c) + (SELECT count(*) FROM e) FROM d";
 const WRITES: [&str; 5] = [
-    "INSERT INTO d VALUES (8, 8)",
-    "INSERT INTO d VALUES (8, 8), (9, 9), (10, 10), (11, 11)",
-    "INSERT INTO c VALUES (1, 7)",
-    "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO d VALUES (8, 8); COMMIT",
-    "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE d SET a = 8 WHERE id = 7; COMMIT",
+    "INSERT INTO e VALUES (KEY)",
+    "INSERT INTO e VALUES (KEY), (KEY + 1)",
+    "INSERT INTO c VALUES (KEY, KEY)",
+    "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO e VALUES (KEY); COMMIT",
+    "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE d SET a = 1 WHERE id = KEY; COMMIT",
 ];
 
-/// What the third node answers to each write of a role right after it has missed that the role lost its privileges.
-async fn writes_after_missing_revocation(scenario: &Scenario) -> Vec<String> {
+/// The writes that the third node makes for a role right after it has missed that the role lost its privileges.
+async fn written_after_missing_revocation(scenario: &Scenario) -> Vec<&'static str> {
     scenario.env.sleep(BALANCED).await;
     let administrator = &mut session(&scenario.machines.all[0]);
     ask(administrator, "CREATE ROLE clerk; CREATE ROLE team").await.unwrap();
-    let mut answers = Vec::new();
-    for write in WRITES {
-        let answer = after_missing_with(scenario, (WRITABLE, "SET ROLE clerk"), LEAVE, write).await;
-        let rows = ask(administrator, "SELECT sum(a) + (SELECT count(*) FROM c) FROM d").await.unwrap();
-        assert_eq!(answer.contains("permission denied"), rows == "Int8(7)\nSELECT 1", "{write}: {answer}, {rows}");
-        answers.push(answer);
+    let mut written = Vec::new();
+    for form in WRITES {
+        // For a partition that the node has led itself, it looks for the new leader until the catalog has arrived.
+        for key in ["5", "6", "7", "8"] {
+            let write = form.replace("KEY", key);
+            let answer = after_missing_with(scenario, (WRITABLE, "SET ROLE clerk"), LEAVE, &write).await;
+            let is_refused = answer.starts_with("42501") || answer.starts_with("40001");
+            let changed = ask(administrator, CHANGED_ROWS).await.unwrap();
+            assert_eq!(is_refused, changed == "Int8(0)\nSELECT 1", "{write}: {answer}, {changed}");
+            if !is_refused {
+                written.push(form);
+                break;
+            }
+        }
     }
-    answers
+    written
 }
 
 #[test]
 fn a_node_that_missed_a_revocation_writes_no_row() {
     with_table(|scenario| async move {
-        let answers = writes_after_missing_revocation(&scenario).await;
-        assert!(answers.iter().all(|answer| answer.contains("permission denied")), "{answers:?}");
+        assert_eq!(written_after_missing_revocation(&scenario).await, [""; 0]);
     });
 }
 
@@ -159,9 +168,9 @@ fn a_node_that_missed_a_revocation_writes_no_row() {
 fn a_tablet_that_trusts_the_plan_of_a_write_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsReadSchemas);
     with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
-        // Some writes look for their leader until the catalog has arrived.
-        let answers = writes_after_missing_revocation(&scenario).await;
-        assert!(answers.iter().any(|answer| !answer.contains("permission denied")), "{answers:?}");
+        // The catalog arrives before the other two are done.
+        let written = written_after_missing_revocation(&scenario).await;
+        assert!([0, 3, 4].iter().all(|&form| written.contains(&WRITES[form])), "{written:?}");
     });
 }
 
