@@ -153,7 +153,8 @@ fn seats(scenario: &Scenario, tablet: TabletId) -> Vec<Seat> {
 #[test]
 fn a_replica_stays_exactly_if_its_move_was_cancelled() {
     for (seed, mode) in seeds(1..2).flat_map(|seed| MODES.map(|mode| (seed, mode))) {
-        with_table_of(small(seed), move |scenario| async move {
+        // Some seeds begin with a single node, which has no replica to move.
+        with_table_of(Plan { restarts: Vec::new(), ..small(seed) }, move |scenario| async move {
             let scenario = &scenario;
             for factor in [1, 2] {
                 let (table, mut race) = (format!("of_{factor}"), Race::within(2000));
