@@ -30,8 +30,7 @@ use std::sync::Arc;
 
 /// Whether the statement is a whole transaction whose commit concerns nothing but its rows. It then need not open one.
 pub fn commits_alone(execution: &Execution<'_>) -> bool {
-    let connection = &*execution.connection;
-    execution.is_autocommit() && !connection.advisory.is_in_use() && !connection.temporary.acts_on_commit()
+    execution.is_autocommit() && execution.connection.has_only_rows_pending()
 }
 
 /// The result of a statement that has changed one row, from the values of RETURNING.
@@ -167,7 +166,10 @@ async fn buffer(
 ) -> Result<()> {
     let lock_timeout = execution.connection.lock_timeout();
     // Only between the client's statements does the session send a deferred row, and no timeout of this one would apply then.
-    let may_defer = table.primary_key.is_none() && execution.state.depth == 0 && lock_timeout.is_none();
+    let may_defer = table.primary_key.is_none()
+        && execution.state.depth == 0
+        && lock_timeout.is_none()
+        && execution.connection.has_only_rows_pending();
     let open = execution.transaction();
     open.begin_statement();
     open.add_contacted([tablet]);

@@ -19,7 +19,6 @@ pub async fn serve(execution: &mut Execution<'_>, call: OutcomeCall) -> Result<V
             let open = execution.connection.open_transaction();
             let id = open.kv.id();
             if is_recorded && open.outcome.is_none() {
-                open.kv.forbid_one_hop_commit();
                 open.outcome = Some(cancel.race(OutcomeRow::create(&kv, id)).await?);
             }
             Ok(Value::Int8(id.0 as i64))

@@ -45,6 +45,7 @@ pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatc
     // Not raced against a cancel: once it is sent its outcome must be known.
     if may_commit
         && !execution.state.has_effects()
+        && execution.connection.has_only_rows_pending()
         && execution.transaction().try_commit_with(batch).await.map_err(|it| execution.connection.named(it))?
     {
         execution.connection.end_committed_transaction();

@@ -58,11 +58,10 @@ impl AdvisoryLocks {
         self.owner.is_some()
     }
 
-    /// Ties a transaction to the locks: deadlocks may run through both, and its commit has to check them.
+    /// Ties a transaction to the locks: deadlocks may run through both.
     pub(super) fn attach(&self, kv: &Kv, open: &mut SessionTransaction) {
         if let Some(owner) = &self.owner {
             open.link = Some(kv.link(owner.kv.id(), open.kv.id()));
-            open.kv.forbid_one_hop_commit();
         }
     }
 
@@ -205,7 +204,6 @@ impl Connection {
         // While the owner waits, the transaction depends on it, and not the other way round.
         open.link = None;
         open.link = Some(kv.link(open.kv.id(), owner.kv.id()));
-        open.kv.forbid_one_hop_commit();
         owner.unfinished = Some(owner.kv.statement() + 1);
         let locking = async {
             let is_locked = owner.kv.lock_name(LockTarget::Advisory(key), (mode, waits), timeout).await?;

@@ -313,8 +313,6 @@ impl Connection {
         }
         let (current, kv) = (self.catalog(), &mut self.open_transaction().kv);
         kv.begin_statement();
-        // The statement may go on after a nested one has written.
-        kv.forbid_one_hop_commit();
         let statement = kv.statement();
         self.temporary.begin_change(statement, current);
         if let Some(open) = &self.transaction {
@@ -520,6 +518,7 @@ impl Connection {
             style: Style { types: catalog.types().within(self.database), ..self.settings.style().clone() },
             user: actor.name.into(),
             role: Some(actor.role),
+            definer: self.definer,
             database: self.database_name.clone(),
             search_path: self.with_scope(&catalog, |scope| scope.search_path.iter().filter(exists).cloned().collect()),
             settings: self.settings.all().into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),

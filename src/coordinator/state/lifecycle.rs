@@ -20,9 +20,6 @@ impl Connection {
             open.kv.set_session(self.process_id);
             open.kv.set_level(self.settings.level());
             open.kv.recorder().set_statement_storages(&self.statement_storages);
-            if self.temporary.acts_on_commit() {
-                open.kv.forbid_one_hop_commit();
-            }
             self.advisory.attach(self.core.shard.kv(), &mut open);
             self.activity.begin_transaction(open.kv.id(), open.started_micros);
             open
@@ -69,7 +66,7 @@ impl Connection {
         if matches!(action, Action::Notify(_)) {
             self.core.shard.router().require_feature(Feature::ApplicationSql)?;
         }
-        self.open_transaction().kv.forbid_one_hop_commit();
+        self.open_transaction();
         let memory = self.settings.memory();
         let limits = crate::fragment::scratch::SpillLimits { memory_bytes: memory.work, file_bytes: memory.temporary };
         let Some(open) = &mut self.transaction else { return Ok(()) };
@@ -85,6 +82,15 @@ impl Connection {
         }
         self.granted.note_release(since);
         self.temporary.undo_since(since);
+    }
+
+    /// Whether a commit now would have nothing to do but commit rows. Every shortcut past the full commit asks this at its last
+    /// moment, because a function or trigger of the running statement may have added work.
+    #[inline]
+    pub fn has_only_rows_pending(&self) -> bool {
+        !self.advisory.is_in_use()
+            && !self.temporary.acts_on_commit()
+            && self.transaction.as_ref().is_none_or(|open| open.has_only_rows_pending() && !self.temporary.is_changed())
     }
 
     /// Forgets a transaction that has committed in one hop.
@@ -116,15 +122,7 @@ impl Connection {
         {
             self.temporary.begin_change(u32::MAX, current);
         }
-        let has_more = |open: &SessionTransaction| {
-            !open.deferred.is_empty()
-                || open.kv.catalog_change().is_some()
-                || !open.audited.is_empty()
-                || !open.actions.is_empty()
-                || open.outcome.is_some()
-                || self.advisory.is_in_use()
-        };
-        if self.transaction.as_ref().is_some_and(has_more) {
+        if self.transaction.is_some() && !self.has_only_rows_pending() {
             // Boxed: every commit would have to have room for it.
             return Box::pin(self.commit_mixed()).await;
         }

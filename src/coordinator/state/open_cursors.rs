@@ -60,6 +60,12 @@ impl OpenCursors {
         self.uses.iter().filter_map(Weak::upgrade)
     }
 
+    /// Whether no cursor is open.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.uses.iter().all(|cursor| cursor.strong_count() == 0)
+    }
+
     /// False for a cursor WITH HOLD of an earlier transaction.
     pub fn contains(&self, cursor: &Rc<CursorUse>) -> bool {
         self.iter().any(|other| Rc::ptr_eq(&other, cursor))

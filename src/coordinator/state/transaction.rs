@@ -80,6 +80,37 @@ impl SessionTransaction {
         }
     }
 
+    /// Its part of [`Connection::has_only_rows_pending`](super::connection::Connection::has_only_rows_pending).
+    pub(super) fn has_only_rows_pending(&self) -> bool {
+        // No `..`: a new field must not compile until it is decided whether it gives the commit work.
+        let SessionTransaction {
+            kv,
+            deferred,
+            audited,
+            constraints,
+            cursors,
+            actions,
+            outcome,
+            made: _,
+            explicit: _,
+            failed: _,
+            earlier_statements: _,
+            has_queried: _,
+            locks_before_change: _,
+            link: _,
+            savepoints: _,
+            started_micros: _,
+        } = self;
+        kv.catalog_change().is_none()
+            && deferred.is_empty()
+            && audited.is_empty()
+            && constraints.is_empty()
+            // The commit has to keep those WITH HOLD.
+            && cursors.is_empty()
+            && actions.is_empty()
+            && outcome.is_none()
+    }
+
     /// Between two statements: under READ COMMITTED the next one takes a new snapshot.
     pub fn end_statement_snapshot(&mut self) {
         self.has_queried |= self.kv.snapshot().is_some();

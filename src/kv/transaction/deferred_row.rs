@@ -122,7 +122,7 @@ fn hold_table(
         && transaction.table_locks.is_empty()
         && transaction.catalog_change.is_none()
         && transaction.level != Level::Serializable
-        && !transaction.needs_full_commit
+        && !transaction.relies_on_names
         && !transaction.has_deferred_row()
         && leader(router, tablet).is_some();
     let keyspace = catalog.keyspace(table.keyspace).filter(|keyspace| is_possible && !keyspace.is_changing())?;

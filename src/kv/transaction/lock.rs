@@ -99,7 +99,7 @@ impl Transaction {
 
     /// Makes the commit fail if the names that the transaction has locked were lost.
     pub fn rely_on_names(&mut self) {
-        (self.relies_on_names, self.needs_full_commit) = (true, true);
+        self.relies_on_names = true;
     }
 
     /// Releases the locks of one statement, or ends its wait. The transaction must have no other call in flight.

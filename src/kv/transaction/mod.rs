@@ -128,8 +128,6 @@ pub struct Transaction {
     level: Level,
     /// The last statement that has begun to change the catalog.
     catalog_statement: u32,
-    /// See [`Transaction::forbid_one_hop_commit`].
-    needs_full_commit: bool,
     /// See [`Transaction::rely_on_names`].
     relies_on_names: bool,
     /// What its writes send as [`TableUses::planned_with`].
@@ -183,7 +181,6 @@ impl Transaction {
             placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
-            needs_full_commit: false,
             relies_on_names: false,
             planned_with: 0,
             deferred: RefCell::new(None),
@@ -211,11 +208,6 @@ impl Transaction {
             self.reads.recorder =
                 if level == Level::Serializable { Recorder::recording() } else { Recorder::default() };
         }
-    }
-
-    /// For a caller that has more to do before or after the commit: [`Transaction::try_commit_with`] declines from now on.
-    pub fn forbid_one_hop_commit(&mut self) {
-        self.needs_full_commit = true;
     }
 
     /// Number of the running statement; 0 before the first.

@@ -210,7 +210,7 @@ impl Transaction {
     pub fn may_commit_in_one_hop(&self) -> bool {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
         let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
-        is_fresh && !self.needs_full_commit && !self.reads.recorder.has_reads()
+        is_fresh && self.catalog_change.is_none() && !self.relies_on_names && !self.reads.recorder.has_reads()
     }
 
     /// Follows such a call. Earlier statements may have locked rows that they then did not change.
