@@ -54,7 +54,7 @@ pub use partitions::{
 pub(crate) use session::point_reads::{PointAnswer, PointReads};
 pub use session::{
     Session,
-    lookahead::{Lookahead, Reach},
+    lookahead::{Extent, Lookahead, Reach},
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
     tag::Tag,

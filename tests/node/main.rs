@@ -38,6 +38,7 @@ mod harness;
 mod hot_spots;
 mod http;
 mod http_fuzz;
+mod implicit_transactions;
 mod import;
 mod inspect;
 mod io_backend;

@@ -126,8 +126,8 @@ fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
         _ if !statement.subplans.is_empty() => false,
         // The reads of a pipeline share the snapshot of the first.
         _ if !has_snapshot && !execution.state.ahead.has_expected() && is_left_to_leader(execution, statement) => true,
-        // It reads what its tablet has now.
-        Body::PointRead(_) => execution.connection.transaction.is_none(),
+        // It reads what its tablet has now, and no later statement has to agree with that.
+        Body::PointRead(_) => execution.is_autocommit(),
         // It reads nothing; but statements after it would, at its snapshot.
         Body::Insert(insert) => execution.is_autocommit() && reads_nothing(insert),
         Body::Utility(utility) => utility.is_brief(),

@@ -1,7 +1,7 @@
 //! Decides whether a statement may read on this node's followers (`distdb.read_from`): leader-follower tables at a follower's
 //! latest commit, or Raft tables at a closed timestamp.
 
-use super::{Execution, nested::locks_rows};
+use super::{Execution, nested::locks_rows, read::is_read};
 use crate::{
     base::{fiber, ids::TabletId, session::SessionToken},
     catalog::{Catalog, Keyspace, ReplicationMode, TableKind},
@@ -58,11 +58,7 @@ pub async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, st
         let keyspace = table.and_then(|table| catalog.keyspace(table.keyspace));
         keyspace.is_some_and(|keyspace| keyspace.replication.mode == ReplicationMode::Raft)
     };
-    let is_alone = match &statement.body {
-        Body::PointRead(_) => connection.transaction.is_none(),
-        Body::Query(_) => execution.is_autocommit() && !locks_rows(statement),
-        _ => false,
-    };
+    let is_alone = execution.is_autocommit() && is_read(statement) && !locks_rows(statement);
     // A function may write, or read tables of any kind.
     let calls_routine = statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }));
     let reads_raft = !statement.dependencies.is_empty() && statement.dependencies.iter().all(is_raft);

@@ -136,10 +136,7 @@ fn may_read_ranges(execution: &Execution<'_>) -> bool {
 
 /// Whether a program needs no transaction: no later statement has to agree with what it reads.
 fn is_alone(execution: &Execution<'_>, program: &ReadProgram) -> bool {
-    match program.is_point {
-        true => execution.connection.transaction.is_none(),
-        false => !program.locks && execution.is_autocommit() && execution.state.closed.is_none(),
-    }
+    execution.is_autocommit() && (program.is_point || !program.locks && execution.state.closed.is_none())
 }
 
 /// What a program reads at the leaders, and the snapshot that keeps those versions if no transaction does.

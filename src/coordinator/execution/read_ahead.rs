@@ -8,8 +8,8 @@
 //!   other statement, any failure, and any read that is not the expected one discard all rows.
 //! - In a transaction the rows are read at its snapshot, with its own writes. Under READ COMMITTED that is the snapshot of the first
 //!   read, which is taken after all have arrived and after every earlier statement has its locks.
-//! - Outside of one, a read must not see an older state than the read before it. So the rows end with the first one that does not
-//!   predate the batch (`kv/reads.rs`), and the others are read again.
+//! - A read that is a transaction of its own must not see an older state than the read before it. So the rows end with the first one
+//!   that does not predate the batch (`kv/reads.rs`), and the others are read again.
 
 use super::{
     Execution,

@@ -18,18 +18,25 @@ use std::rc::Rc;
 /// Which statements can be read for together with the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Reads of one row by key, whatever Sync messages lie between them.
-    Keys,
-    /// Short queries of the open transaction block.
-    Block,
-    /// Short queries up to the next Sync, which ends their transaction.
-    Batch,
-    /// Short queries that each have a Sync directly behind them.
-    Autocommit,
+    /// Reads of one row by key.
+    Keys(Extent),
+    /// Short queries.
+    Queries(Extent),
     /// Statements that read, lock or change one row by key (`write_ahead.rs`). Outside a transaction block they end at the next Sync.
     Writes { is_block: bool },
     /// The same behind a read. If there are none, [`Reach::Keys`] applies.
     Mixed { is_block: bool },
+}
+
+/// How far the reads go that can be made together. Those of one transaction need its snapshot, which no other can use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    /// Those of the open transaction block, whatever Sync messages lie between them.
+    Block,
+    /// Those up to the next Sync, which ends their transaction.
+    Batch,
+    /// Those that each have a Sync directly behind them.
+    Autocommit,
 }
 
 /// What to look for behind the next statement.
@@ -49,20 +56,24 @@ pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) ->
         return None;
     }
     let portal = session.portals.get(portal).filter(|portal| portal.values.is_some() && portal.suspended.is_none())?;
-    let reach = match &connection.transaction {
-        _ if is_within(Reach::Keys, &portal.prepared) => Reach::Keys,
-        Some(open) if open.explicit => Reach::Block,
-        None if sync_follows => Reach::Autocommit,
-        _ if sync_follows || connection.settings.level() == Level::ReadCommitted => return None,
-        _ => Reach::Batch,
+    let extent = match &connection.transaction {
+        Some(open) if open.explicit => Extent::Block,
+        _ if !sync_follows => Extent::Batch,
+        None => Extent::Autocommit,
+        Some(_) => return None,
     };
+    let is_by_key = is_within(Reach::Keys(extent), &portal.prepared);
+    if !is_by_key && extent == Extent::Batch && connection.settings.level() == Level::ReadCommitted {
+        return None;
+    }
+    let reach = if is_by_key { Reach::Keys(extent) } else { Reach::Queries(extent) };
     let is_possible = is_within(reach, &portal.prepared)
-        && (reach == Reach::Keys && read_ahead::may_read_keys(connection) || read_ahead::is_possible(connection))
+        && (is_by_key && read_ahead::may_read_keys(connection) || read_ahead::is_possible(connection))
         && reads_raft_only(connection, &portal.prepared.plan().last());
     if !is_possible {
         return None;
     }
-    let reads_max = if reach == Reach::Keys { ahead.room() } else { ahead.queries.room()? };
+    let reads_max = if is_by_key { ahead.room() } else { ahead.queries.room()? };
     Some(Lookahead { reach, reads_max })
 }
 
@@ -71,7 +82,7 @@ pub(super) fn is_within(reach: Reach, prepared: &Prepared) -> bool {
     if matches!(reach, Reach::Writes { .. } | Reach::Mixed { .. }) {
         return super::write_ahead::is_member(prepared);
     }
-    if reach == Reach::Keys {
+    if matches!(reach, Reach::Keys(_)) {
         return plain_read(&prepared.plan().last()).is_some();
     }
     // Only Bind looks up the objects that parameters name.
@@ -87,7 +98,7 @@ pub(super) fn expect(session: &mut Session, reach: Reach, mut reads: Vec<(Rc<Pre
         if reads.is_empty() {
             return;
         }
-    } else if reach != Reach::Keys {
+    } else if matches!(reach, Reach::Queries(_)) {
         let connection = &session.connection;
         let queries =
             reads.into_iter().map_while(|(prepared, values)| ExpectedQuery::of(connection, prepared.plan(), values));

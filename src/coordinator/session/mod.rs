@@ -303,10 +303,6 @@ impl Session {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
                 .with_hint("Use the extended query protocol to pass parameters."));
         }
-        if self.in_script && prepared.is_query() && self.connection.settings.consistency().max_staleness.is_some() {
-            // Outside a transaction, a read by key would be a follower read, which later statements of the script may act on.
-            self.connection.open_transaction();
-        }
         self.running_portal = None;
         self.rows_in_run = 0;
         run::start(self, prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))

@@ -1,16 +1,18 @@
-//! Answers a run of prepared reads by primary key outside a transaction, without portals, contexts or retry state.
+//! Answers a run of prepared reads by primary key without opening a transaction, and without portals, contexts or retry state.
 //!
 //! The listener adds the reads that it has received, has their rows read, and takes the answers in order. The checks of the session,
 //! the clock readings and the snapshot are shared by the run. A read that gets no answer has had no effect, and its messages are
 //! carried out later.
 //!
 //! Invariants:
+//! - Either each read is a whole transaction, or all of them together are one. Then they read one snapshot, and all or none get an
+//!   answer, because no later statement could read at that snapshot.
 //! - Each read has a plan that is valid for the session and the current catalog, so the session has the privileges for it.
 //! - Every row is read after the client has sent its statement, and none shows an older state than the one before it. So the rows of
 //!   a batch end with the first that does not predate it (`kv/reads.rs`).
 //! - Only the first read waits for a commit or a leader, under its own timeout.
 
-use super::{Session, activity, portals::Portal, prepared::Prepared, retry::may_read_again};
+use super::{Session, activity, prepared::Prepared, retry::may_read_again};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -51,6 +53,8 @@ const UNCHARGED_BYTES: usize = 4 << 10;
 pub(super) struct ReadRun {
     /// The catalog of all its plans, while it lasts.
     catalog: Option<Arc<Catalog>>,
+    /// Present if the reads are one transaction.
+    shared: Option<Snapshot>,
     statements: Vec<(Rc<Prepared>, TableUse)>,
     keys: Vec<(TabletId, Vec<u8>)>,
     /// The stored rows of the first reads, and their total length.
@@ -160,11 +164,19 @@ impl PointReads<'_> {
         is_possible
     }
 
+    /// Makes the reads of the run one transaction, of which the caller must add all. False if its snapshot would need the timestamp
+    /// oracle.
+    pub fn share_snapshot(&mut self) -> bool {
+        let (shard, run) = (&self.0.connection.core.shard, &mut self.0.reads);
+        run.shared = shard.control().is_clock_current().then(|| shard.begin_snapshot());
+        run.shared.is_some()
+    }
+
     /// The prepared statement of this name, if it has a plan and the run has room for another read.
     #[inline]
     pub fn statement(&self, name: &str) -> Option<Rc<Prepared>> {
         let run = &self.0.reads;
-        if run.keys.len() >= run.window.unwrap_or(BATCH_KEYS_MAX) {
+        if run.keys.len() >= run.window.filter(|_| run.shared.is_none()).unwrap_or(BATCH_KEYS_MAX) {
             return None;
         }
         self.0.prepared.get(name)?.plan.get()
@@ -223,7 +235,7 @@ impl PointReads<'_> {
         if run.keys.len() > 1 {
             outcome = connection.cancel.race(Box::pin(run.read_batch(connection))).await;
         }
-        if run.rows.is_empty() && outcome.is_ok() {
+        if run.rows.is_empty() && run.shared.is_none() && outcome.is_ok() {
             outcome = connection.cancel.race(Box::pin(run.read_first(connection))).await;
         }
         match outcome {
@@ -242,10 +254,13 @@ impl PointReads<'_> {
         let (core, place) = (&connection.core, run.answered);
         let stored = std::mem::replace(run.rows.get_mut(place)?, Ok(None));
         if place == 0 {
+            if run.shared.is_some() && run.rows.len() < run.keys.len() && stored.is_ok() {
+                return None;
+            }
             run.took = core.shard.env().now().saturating_sub(session.began) / run.rows.len() as u32;
             run.charge(connection);
-        } else if connection.committed_catalog_version() != run.catalog_version() {
-            // A later read must not outlast its privileges while the client is slow to take the earlier rows.
+        } else if run.shared.is_none() && connection.committed_catalog_version() != run.catalog_version() {
+            // A later transaction must not outlast its privileges while the client is slow to take the earlier rows.
             return None;
         }
         let statement = run.statements[place].0.plan().last();
@@ -273,20 +288,10 @@ impl PointReads<'_> {
         self.0.keeps_timer = true;
     }
 
-    /// No Sync follows the last answer, so its portal stays, and `transaction_timeout` applies.
-    pub fn leave_portal(&mut self) {
-        let Session { connection, reads, portals, .. } = &mut *self.0;
-        let Some((prepared, _)) = reads.statements[..reads.answered].last() else { return };
-        let mut portal = Portal::new(prepared.clone(), Vec::new(), None);
-        portal.values = None;
-        portals.insert("", portal);
-        connection.cancel.limit_transaction(connection.core.shard.env(), connection.settings.limits().transaction);
-    }
-
     /// Ends the run.
     pub fn finish(&mut self) {
         let run = &mut self.0.reads;
-        if run.keys.len() > 1 {
+        if run.shared.take().is_none() && run.keys.len() > 1 {
             let window =
                 if run.answered < run.keys.len() { Some(2 * run.answered + 3) } else { run.window.map(|it| 4 * it) };
             run.window = window.filter(|window| *window < BATCH_KEYS_MAX);
@@ -307,10 +312,13 @@ impl ReadRun {
         self.catalog.as_ref().map_or(0, |catalog| catalog.version())
     }
 
-    /// The view for the latest version of the next row. The snapshot keeps that from being collected.
+    /// The view for the next row: the shared snapshot, or else its latest version, which `snapshot` keeps from being collected.
     #[inline]
     fn next_view(&self, connection: &Connection, snapshot: &Snapshot) -> ReadView {
-        let at = connection.core.shard.control().read_timestamp_for_latest(snapshot.timestamp());
+        let at = match &self.shared {
+            Some(shared) => shared.timestamp(),
+            None => connection.core.shard.control().read_timestamp_for_latest(snapshot.timestamp()),
+        };
         let table = Some(self.statements[self.rows.len()].1);
         ReadView { schema: Some(SchemaVersion { catalog: self.catalog_version(), table }), ..ReadView::at(at) }
     }
@@ -332,14 +340,15 @@ impl ReadRun {
     async fn read_batch(&mut self, connection: &Connection) -> Result<()> {
         let shard = &connection.core.shard;
         let snapshot = shard.begin_snapshot();
-        let view = BatchView { snapshot: snapshot.timestamp(), is_latest: true, catalog: self.catalog_version() };
+        let at = self.shared.as_ref().unwrap_or(&snapshot).timestamp();
+        let view = BatchView { snapshot: at, is_latest: self.shared.is_none(), catalog: self.catalog_version() };
         let fetching = reads::fetch(shard.kv(), view, &self.keys[self.rows.len()..]);
         let fetched = match connection.time_left() {
             // The tablets of later statements must not use up the time of the first.
             Some(left) => shard.env().timeout(left / 4, fetching).await.unwrap_or_default(),
             None => fetching.await,
         };
-        let keeps_order = !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
+        let keeps_order = view.is_latest && !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
         for fetched in fetched.into_iter().map_while(std::convert::identity) {
             self.keep(fetched.value);
             if keeps_order && !fetched.predates || self.bytes >= REPLY_BYTES {

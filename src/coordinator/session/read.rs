@@ -49,6 +49,10 @@ pub(super) async fn answer_or_plan(
     if !is_noted {
         activity::note_start(session, prepared, &statement);
     }
+    if !session.state.last_in_batch && (is_read(&statement) || statement.body.is_change()) {
+        // Before the statement gets its context, so that `now()` is the same in those that follow.
+        session.connection.open_transaction();
+    }
     if !session.state.ahead.is_empty()
         && plain_read(&statement).is_none()
         && !session.connection.core.shard.transactions().is_broken(crate::txn::Broken::IgnoresPipelineOrder)

@@ -110,7 +110,7 @@ pub(super) fn behind(session: &mut Session, portal: &str, sync_follows: bool) ->
     let (reach, reads_max) = match of_reads {
         _ if sync_follows && !is_block => return of_reads,
         None => (Reach::Writes { is_block }, FOLLOWING_MAX),
-        Some(Lookahead { reach: Reach::Keys, reads_max }) if session.connection.transaction.is_some() => {
+        Some(Lookahead { reach: Reach::Keys(_), reads_max }) if session.connection.transaction.is_some() => {
             (Reach::Mixed { is_block }, reads_max)
         }
         Some(_) => return of_reads,

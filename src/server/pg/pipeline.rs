@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::value::Value,
-    coordinator::{Lookahead, Reach},
+    coordinator::{Extent, Lookahead, Reach},
 };
 use std::rc::Rc;
 
@@ -26,8 +26,10 @@ pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal:
         // The first message that is anything else ends the look.
         let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
-    if reads.is_empty() && matches!(reach, Reach::Mixed { .. }) {
-        reach = Reach::Keys;
+    if reads.is_empty()
+        && let Reach::Mixed { is_block } = reach
+    {
+        reach = Reach::Keys(if is_block { Extent::Block } else { Extent::Batch });
         let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
     if !reads.is_empty() {
@@ -37,7 +39,7 @@ pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal:
 
 /// A query with a limit of rows is not run to its end.
 fn allows_limit(reach: Reach, rows_max: usize) -> bool {
-    matches!(reach, Reach::Keys | Reach::Writes { .. } | Reach::Mixed { .. }) || rows_max == 0
+    !matches!(reach, Reach::Queries(_)) || rows_max == 0
 }
 
 fn look<B: Backend>(
@@ -47,15 +49,18 @@ fn look<B: Backend>(
     reads: &mut Vec<(Rc<B::Prepared>, Vec<Value>)>,
 ) -> Option<()> {
     let (style, mut messages, mut bound) = (backend.style(), input.waiting().peekable(), None);
-    let ends_at_sync =
-        matches!(reach, Reach::Batch | Reach::Writes { is_block: false } | Reach::Mixed { is_block: false });
+    let extent = match reach {
+        Reach::Keys(extent) | Reach::Queries(extent) => extent,
+        Reach::Writes { is_block: true } | Reach::Mixed { is_block: true } => Extent::Block,
+        Reach::Writes { is_block: false } | Reach::Mixed { is_block: false } => Extent::Batch,
+    };
     while reads.len() < reads_max {
         match messages.next()? {
             (tag::DESCRIBE | tag::FLUSH, _) => {}
             // It closes the portal.
-            (tag::SYNC, _) if bound.is_none() && !ends_at_sync => {}
+            (tag::SYNC, _) if bound.is_none() && extent != Extent::Batch => {}
             // Many drivers parse the same text again for each execution. That makes a new plan, which only a row can do without.
-            (tag::PARSE, body) if bound.is_none() && reach == Reach::Keys => {
+            (tag::PARSE, body) if bound.is_none() && matches!(reach, Reach::Keys(_)) => {
                 let parse = message::parse(body).ok().filter(|parse| parse.name.is_empty())?;
                 backend.plain_read("", Some(parse.text), reach)?;
             }
@@ -67,7 +72,7 @@ fn look<B: Backend>(
             }
             (tag::EXECUTE, body) => {
                 message::execute(body).ok().filter(|it| it.portal.is_empty() && allows_limit(reach, it.rows_max))?;
-                if reach == Reach::Autocommit {
+                if extent == Extent::Autocommit {
                     messages.peek().filter(|(kind, _)| *kind == tag::SYNC)?;
                 }
                 reads.push(bound.take()?);

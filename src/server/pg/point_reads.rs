@@ -2,11 +2,13 @@
 //!
 //! A read is a Bind of the unnamed portal, perhaps its Describe, its Execute and perhaps a Sync, all of which have arrived. Any other
 //! message ends the run, and so does a faulty one, whose error comes in its turn. Messages leave the input only with their answers.
+//!
+//! A run has only whole transactions: reads that each have a Sync, or all the reads that share one.
 
 use super::{
     backend::Backend,
     connection::Failure,
-    extended::{SHORT_BIND_BYTES, TEXT, describe_rows},
+    extended::{SHORT_BIND_BYTES, describe_rows},
     input::{HEADER_BYTES, Input},
     message::{self, Bind, tag},
     output::Output,
@@ -48,7 +50,7 @@ struct Request {
 }
 
 impl Requests {
-    /// Fills a run that has just begun, from the Bind that was taken last. False if that has no read, which ends it.
+    /// Fills a run that has just begun, from the Bind that was taken last. False if it gets no whole transaction, which ends it.
     pub fn collect(
         &mut self,
         (mut run, first): (PointReads<'_>, Rc<Prepared>),
@@ -56,15 +58,30 @@ impl Requests {
         input: &Input,
     ) -> bool {
         self.reads.clear();
-        let Some(mut rest) = self.add(&mut run, first, (bind, 0), input.unread()) else {
+        let Some(rest) =
+            self.add(&mut run, first, (bind, 0), input.unread()).and_then(|rest| self.add_others(&mut run, rest))
+        else {
             self.finish(run);
             return false;
         };
-        while let Some(after) = self.add_next(&mut run, rest) {
-            rest = after;
-        }
         self.is_followed = !rest.is_empty();
         true
+    }
+
+    /// Adds the reads behind the first, and gives what follows them. `None` if they are only a part of their transaction.
+    #[inline]
+    fn add_others<'a>(&mut self, run: &mut PointReads<'_>, mut rest: &'a [u8]) -> Option<&'a [u8]> {
+        if self.reads.first()?.syncs {
+            while let Some(after) = self.add_next(run, rest) {
+                rest = after;
+            }
+            return Some(rest);
+        }
+        run.share_snapshot().then_some(())?;
+        while !self.reads.last()?.syncs {
+            rest = self.add_next(run, rest)?;
+        }
+        Some(rest)
     }
 
     /// Adds the read that `bytes` begin with, and gives what follows it.
@@ -91,6 +108,11 @@ impl Requests {
         if !bind.portal.is_empty() || i32::from_be_bytes(*limit) == 1 {
             return None;
         }
+        let synced = rest.strip_prefix(SYNC);
+        // It begins a longer transaction, which needs a run of its own.
+        if synced.is_none() && self.reads.last().is_some_and(|last| last.syncs) {
+            return None;
+        }
         let types = || prepared.fields().iter().map(|it| it.data_type).chain(prepared.parameters().iter().copied());
         if !types().all(needs_no_style) {
             if types().any(|data_type| data_type.kind.is_object_name()) {
@@ -104,7 +126,6 @@ impl Requests {
         self.values.clear();
         values::push_parameters(bind, prepared.parameters(), &self.style, &mut self.values).ok()?;
         run.add(prepared, &self.values)?;
-        let synced = rest.strip_prefix(SYNC);
         let rest = synced.unwrap_or(rest);
         let bytes = bind_bytes + following.len() - rest.len();
         self.reads.push(Request { bytes, formats, describes: described.is_some(), syncs: synced.is_some() });
@@ -153,16 +174,8 @@ pub(super) async fn answer<S: AsyncRead + AsyncWrite + Unpin, B: Backend>(
         }
     }
     let Some(mut run) = session.backend.point_reads() else { return Ok(false) };
-    match session.requests.reads[..answered].last() {
-        None => run.hand_over(),
-        Some(Request { syncs: true, .. }) => {}
-        Some(Request { formats, .. }) => {
-            run.leave_portal();
-            session.formats.remove("");
-            if *formats != TEXT {
-                session.formats.insert(String::new(), formats.clone());
-            }
-        }
+    if answered == 0 {
+        run.hand_over();
     }
     session.requests.finish(run);
     outcome?;

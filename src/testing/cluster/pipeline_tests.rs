@@ -11,7 +11,7 @@ use crate::{
     error::Result,
 };
 
-/// The first column for the first of these keys; `None` if the first read has to go through a portal.
+/// The first column for the first of these keys, each read in a transaction of its own; `None` if the first read has to go through a portal.
 async fn answer_run(session: &mut Session, name: &str, keys: &[i32]) -> Result<Option<Vec<Option<i64>>>> {
     let first = session.statement(name).await?;
     let mut run = PointReads(session);

@@ -183,7 +183,7 @@ impl Reader {
             Reader::Pipeline | Reader::Portals => {
                 let seen = match self {
                     Reader::Pipeline => pipeline(session, &Vec::from_iter((0..ROWS).rev())).await?,
-                    _ => pipeline_of(session, &Vec::from_iter((0..ROWS).rev().map(|key| ("read", key))), false).await?,
+                    _ => pipeline_of(session, &Vec::from_iter((0..ROWS).rev().map(|key| ("read", key))), true).await?,
                 };
                 told.require(seen.is_sorted(), "a pipeline read out of order", &seen);
                 let is_current =
