@@ -38,9 +38,15 @@ impl DomainChecks {
         if execution.state.held_rows.is_some() && needs_coordinator(&check) {
             send_held_rows(execution).await?;
         }
+        // The statement that passes an argument goes on afterwards, and its context collects its effects.
+        let outer = execution.state.context.take();
         let context = execution.context(vec![value.clone()]);
-        execution.evaluate(|| expr::constant(&check, &context)).await?;
-        execution.apply_effects().await
+        let checked = match execution.evaluate(|| expr::constant(&check, &context)).await {
+            Ok(_) => execution.apply_effects().await,
+            Err(error) => Err(error),
+        };
+        execution.state.context = outer;
+        checked
     }
 
     async fn bound(&self, connection: &Connection, declared: DeclaredType) -> Result<Rc<Expr>> {

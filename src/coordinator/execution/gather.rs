@@ -279,7 +279,7 @@ impl Query {
         }
         self.held.change(0);
         self.is_admitted = false;
-        if !std::mem::replace(&mut self.started, true) {
+        if !std::mem::replace(&mut self.started, true) && !self.executor.may_change_settings() {
             match self.is_watched() {
                 true => Box::pin(self.start_timed(core)).await?,
                 false => self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?,

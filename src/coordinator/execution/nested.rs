@@ -128,8 +128,12 @@ pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) 
         let is_unchanged = Box::pin(execution.evaluate(|| Ok(redundant_updates::is_unchanged(&old, &new)))).await?;
         return Ok((!is_unchanged).then_some(new));
     }
+    execution.apply_settings()?;
     if full_text::trigger::sources(call.trigger).is_none() {
-        return runtime(execution)?.trigger(execution, call).await;
+        let settings = execution.connection.settings.values();
+        let returned = runtime(execution)?.trigger(execution, call).await;
+        execution.show_settings_since(&settings);
+        return returned;
     }
     let (context, mut row) = (expr::Context::of(execution.connection.facts()), call.new.unwrap_or_default());
     let fields =

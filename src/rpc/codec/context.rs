@@ -54,7 +54,10 @@ impl Form for Context {
             new_keyspaces,
             effects: _,
         } = self;
-        session.write(to);
+        match to.needs().settings.then(|| self.changed_session()).flatten() {
+            Some(changed) => Arc::new(changed).write(to),
+            None => session.write(to),
+        }
         parameters.write(to);
         subplans.write(to);
         subplan_errors.write(to);
@@ -108,6 +111,7 @@ impl Form for SessionFacts {
             style,
             user,
             role: _,
+            definer: _,
             database,
             search_path,
             settings,
@@ -136,6 +140,7 @@ impl Form for SessionFacts {
             style: Form::read(from)?,
             user: Form::read(from)?,
             role: None,
+            definer: None,
             database: Form::read(from)?,
             search_path: Form::read(from)?,
             process_id: Form::read(from)?,

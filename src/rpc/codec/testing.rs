@@ -188,6 +188,7 @@ pub(super) fn facts(catalog: &Arc<Catalog>) -> SessionFacts {
         },
         user: "somebody".into(),
         role: None,
+        definer: None,
         database: "distdb".into(),
         search_path: vec!["public".into(), "ö".into()],
         settings: BTreeMap::from([("a".into(), "1".into()), ("b".into(), String::new())]),

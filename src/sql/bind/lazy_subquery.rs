@@ -18,7 +18,7 @@ use crate::{
         },
         plan::{
             SubplanKind, SubplanRuns,
-            expressions::{BOOL, RoutineCalls, any, change, effects, walk},
+            expressions::{BOOL, RoutineCalls, any, change, effects, setting_changes, walk},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -108,8 +108,9 @@ impl Binder<'_> {
     fn early_run_has_effects(&self, number: usize) -> Option<bool> {
         let subplan = self.subplans.get(number).filter(|subplan| subplan.runs == SubplanRuns::Once)?;
         let all = self.with_subqueries(expressions_of(&subplan.plan));
-        let has_effects =
-            all.iter().any(|expr| effects(expr) > 0) || subplan.is_volatile && subplan.plan.calls_set_routine();
+        // A subquery that changes settings runs early, so that the scans of its statement see them.
+        let has_effects = all.iter().any(|expr| effects(expr) > setting_changes(expr))
+            || subplan.is_volatile && subplan.plan.calls_set_routine();
         let reads_change = all.iter().any(|expr| subplan_of(expr).is_some_and(|read| self.is_modifying_cte(read)));
         (subplan.is_volatile || has_effects || reads_change || RoutineCalls::of(all) != RoutineCalls::None)
             .then_some(has_effects)

@@ -182,11 +182,12 @@ pub(super) fn program(expressions: Vec<Expr>) -> RowProgram {
     RowProgram { inputs, expressions, query: None, routines: Vec::new() }
 }
 
-/// Whether evaluating an expression may run statements or take locks. Sequences do neither.
+/// Whether evaluating an expression may run statements or take locks. Sequences and `set_config` do neither.
 pub fn may_run_statements(expr: &Expr) -> bool {
     any(expr, &|part| match part {
         Expr::Call { function, .. } => {
             function.runs_on_coordinator()
+                && !function.changes_settings()
                 && !function.entry().is_some_and(|entry| is_of_sequence(entry.signature.name))
         }
         _ => false,

@@ -149,6 +149,7 @@ pub struct Executor {
     in_step: bool,
     /// By source: the operators that wait for it.
     paths: Vec<Vec<usize>>,
+    may_change_settings: bool,
 }
 
 impl Executor {
@@ -167,7 +168,14 @@ impl Executor {
         let measured = vec![Measured { runs: 1, ..Measured::default() }; leaves.operators.unwrap_or(0)];
         let (spill, waiting) = (Spill::default(), Vec::new());
         let environment = Environment { context, inputs, memory, spill, budget: 0, clock, measured, waiting };
-        Ok(Executor { root, sources: leaves.sources, environment, done: false, in_step: false, paths: leaves.paths })
+        let Leaves { sources, paths, may_change_settings, .. } = leaves;
+        Ok(Executor { root, sources, environment, done: false, in_step: false, paths, may_change_settings })
+    }
+
+    /// Whether it calls `set_config`, or a volatile routine that needs no table's rows. Its sources must then start only when they
+    /// are needed, because another node gets the settings that hold when its fragment starts.
+    pub fn may_change_settings(&self) -> bool {
+        self.may_change_settings
     }
 
     /// Whether what the operators do is measured.

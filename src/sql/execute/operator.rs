@@ -82,6 +82,8 @@ pub(crate) struct Leaves {
     pub paths: Vec<Vec<usize>>,
     /// A limit may stop reading what is being built before its end.
     pub is_limited: bool,
+    /// See [`Executor::may_change_settings`](super::Executor::may_change_settings).
+    pub may_change_settings: bool,
 }
 
 impl Leaves {
@@ -164,6 +166,7 @@ fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     match expressions.iter().map(effects).sum::<usize>() {
         count @ 2.. => count != sequences_drawn(expressions),
         1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,
+        1 if has_call(expressions, Function::changes_settings) => true,
         1 if expressions.iter().any(|expr| any(expr, &locks_or_notifies)) => true,
         _ => !subplans.is_empty() && expressions.iter().any(|expr| any(expr, &is_volatile_subquery)),
     }
@@ -211,7 +214,10 @@ impl Operator {
                 Operator::projection((input(below)?, below), expressions, context, sources)
             }
             Node::Sequential { input: below, operation } => {
-                Operator::sequential(input(below)?, operation, sources.is_limited)
+                let input = input(below)?;
+                sources.may_change_settings |= matches!(**below, Node::Values { .. })
+                    && operation.expressions().into_iter().any(|expr| effects(expr) > 0);
+                Operator::sequential(input, operation, sources.is_limited)
             }
             Node::Incremental { input: below, incremental } => {
                 let plan = (**incremental).clone();
@@ -277,7 +283,10 @@ impl Operator {
         context: &Context,
         sources: &mut Leaves,
     ) -> Operator {
-        let input = if needs_single_rows(expressions, context) { RowByRow::over(input) } else { input };
+        let is_row_by_row = needs_single_rows(expressions, context);
+        sources.may_change_settings |= is_row_by_row
+            && (matches!(below, Node::Values { .. }) || has_call(expressions, Function::changes_settings));
+        let input = if is_row_by_row { RowByRow::over(input) } else { input };
         if !expressions.iter().any(is_correlated) {
             return Operator::Project(Project {
                 input,

@@ -23,7 +23,7 @@ use crate::{
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, LazyLock, Mutex, PoisonError,
+        Arc, LazyLock, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -41,6 +41,8 @@ pub struct SessionFacts {
     pub user: String,
     /// Its id. It is not sent to another node.
     pub role: Option<RoleId>,
+    /// The owner of the SECURITY DEFINER function that is running. It is not sent either.
+    pub definer: Option<RoleId>,
     pub database: String,
     /// Effective search path: schemas that exist, without pg_catalog.
     pub search_path: Vec<String>,
@@ -78,10 +80,19 @@ pub struct SettingChange {
     pub local: bool,
 }
 
+/// How the settings differ from those that a statement began with.
+#[derive(Debug, Default)]
+struct ChangedSettings {
+    /// What the session has yet to be given, in order.
+    pending: Vec<SettingChange>,
+    /// The current values, by lower-case name.
+    values: BTreeMap<String, String>,
+}
+
 /// What evaluation leaves behind; shared by all copies of a context.
 #[derive(Debug, Default)]
 pub struct Effects {
-    setting_changes: Mutex<Vec<SettingChange>>,
+    settings: Mutex<ChangedSettings>,
     warnings: Mutex<Vec<Error>>,
     /// The values of the subqueries that were run when they were needed, by number.
     subqueries: Mutex<std::collections::BTreeMap<usize, Value>>,
@@ -209,9 +220,9 @@ impl Context {
 
     /// Whether evaluation has left warnings, setting changes or a sleep for the coordinator.
     pub(crate) fn has_effects(&self) -> bool {
-        let Effects { setting_changes, warnings, sleep_micros, .. } = &*self.effects;
+        let Effects { settings, warnings, sleep_micros, .. } = &*self.effects;
         sleep_micros.load(Ordering::Relaxed) > 0
-            || !setting_changes.lock().is_ok_and(|changes| changes.is_empty())
+            || !settings.lock().is_ok_and(|settings| settings.pending.is_empty())
             || !warnings.lock().is_ok_and(|warnings| warnings.is_empty())
     }
 
@@ -222,6 +233,7 @@ impl Context {
         (self.parameters, *effects.draws.get_mut()) = (Vec::new(), 0);
         effects.subqueries.get_mut().is_ok_and(|values| values.is_empty())
             && effects.spilled_rows.get_mut().is_ok_and(|rows| rows.is_empty())
+            && effects.settings.get_mut().is_ok_and(|settings| settings.values.is_empty())
             && self.subplans.is_empty()
             && self.subplan_errors.is_empty()
             && self.spilled_rows.is_empty()
@@ -284,12 +296,26 @@ impl Context {
         Style { now_micros: self.transaction_timestamp(), ..self.session.style.clone() }
     }
 
-    /// Settings that `set_config` changed since the last call, in order. The coordinator applies them after the statement.
+    fn changed_settings(&self) -> MutexGuard<'_, ChangedSettings> {
+        self.effects.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Settings that `set_config` changed since the last call, in order, for the coordinator to apply. Expressions still see them.
     pub fn take_setting_changes(&self) -> Vec<SettingChange> {
-        match self.effects.setting_changes.lock() {
-            Ok(mut changes) => std::mem::take(&mut *changes),
-            Err(poisoned) => std::mem::take(&mut *poisoned.into_inner()),
-        }
+        std::mem::take(&mut self.changed_settings().pending)
+    }
+
+    /// Shows expressions a value that the session has got since the statement began.
+    pub fn show_setting(&self, name: &str, value: &str) {
+        self.changed_settings().values.insert(name.to_ascii_lowercase(), value.to_owned());
+    }
+
+    /// The session's facts with the current settings, if the statement has changed any.
+    pub fn changed_session(&self) -> Option<SessionFacts> {
+        let values = Some(self.changed_settings().values.clone()).filter(|values| !values.is_empty())?;
+        let mut session = SessionFacts::clone(&self.session);
+        session.settings.extend(values);
+        Some(session)
     }
 
     /// Something to tell the user beside the result, unless there is much already. Of a copy on another node nobody would hear
@@ -306,15 +332,12 @@ impl Context {
         std::mem::take(&mut *self.effects.warnings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The value of a setting, with what `set_config` has done to it in this statement.
+    /// The value of a setting, with what this statement and its routines have done to it.
     pub(in crate::sql) fn setting(&self, name: &str) -> Option<String> {
-        let changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
-        match changes.iter().rfind(|change| change.name.eq_ignore_ascii_case(name)) {
-            Some(change) => Some(change.value.clone()),
-            None => self.session.settings.get(&name.to_ascii_lowercase()).cloned().or_else(|| {
-                FOR_TOOLS.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.default_value().to_owned())
-            }),
-        }
+        let key = name.to_ascii_lowercase();
+        self.changed_settings().values.get(&key).or_else(|| self.session.settings.get(&key)).cloned().or_else(|| {
+            FOR_TOOLS.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.default_value().to_owned())
+        })
     }
 
     /// Fails when the statement has changed more than a session may hold.
@@ -331,7 +354,8 @@ impl Context {
 
     /// Drops the changes that a new one overrides; gives the number and the bytes of all that are left.
     fn record_change(&self, change: SettingChange) -> (usize, usize) {
-        let mut changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        self.show_setting(&change.name, &change.value);
+        let changes = &mut self.changed_settings().pending;
         changes.retain(|earlier| earlier.name != change.name || change.local && !earlier.local);
         changes.push(change);
         (changes.len(), changes.iter().map(|change| change.name.len() + change.value.len()).sum())
@@ -354,7 +378,7 @@ impl Context {
         self.effects.of_copy
     }
 
-    /// Puts back what a copy that has no part in these effects has left behind.
+    /// Adds changes that were taken from this context, or from a copy that has no part in its effects.
     pub fn add_setting_changes(&self, changes: Vec<SettingChange>) {
         changes.into_iter().for_each(|change| _ = self.record_change(change));
     }

@@ -111,6 +111,11 @@ impl Function {
         self.entry().is_some_and(|entry| matches!(entry.kernel, Kernel::Table(_)))
     }
 
+    /// Whether it changes a setting, as `set_config` does.
+    pub fn changes_settings(self) -> bool {
+        self.reads_settings() && volatility(self) == Volatility::Volatile
+    }
+
     /// Whether it looks into [`SessionFacts::settings`](super::SessionFacts).
     pub fn reads_settings(self) -> bool {
         self.entry().is_some_and(|entry| entry.reads_settings)

@@ -92,6 +92,15 @@ pub(crate) fn effects(expr: &Expr) -> usize {
     count
 }
 
+/// Those of them that change a setting.
+pub(crate) fn setting_changes(expr: &Expr) -> usize {
+    let mut count = 0;
+    walk(expr, &mut |part| {
+        count += usize::from(matches!(part, Expr::Call { function, .. } if function.changes_settings()))
+    });
+    count
+}
+
 /// How many different sequences, given by constants, some expressions draw values from. Such draws do not affect each other.
 pub(crate) fn sequences_drawn(expressions: &[Expr]) -> usize {
     let mut oids: Vec<u32> = Vec::new();

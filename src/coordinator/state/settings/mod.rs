@@ -6,9 +6,11 @@
 mod groups;
 mod planner;
 pub(super) mod stored;
+mod values;
 
 pub use groups::{Consistency, Limits, MemoryLimits};
 pub use planner::PlannerSettings;
+pub use values::SettingValues;
 
 use crate::{
     base::{
@@ -38,6 +40,7 @@ const ENTRY_BYTES: usize = 100;
 /// The setting that shows and takes the session token.
 const SESSION: &str = "distdb.session";
 
+const MODES: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 const ROLE: &str = "role";
 const SESSION_AUTHORIZATION: &str = "session_authorization";
 
@@ -64,13 +67,6 @@ pub struct Settings {
     derived: Derived,
     /// What the session has written and read on tables without linearizable reads. No rollback undoes that.
     token: Rc<RefCell<SessionToken>>,
-}
-
-/// The values at one time, for [`Settings::restore`].
-pub struct SettingValues {
-    entries: Rc<BTreeMap<String, Entry>>,
-    custom: Rc<BTreeSet<String>>,
-    modes: Modes,
 }
 
 /// Entries as they were before their first change; `None` where there was none.
@@ -589,7 +585,7 @@ impl Settings {
 }
 
 fn is_mode(name: &str) -> bool {
-    matches!(name, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable")
+    MODES.contains(&name)
 }
 
 fn saved_bytes(name: &str, entry: Option<&Entry>) -> usize {

@@ -14,7 +14,8 @@ use crate::{
         expr::Expr,
         plan::{
             Generator, SubplanKind, SubplanRuns,
-            expressions::{columns, walk},
+            coordinated::Operation,
+            expressions::{columns, setting_changes, walk},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -93,6 +94,16 @@ fn used_by(plan: &Logical) -> Option<usize> {
     }
 }
 
+/// Whether it is `SELECT set_config(…)` without FROM. That runs before its statement, so that the order of joins does not matter.
+fn only_sets_settings(plan: &Logical) -> bool {
+    let is_one_row = |operator: &Logical| match operator {
+        Logical::Values { rows, .. } => rows.len() == 1,
+        Logical::Sequential { operation, .. } => !matches!(**operation, Operation::SetFunctions(_)),
+        other => other.inputs().len() == 1,
+    };
+    plan.operators().all(|(operator, _)| is_one_row(operator)) && plan.any_expression(&|expr| setting_changes(expr) > 0)
+}
+
 struct Expansion<'a> {
     subplans: &'a mut [BoundSubplan],
     /// By subplan.
@@ -130,6 +141,10 @@ impl Expansion<'_> {
         let is_materialized = cte.correlated_with.is_none()
             && (copies_too_much
                 || ((cte.is_volatile || cte.is_materialized) && (uses > 1 || is_used_per_row))
+                || (cte.is_volatile
+                    && uses == 1
+                    && cte.depth == 0
+                    && only_sets_settings(&self.subplans[cte.number].plan))
                 || (uses > 1 && cte.is_worth_sharing)
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);

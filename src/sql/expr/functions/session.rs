@@ -79,7 +79,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
         &[overload(231, "set_config", &[TEXT, TEXT, BOOL], TEXT).nullable().volatile()],
         set_config,
     )
-    .reads_settings(),
+    .reads_settings()
+    .on_coordinator(),
     overloaded("Sleep", &[overload(232, "pg_sleep", &[FLOAT8], TEXT).volatile()], |call, arguments| {
         if let [Value::Float8(seconds)] = arguments {
             call.context.sleep(*seconds);
@@ -174,7 +175,7 @@ fn current_setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Leaves the change in the context: whoever runs the statement applies it.
+/// Leaves the change in the context. The coordinator applies it before the next host call or trigger, or after the statement.
 fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [name, value, local] = arguments else { return Err(Error::internal("set_config wants three arguments")) };
     let Value::Text(name) = name else {
