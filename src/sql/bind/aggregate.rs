@@ -129,6 +129,8 @@ pub(super) struct Output {
     pub name: String,
     pub origin: Option<(u32, u16)>,
     pub span: Span,
+    /// A cast has removed its length or precision. The expression leaves such a cast out, so that it still matches indexes.
+    pub drops_modifier: bool,
 }
 
 impl Binder<'_> {

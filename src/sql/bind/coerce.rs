@@ -10,7 +10,7 @@ use crate::{
         fiber,
         sqlstate::SqlState,
         text::{self, Style},
-        types::{DataType, TypeKind},
+        types::{Collation, DataType, TypeKind},
         value::Value,
     },
     error::Result,
@@ -33,7 +33,8 @@ const READ_UNITS: usize = 10;
 const CONVERT_UNITS: usize = 100;
 
 impl Binder<'_> {
-    /// Converts to a type that a cast is known to lead to.
+    /// Converts to a type that a cast is known to lead to. Where no value changes, the result may keep its type and modifier, so
+    /// that it still matches an index: see [`relabelled`].
     pub(super) fn convert(&mut self, expr: Expr, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         let from = data_type(&expr);
         fiber::charge(CONVERT_UNITS);
@@ -269,6 +270,29 @@ impl Binder<'_> {
             Some(CastContext::Implicit | CastContext::Assignment) => self.convert(expr, wanted, false, span),
             _ => Err(wrong_type(self.source, place, "bigint", from, span)),
         }
+    }
+}
+
+/// Gives a converted value exactly the type `to`, for a place that goes on to use the type. It keeps its collation.
+pub(super) fn relabelled(value: Expr, to: DataType) -> Expr {
+    let from = value.data_type();
+    // The modifiers of these describe the representation, and limit no value.
+    let is_exempt = from.kind.is_row() || from.kind == TypeKind::Jsonb || from.is_vector();
+    if is_exempt || !is_relabel(from, to) || same_type(from, to) && from.shown_modifier() == to.shown_modifier() {
+        return value;
+    }
+    let collation = from.collation().or((from.kind == TypeKind::Name).then_some(Collation::C));
+    let to = collation.and_then(|collation| to.with_collation(collation)).unwrap_or(to);
+    Expr::Cast { operand: Box::new(value), to, explicit: false }
+}
+
+/// The value within an implicit cast that changes only its type.
+pub(super) fn without_relabel(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::Cast { operand, to, explicit: false } if !to.kind.is_row() && is_relabel(operand.data_type(), *to) => {
+            operand
+        }
+        other => other,
     }
 }
 

@@ -274,6 +274,11 @@ pub(super) fn without_length(data_type: DataType) -> DataType {
     data_type.collation().map_or(data_type.bare(), |collation| with_collation(data_type.bare(), collation))
 }
 
+/// The type of the result column for an expression; see [`Output::drops_modifier`](super::aggregate::Output).
+pub(super) fn field_type(expr: &Expr, drops_modifier: bool) -> DataType {
+    if drops_modifier { without_length(expr.data_type()) } else { expr.data_type() }
+}
+
 /// A value needs no declared length, so one that leaves no room for the collation is dropped.
 fn with_collation(data_type: DataType, collation: Collation) -> DataType {
     data_type.with_collation(collation).or_else(|| data_type.bare().with_collation(collation)).unwrap_or(data_type)

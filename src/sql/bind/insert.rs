@@ -367,7 +367,8 @@ impl Binder<'_> {
         let mut fields = Vec::with_capacity(outputs.len());
         for output in outputs {
             let expression = self.settle(output.expression, output.span)?;
-            fields.push(Field { name: output.name, data_type: data_type(&expression), origin: output.origin });
+            let data_type = super::collation::field_type(&expression, output.drops_modifier);
+            fields.push(Field { name: output.name, data_type, origin: output.origin });
             expressions.push(expression);
         }
         Ok(Some(Returning { expressions, fields }))

@@ -4,7 +4,7 @@ use super::{
     Binder, Query,
     aggregate::{Output, is_literal_null},
     clauses::{RowLimit, Tail},
-    collation::{require_equality, require_ordering, sort_key, with_derived_collation},
+    collation::{field_type, require_equality, require_ordering, sort_key, with_derived_collation},
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
     set_calls::has_set_call,
@@ -193,7 +193,7 @@ impl Binder<'_> {
     pub(super) fn arranged(&mut self, plan: Logical, outputs: Vec<Output>, arrangement: Arrangement) -> Result<Query> {
         let Arrangement { is_distinct, distinct_on, order, mut limit, offset, with_ties } = arrangement;
         let (mut projected, mut fields) = (Vec::with_capacity(outputs.len()), Vec::with_capacity(outputs.len()));
-        for Output { mut expression, name, origin, span } in outputs {
+        for Output { mut expression, name, origin, span, drops_modifier } in outputs {
             if is_distinct || !order.is_empty() || !distinct_on.is_empty() {
                 expression = self.settle(expression, span)?;
             }
@@ -201,7 +201,7 @@ impl Binder<'_> {
                 require_equality(self.source, expression.data_type(), span)?;
             }
             let expression = with_derived_collation(expression)?;
-            fields.push(Field { name, data_type: expression.data_type(), origin });
+            fields.push(Field { name, data_type: field_type(&expression, drops_modifier), origin });
             projected.push(expression);
         }
         let order = self.sort_keys(order, &mut projected, is_distinct)?;
@@ -298,6 +298,7 @@ impl Binder<'_> {
             name: column.name.clone(),
             origin: column.origin,
             span: Span::empty(),
+            drops_modifier: false,
         });
         let outputs: Vec<Output> = outputs.collect();
         let arrangement = self.arrangement(tail, &[], &outputs, &namespace)?;

@@ -2,6 +2,7 @@
 
 use super::{
     Binder, Bound, Query,
+    coerce::{relabelled, without_relabel},
     overloads::{self, Arguments, Candidate, call_parameters, resolved},
     position::Start,
     routine_sql::bind_default,
@@ -22,7 +23,7 @@ use crate::{
         expr::{
             self, Expr,
             cast::is_assignable,
-            function::{self, Volatility},
+            function::{self, Function, Volatility},
             functions::routines::{RUN_BLOCK, kernel_of},
             registry::find_internal,
             resolve::{Failure, is_unknown},
@@ -156,7 +157,7 @@ impl<'a> Binder<'a> {
     pub(super) fn computed_once(&mut self, call: Expr, scope: Scope<'_>) -> Expr {
         // In a body, a condition on the parameters may be what ends a recursion.
         let is_in_body = !self.source.variables.list.is_empty();
-        let is_constant = |part: &Expr| match part {
+        let is_constant = |part: &Expr| match without_relabel(part) {
             Expr::Parameter { .. } => !is_in_body || scope.clause == Clause::Limit,
             Expr::Cast { operand, .. } => matches!(**operand, Expr::Literal { .. }),
             other => matches!(other, Expr::Literal { .. }),
@@ -285,7 +286,7 @@ impl<'a> Binder<'a> {
         let mut arguments = Vec::with_capacity(parameters.len());
         for (place, (parameter, mut values)) in parameters.iter().zip(values).enumerate() {
             let data_type = resolved(parameter.declared.data_type, chosen.element);
-            arguments.push(match &parameter.default {
+            let value = match &parameter.default {
                 _ if !parameter.mode.is_input() => continue,
                 _ if chosen.spreads && place + 1 == parameters.len() => Expr::Array { elements: values, data_type },
                 Some(stored) if values.is_empty() => {
@@ -295,7 +296,8 @@ impl<'a> Binder<'a> {
                     value
                 }
                 _ => values.pop().ok_or_else(|| Error::internal("a parameter has no argument"))?,
-            });
+            };
+            arguments.push(relabelled(value, data_type));
         }
         Ok(arguments)
     }
@@ -315,19 +317,22 @@ impl<'a> Binder<'a> {
         if expr::volatility(&alone) > promised || !is_assignable(body.data_type(), result) {
             return None;
         }
-        let largest = arguments.iter().map(expressions::size).max().unwrap_or(1);
+        let largest = arguments.iter().map(without_relabel).map(expressions::size).max().unwrap_or(1);
         if expressions::size(&body) * largest > INLINED_NODES_MAX {
             return None;
         }
-        replace_parameters(&mut body, &|number, _| arguments[number].clone());
+        put_arguments(&mut body, arguments);
         let value =
             if body.data_type() == result { body } else { self.convert(body, result, false, Span::empty()).ok()? };
+        let value = relabelled(value, result);
         needs.into_iter().for_each(|need| self.context.state.need(need));
         if !routine.is_strict || arguments.is_empty() {
             return Some(value);
         }
-        let mut tests: Vec<Expr> =
-            arguments.iter().map(|it| Expr::IsNull { operand: Box::new(it.clone()), negated: true }).collect();
+        let mut tests: Vec<Expr> = arguments
+            .iter()
+            .map(|it| Expr::IsNull { operand: Box::new(without_relabel(it).clone()), negated: true })
+            .collect();
         let all = if tests.len() == 1 { tests.pop()? } else { Expr::And(tests) };
         Some(Expr::Case { branches: vec![(all, value)], otherwise: None, data_type: result })
     }
@@ -404,8 +409,50 @@ fn choose<'r>(
     }
 }
 
+/// What a parameter is an operand of.
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    Comparison,
+    Call,
+    Other,
+}
+
+/// Puts the arguments into a body that was bound with their types. Each is written as the binder would have it in that place, so
+/// that the result matches the same indexes as the expression without the function.
+pub(super) fn put_arguments(body: &mut Expr, arguments: &[Expr]) {
+    let mut open = vec![(body, Place::Other)];
+    while let Some((part, place)) = open.pop() {
+        let inner = match part {
+            Expr::Parameter { number, .. } => {
+                *part = argument_at(&arguments[*number], place);
+                continue;
+            }
+            Expr::Compare { .. } | Expr::InList { .. } | Expr::IsNull { .. } => Place::Comparison,
+            Expr::Call { function: Function::Quantified { .. }, .. } => Place::Comparison,
+            Expr::Call { .. } | Expr::Chain { .. } => Place::Call,
+            Expr::Cast { to, .. } if to.rules().is_some() => place,
+            _ => Place::Other,
+        };
+        open.extend(part.children_mut().into_iter().map(|child| (child, inner)));
+    }
+}
+
+fn argument_at(argument: &Expr, place: Place) -> Expr {
+    let value = without_relabel(argument);
+    let (from, to) = (value.data_type(), argument.data_type());
+    match (from.kind, to.kind) {
+        _ if from.kind == to.kind || place == Place::Comparison => value.clone(),
+        (TypeKind::Varchar | TypeKind::Name, TypeKind::Text) if place == Place::Call && !to.array => {
+            Expr::Cast { operand: Box::new(value.clone()), to: to.bare(), explicit: true }
+        }
+        (TypeKind::Varchar, TypeKind::Text) => value.clone(),
+        // The type decides how such a value is printed.
+        _ => argument.clone(),
+    }
+}
+
 /// What is put in is not looked at again: it may have parameters of its own.
-pub(super) fn replace_parameters(body: &mut Expr, value: &dyn Fn(usize, DataType) -> Expr) {
+fn replace_parameters(body: &mut Expr, value: &dyn Fn(usize, DataType) -> Expr) {
     let mut open = vec![body];
     while let Some(part) = open.pop() {
         match *part {

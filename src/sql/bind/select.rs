@@ -113,7 +113,13 @@ impl Binder<'_> {
                 {
                     let (row, span) = (self.expression(tree, scope)?, tree.span());
                     let fields = self.expand_row(row, span)?.into_iter();
-                    outputs.extend(fields.map(|(name, expression)| Output { expression, name, origin: None, span }));
+                    outputs.extend(fields.map(|(name, expression)| Output {
+                        expression,
+                        name,
+                        origin: None,
+                        span,
+                        drops_modifier: false,
+                    }));
                 }
                 SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, output_name::of(tree), scope)?),
                 SelectItem::ExprWithAlias { expr, alias } => {
@@ -159,7 +165,8 @@ impl Binder<'_> {
         let (depth, columns) = around.ok_or(missing)?;
         for ScopeColumn { name, expression, origin } in columns {
             count_implied(self.context, expressions::size(&expression))?;
-            outputs.push(Output { expression: self.capture(depth, expression, name.clone()), name, origin, span });
+            let expression = self.capture(depth, expression, name.clone());
+            outputs.push(Output { expression, name, origin, span, drops_modifier: false });
         }
         Ok(())
     }
@@ -180,6 +187,7 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 origin: column.origin,
                 span,
+                drops_modifier: false,
             });
         }
         Ok(())
@@ -193,7 +201,32 @@ impl Binder<'_> {
             }
             _ => None,
         };
-        Ok(Output { expression, name, origin, span: tree.span() })
+        let drops_modifier = expression.data_type().shown_modifier() != -1 && self.is_cast_to_bare_type(tree);
+        Ok(Output { expression, name, origin, span: tree.span(), drops_modifier })
+    }
+
+    /// Whether a value, or one of those that it is chosen or built from, is cast to a type without a length or precision.
+    fn is_cast_to_bare_type(&self, tree: &ast::Expr) -> bool {
+        let is_cast = |part: &ast::Expr| fiber::recurse(|| self.is_cast_to_bare_type(part));
+        match super::compare::unnested(tree) {
+            ast::Expr::Cast { kind: _, expr: _, data_type, format: _ } => {
+                self.cast_type(data_type).is_ok_and(|to| to.data_type.shown_modifier() == -1)
+            }
+            ast::Expr::Collate { expr, collation: _ } => is_cast(expr),
+            ast::Expr::Array(array) => array.elem.iter().any(is_cast),
+            ast::Expr::Case { case_token: _, end_token: _, operand: _, conditions, else_result } => {
+                conditions.iter().map(|it| &it.result).chain(else_result.as_deref()).any(is_cast)
+            }
+            ast::Expr::Function(call) => {
+                let sources = match output_name::of(tree).as_str() {
+                    "coalesce" | "greatest" | "least" => usize::MAX,
+                    "nullif" => 1,
+                    _ => return false,
+                };
+                self.call_parts(call).is_ok_and(|parts| parts.trees().iter().take(sources).any(|it| is_cast(it)))
+            }
+            _ => false,
+        }
     }
 
     fn origin_of(&self, expression: &Expr, namespace: &Namespace) -> Option<(u32, u16)> {

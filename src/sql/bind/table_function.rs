@@ -8,7 +8,7 @@ use super::{
     Binder, Query,
     folding::is_stored_in_lower_case,
     lookup::Lookup,
-    routine::{INLINED_DEPTH_MAX, replace_parameters},
+    routine::{INLINED_DEPTH_MAX, put_arguments},
     size::count_implied,
 };
 use crate::{
@@ -166,7 +166,7 @@ fn in_place(binder: &mut Binder<'_>, body: &Body<'_>) -> Result<Logical> {
         binder.subplans[first..].iter_mut().map(|it| &mut it.plan).chain([&mut plan]).collect();
     while let Some(operator) = pending.pop() {
         for expr in operator.expressions_mut() {
-            replace_parameters(expr, &|number, _| body.arguments[number].clone());
+            put_arguments(expr, body.arguments);
         }
         pending.extend(operator.inputs_mut());
     }

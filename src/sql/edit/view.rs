@@ -112,7 +112,8 @@ fn succeed(old: &View, new: &mut View) -> Result<()> {
                 .with_hint("Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead."));
         }
         let (from, to) = (old.data_type.name(), new.data_type.name());
-        if from != to {
+        // Earlier releases have recorded the modifier of a column that a cast removes.
+        if from != to && old.data_type.bare().name() != to {
             return Err(invalid(format!(
                 "cannot change data type of view column \"{}\" from {from} to {to}",
                 old.name

@@ -80,6 +80,7 @@ pub(in crate::sql::bind) fn carried(namespace: &Namespace) -> Result<impl Iterat
         name: it.name.clone(),
         origin: None,
         span: Span::empty(),
+        drops_modifier: false,
     }))
 }
 

@@ -15,6 +15,7 @@ use crate::{
     error::Result,
     sql::expr::{
         Context, Expr,
+        cast::is_relabel,
         function::{self, Function, Volatility},
     },
 };
@@ -190,6 +191,9 @@ pub(crate) fn own_volatility(expr: &Expr) -> Volatility {
         Expr::Parameter { .. } | Expr::Subplan { .. } => Volatility::Stable,
         // It has effects on nothing, but may neither be computed twice nor move to another place of the plan.
         Expr::Correlated { .. } => Volatility::Volatile,
+        Expr::Cast { operand, to, explicit: false } if !to.kind.is_row() && is_relabel(operand.data_type(), *to) => {
+            Volatility::Immutable
+        }
         Expr::Cast { operand, to, .. } => cast_volatility(operand.data_type(), *to),
         _ => Volatility::Immutable,
     }
