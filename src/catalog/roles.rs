@@ -14,44 +14,6 @@ use std::{
 /// The name of the role that every catalog has.
 pub const ADMINISTRATOR_NAME: &str = "distdb";
 
-impl RoleId {
-    /// Stands for every role in a grant.
-    pub const PUBLIC: RoleId = RoleId(0);
-    /// The superuser that cannot be dropped. It owns what has no other owner.
-    pub const ADMINISTRATOR: RoleId = RoleId(10);
-    /// `pg_read_all_data`: its members may read every table.
-    pub const READ_ALL_DATA: RoleId = RoleId(6181);
-    /// `pg_write_all_data`: its members may insert, update and delete in every table.
-    pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
-    /// `pg_signal_backend`: its members may stop the sessions of all but superusers.
-    pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
-    /// `pg_monitor`: a member of the next three.
-    pub const MONITOR: RoleId = RoleId(3373);
-    /// `pg_read_all_settings`. No setting is hidden from other roles.
-    pub const READ_ALL_SETTINGS: RoleId = RoleId(3374);
-    /// `pg_read_all_stats`: its members see the sessions and statements of all roles.
-    pub const READ_ALL_STATS: RoleId = RoleId(3375);
-    /// `pg_stat_scan_tables`. No function needs it.
-    pub const STAT_SCAN_TABLES: RoleId = RoleId(3377);
-    /// `pg_maintain`: its members have MAINTAIN on every table.
-    pub const MAINTAIN: RoleId = RoleId(6337);
-    /// The predefined roles that take members.
-    pub const GRANTABLE: [RoleId; 8] = [
-        RoleId::SIGNAL_BACKEND,
-        RoleId::READ_ALL_DATA,
-        RoleId::WRITE_ALL_DATA,
-        RoleId::MONITOR,
-        RoleId::READ_ALL_SETTINGS,
-        RoleId::READ_ALL_STATS,
-        RoleId::STAT_SCAN_TABLES,
-        RoleId::MAINTAIN,
-    ];
-    /// `pg_database_owner`.
-    pub const DATABASE_OWNER: RoleId = RoleId(6171);
-    /// No role has this id, so it has no privileges, not even those of PUBLIC.
-    pub const NOBODY: RoleId = RoleId(u32::MAX);
-}
-
 /// PostgreSQL's predefined roles. Clients ask whether the user is a member of one.
 const PREDEFINED: [(RoleId, &str); 13] = [
     (RoleId::READ_ALL_DATA, "pg_read_all_data"),

@@ -14,6 +14,7 @@ use super::{
     security,
 };
 use crate::{
+    sql,
     base::{ids::ShardId, limits},
     catalog::Catalog,
     cluster::Change,
@@ -235,6 +236,8 @@ pub fn shard_options(
         statements_bytes_max: share / 5,
         replication,
         catalog: Arc::new(cluster.map_or_else(Catalog::default, Cluster::first_catalog)),
+        system_catalog: &sql::system::SYSTEM_CATALOG,
+        bind_rules: sql::bind::multi_rules::bind_rules,
         encode_all: config.encode_all,
     }
 }

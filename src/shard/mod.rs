@@ -71,12 +71,12 @@ use crate::{
     fragment::{Fragments, scratch::Scratch},
     kv::Kv,
     rpc::{Dispatcher, NodeOptions, Router, calls},
-    sql::{bind::multi_rules::bind_rules, execute::memory::Budget, modify::Layout},
+    sql::{execute::memory::Budget, expr::system_catalog::SystemCatalog, modify::Layout},
     storage::{
         log::{self, Log},
         lsm,
     },
-    tablet::{self, TabletSet, Upkeep, multi::IndexKey},
+    tablet::{self, TabletSet, Upkeep, multi::{BindRules, IndexKey}},
     transport::Transport,
     txn::{self, Transactions},
 };
@@ -111,6 +111,10 @@ pub struct Options {
     pub replication: Option<replicas::Options>,
     /// The catalog until a stored one is installed.
     pub catalog: Arc<Catalog>,
+    /// The catalog functions. The shard installs them before it decodes a call.
+    pub system_catalog: &'static SystemCatalog,
+    /// Binds the CHECK constraints and generated columns of a multi-leader table.
+    pub bind_rules: BindRules,
     /// Other cores are asked and answered in the wire form, as if they were other nodes: shows that nothing is missing in it.
     #[doc(hidden)]
     pub encode_all: bool,
@@ -136,6 +140,7 @@ impl Shard {
     /// Opens the core's log and trees, and recovers. All cores of a node must be opened concurrently: they resolve in-doubt
     /// transactions together, and this returns when all have.
     pub async fn open(env: Env, options: Options) -> Result<Shard> {
+        options.system_catalog.install();
         let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } = options;
         let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
         let index_key: IndexKey = |table, keyspace, index, key, values, is_limited| match is_limited {
@@ -144,7 +149,7 @@ impl Shard {
         };
         let storage = tablet::Options {
             index_key,
-            bind_rules,
+            bind_rules: options.bind_rules,
             core: id,
             sequencer,
             log,

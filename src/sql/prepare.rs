@@ -42,6 +42,7 @@ pub fn prepare_with_own_rows(
     parameter_types: &[Option<DataType>],
     own: Option<OwnRows<'_>>,
 ) -> Result<Statement> {
+    super::system::SYSTEM_CATALOG.install();
     let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {

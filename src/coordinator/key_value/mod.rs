@@ -202,7 +202,7 @@ impl Records<'_> {
 
     /// Begins a transaction, whose snapshot is taken now.
     pub async fn begin(self, options: TransactionOptions) -> Result<TransactionHandle> {
-        options.check()?;
+        transaction::check_options(&options)?;
         if options.shared_read_locks {
             self.kv().router().require_feature(Feature::TableRecords)?;
         }

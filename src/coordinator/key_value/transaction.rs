@@ -48,35 +48,33 @@ const SNAPSHOT_MOVES_MAX: usize = 64;
 /// Bytes that a key takes besides its own.
 const ACCESS_BYTES: usize = 192;
 
-impl TransactionOptions {
-    pub(super) fn check(&self) -> Result<()> {
-        if self.shared_read_locks && self.lock_strategy != LockStrategy::TwoPhase {
-            let hint = "Choose the lock strategy 2pl, or lock single keys with for_share.";
-            return Err(invalid("shared_read_locks needs two-phase locking", hint));
-        }
-        if self.lock_timeout <= LOCK_TIMEOUT_MAX {
-            return Ok(());
-        }
-        Err(invalid("the lock timeout is too long", format!("The maximum is {} ms.", LOCK_TIMEOUT_MAX.as_millis())))
+pub(super) fn check_options(options: &TransactionOptions) -> Result<()> {
+    if options.shared_read_locks && options.lock_strategy != LockStrategy::TwoPhase {
+        let hint = "Choose the lock strategy 2pl, or lock single keys with for_share.";
+        return Err(invalid("shared_read_locks needs two-phase locking", hint));
     }
+    if options.lock_timeout <= LOCK_TIMEOUT_MAX {
+        return Ok(());
+    }
+    Err(invalid("the lock timeout is too long", format!("The maximum is {} ms.", LOCK_TIMEOUT_MAX.as_millis())))
+}
 
-    fn write_lock(&self) -> KeyLock {
-        if self.lock_strategy == LockStrategy::TwoPhase { KeyLock::Exclusive } else { KeyLock::None }
-    }
+fn write_lock(options: &TransactionOptions) -> KeyLock {
+    if options.lock_strategy == LockStrategy::TwoPhase { KeyLock::Exclusive } else { KeyLock::None }
+}
 
-    /// The lock of a read: the one that its caller asks for, or else that of the strategy.
-    fn read_lock(&self, asked: KeyLock) -> KeyLock {
-        match asked {
-            KeyLock::None if self.shared_read_locks => KeyLock::Shared,
-            KeyLock::None => self.write_lock(),
-            asked => asked,
-        }
+/// The lock of a read: the one that its caller asks for, or else that of the strategy.
+fn read_lock(options: &TransactionOptions, asked: KeyLock) -> KeyLock {
+    match asked {
+        KeyLock::None if options.shared_read_locks => KeyLock::Shared,
+        KeyLock::None => write_lock(options),
+        asked => asked,
     }
+}
 
-    /// To a tablet, a timeout of zero means that the caller would rather move its snapshot than wait.
-    fn lock_wait(&self) -> Option<Duration> {
-        Some(self.lock_timeout.max(Duration::from_millis(1)))
-    }
+/// To a tablet, a timeout of zero means that the caller would rather move its snapshot than wait.
+fn lock_wait(options: &TransactionOptions) -> Option<Duration> {
+    Some(options.lock_timeout.max(Duration::from_millis(1)))
 }
 
 /// What a transaction has done to one key. Without a write it has read the key, or has sent the write.
@@ -243,7 +241,7 @@ impl RecordTransaction {
             let replaced = this.accesses(namespace).and_then(|keys| keys.get(columns)?.write.as_ref()?.as_ref());
             let (before, after) = (replaced.map_or(0, Record::bytes), record.as_ref().map_or(0, Record::bytes));
             this.check_room(0, after.saturating_sub(before))?;
-            this.touch(namespace, vec![columns.to_vec()], this.options.write_lock()).await?;
+            this.touch(namespace, vec![columns.to_vec()], write_lock(&this.options)).await?;
             this.memory.change(this.memory.bytes() + after - before);
             this.accesses_mut(namespace).entry(columns.to_vec()).or_default().write = Some(record);
             Ok((namespace.clone(), stored))
@@ -259,7 +257,7 @@ impl RecordTransaction {
             let view = this.view(namespace);
             let page = this.reader(namespace, view).list(listing).await?;
             let keys = page.records.iter().map(|record| columns_of(record.key())).collect::<Result<_>>()?;
-            this.touch(namespace, keys, this.options.read_lock(KeyLock::None)).await.map(|()| page)
+            this.touch(namespace, keys, read_lock(&this.options, KeyLock::None)).await.map(|()| page)
         })
         .await
     }
@@ -272,7 +270,7 @@ impl RecordTransaction {
             let view = this.view(namespace);
             let found = Vec::from_iter(this.reader(namespace, view).query_index(field, value).await?);
             let keys = found.iter().map(|columns| decode_key(columns)).collect::<Result<Vec<_>>>()?;
-            this.touch(namespace, found, this.options.read_lock(KeyLock::None)).await.map(|()| keys)
+            this.touch(namespace, found, read_lock(&this.options, KeyLock::None)).await.map(|()| keys)
         })
         .await
     }
@@ -281,7 +279,7 @@ impl RecordTransaction {
     pub async fn commit(mut self) -> Result<Timestamp> {
         match self.last_batch().await {
             Ok(batch) => {
-                let at = self.inner.commit_with(batch, self.options.lock_wait()).await?;
+                let at = self.inner.commit_with(batch, lock_wait(&self.options)).await?;
                 self.deferred.send(self.coordinator.shard().kv()).await.map(|()| at)
             }
             Err(error) => {
@@ -329,7 +327,7 @@ impl RecordTransaction {
     }
 
     async fn lock_for_read(&mut self, namespace: &Rc<Namespace>, columns: &[u8], asked: KeyLock) -> Result<()> {
-        let lock = self.options.read_lock(asked);
+        let lock = read_lock(&self.options, asked);
         if lock == KeyLock::None {
             return Ok(());
         }
@@ -389,7 +387,7 @@ impl RecordTransaction {
 
     async fn lock(&mut self, namespace: &Namespace, stored: Vec<Vec<u8>>, lock: KeyLock) -> Result<()> {
         check_current(&self.kv().router().catalog(), namespace).map_err(Error::with_stale_catalog)?;
-        let (tables, wait) = (vec![namespace.version()], self.options.lock_wait());
+        let (tables, wait) = (vec![namespace.version()], lock_wait(&self.options));
         let locked = if lock == KeyLock::Shared {
             // An older leader would not keep the lock of a key without a value.
             self.kv().router().require_feature(Feature::TableRecords)?;

@@ -26,7 +26,6 @@ mod hold;
 pub mod logical;
 mod make;
 mod restore;
-#[cfg(test)]
 mod tests;
 
 pub use hold::Holds;

@@ -7,9 +7,6 @@
 //!
 //! Rows of SQL tables are not touched.
 
-#[cfg(test)]
-mod tests;
-
 use crate::{
     base::{
         ids::{IndexId, PartitionId, TabletId},
@@ -29,7 +26,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Rows of a page. The tablet ends it sooner if they are long.
-const PAGE_ROWS: u32 = if cfg!(test) { 16 } else { 8192 };
+const PAGE_ROWS: u32 = 8192;
 /// How often each tablet's progress is logged.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 /// The pause before a node of a cluster tries again to add the table.
@@ -42,10 +39,11 @@ pub(crate) async fn run(shard: &Shard) -> Result<()> {
         let message = "the node was stopped during its upgrade, which the next start continues";
         Err(Error::new(SqlState::ADMIN_SHUTDOWN, message))
     };
-    futures_lite::future::or(migrate(shard), stopped).await
+    futures_lite::future::or(migrate(shard, PAGE_ROWS), stopped).await
 }
 
-async fn migrate(shard: &Shard) -> Result<()> {
+/// [`run`] with a page size, and without regard to a shutdown.
+pub async fn migrate(shard: &Shard, page_rows: u32) -> Result<()> {
     let is_single = !shard.router().has_other_nodes();
     while shard.catalog().records_entry().is_none() {
         // Of the nodes that try this at once, one succeeds, and the others then find the table.
@@ -72,7 +70,7 @@ async fn migrate(shard: &Shard) -> Result<()> {
     }
     let layout = records::layout(shard.kv())?;
     tracing::info!("upgrade: copying the key-value data into the table kv.{}", layout.table().name);
-    let copies = catalog.tablets().into_iter().map(|tablet| Box::pin(copy_tablet(shard, &layout, tablet)));
+    let copies = catalog.tablets().into_iter().map(|tablet| Box::pin(copy_tablet(shard, &layout, tablet, page_rows)));
     let keys = join_all(copies.collect()).await.into_iter().sum::<Result<usize>>()?;
     let finish = |catalog: &mut Catalog| {
         catalog.finish_copying_records();
@@ -84,7 +82,7 @@ async fn migrate(shard: &Shard) -> Result<()> {
 }
 
 /// Commits a change of the stored catalog unless it makes no difference, and gives the result to this node's cores.
-async fn change_catalog(shard: &Shard, change: impl FnOnce(&mut Catalog) -> Result<()>) -> Result<()> {
+pub async fn change_catalog(shard: &Shard, change: impl FnOnce(&mut Catalog) -> Result<()>) -> Result<()> {
     let (router, system) = (shard.router(), catalog::system_tablet(&shard.catalog()));
     shard.control().catch_up().await?;
     let snapshot = shard.begin_snapshot();
@@ -105,7 +103,7 @@ async fn change_catalog(shard: &Shard, change: impl FnOnce(&mut Catalog) -> Resu
 }
 
 /// Copies the old keys of a tablet that are not marked as copied, and returns their number.
-async fn copy_tablet(shard: &Shard, layout: &RecordLayout, tablet: TabletId) -> Result<usize> {
+pub async fn copy_tablet(shard: &Shard, layout: &RecordLayout, tablet: TabletId, page_rows: u32) -> Result<usize> {
     let (router, env) = (shard.router(), shard.env());
     // Nothing changes the old keys any more.
     let view = ReadView::at(Timestamp::MAX);
@@ -116,7 +114,7 @@ async fn copy_tablet(shard: &Shard, layout: &RecordLayout, tablet: TabletId) -> 
     loop {
         let start = last.map_or_else(|| first.clone(), |last| [last, vec![0]].concat());
         let page = router
-            .call(tablet, calls::ScanRange { view, start, end: Some(mark.clone()), limit: PAGE_ROWS, owned: None })
+            .call(tablet, calls::ScanRange { view, start, end: Some(mark.clone()), limit: page_rows, owned: None })
             .await?;
         let Some(copied) = page.last().map(|(key, _)| key.clone()) else { return Ok(keys) };
         keys += page.len();
@@ -145,7 +143,7 @@ async fn copy_page(shard: &Shard, layout: &RecordLayout, page: Vec<KeyValue>) ->
     join_all(commits.collect()).await.into_iter().collect()
 }
 
-async fn commit(
+pub async fn commit(
     shard: &Shard,
     tablet: TabletId,
     snapshot: Timestamp,

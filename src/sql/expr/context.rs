@@ -150,19 +150,6 @@ pub struct Context {
     pub effects: Arc<Effects>,
 }
 
-/// What expressions need of the system catalog, which is in a higher layer. `sql::system` implements it for [`Context`], so every
-/// context has it, also one that arrives from another node or is made for constant folding.
-pub(crate) trait SystemCatalog {
-    /// The registry entries of the catalog functions.
-    const MODULES: &'static [&'static [Entry]];
-
-    /// The object that a text means as a `regclass`, a `regtype` or a similar type.
-    fn object_oid(&self, text: &str, kind: TypeKind) -> Result<u32>;
-
-    /// The text of such a value; `None` if there is no such object.
-    fn object_name(&self, oid: u32, kind: TypeKind) -> Option<String>;
-}
-
 /// Batches in a temporary file, which exists as long as a copy of this does.
 #[derive(Clone, Debug)]
 pub struct SpilledRows {

@@ -3,7 +3,7 @@
 //! Which casts exist is [`super::cast`]'s to say; a pair that is not in its table gives 42846 here. Numbers and declared
 //! lengths are `base::convert`'s work, text forms `base::text`'s.
 
-use super::{Context, context::SystemCatalog, function::type_name};
+use super::{Context, function::type_name};
 use crate::{
     base::{
         batch::Column,

@@ -21,6 +21,7 @@ pub mod operator;
 mod random_tests;
 pub mod registry;
 pub mod resolve;
+pub mod system_catalog;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

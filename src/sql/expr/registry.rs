@@ -8,12 +8,12 @@
 
 use super::{
     aggregate,
-    context::{Context, SystemCatalog},
     evaluate::kernel::VectorKernel,
     function::{self, Function},
     functions::{self, Call},
     kinds,
     resolve::{Signature, Slot, signature},
+    system_catalog::SystemCatalog,
 };
 use crate::{
     base::{
@@ -447,7 +447,7 @@ impl<'de> Deserialize<'de> for Registered {
 }
 
 fn listed() -> impl Iterator<Item = &'static Entry> {
-    MODULES.iter().chain(<Context as SystemCatalog>::MODULES).copied().flatten()
+    MODULES.iter().chain(SystemCatalog::installed().modules).copied().flatten()
 }
 
 static BY_WIRE_NAME: LazyLock<BTreeMap<&'static str, Function>> = LazyLock::new(|| {

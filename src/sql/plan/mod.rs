@@ -15,10 +15,6 @@ pub(crate) mod write;
 
 pub use dml::{ChangeFound, ConflictUpdate, Delete, Insert, OnConflict, PointRead, Update};
 
-// The former paths of items that have moved to a higher layer.
-#[doc(hidden)]
-pub use super::statement::{Body, Explain, ExplainFormat, ExplainShape, MultiUse, Statement};
-
 use super::expr::{Aggregate, Expr};
 use crate::{
     base::{fiber, ids::IndexId, limits::BATCH_ROWS, types::DataType},

@@ -30,6 +30,8 @@ mod text_search;
 pub(crate) mod types;
 mod viewer;
 
+pub use entries::SYSTEM_CATALOG;
+
 pub(crate) use super::builtin::placement;
 pub use super::builtin::relations::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, Relation, namespace_oid, relation};
 pub(crate) use cache::Cache;

@@ -641,17 +641,18 @@ mod tests {
     }
 
     #[test]
+    #[cfg(debug_assertions)]
     fn a_batch_of_neighbours_descends_once_a_leaf_however_full_the_memtable_is() {
         for keys in [2000, 32_000] {
             let descents_of_rewrite = |in_batch: bool| {
                 let memtable = Memtable::new(256 << 10);
                 insert_numbers(&memtable, 0..keys, 1, &Provisional::default());
-                let before = steps::taken();
+                let before = crate::base::steps::taken();
                 match in_batch {
                     true => insert_numbers(&memtable, 0..keys, 2, &Provisional::default()),
                     false => (0..keys).for_each(|key| memtable.insert(&key.to_be_bytes(), Timestamp(2), None)),
                 }
-                (steps::taken() - before) as u32
+                (crate::base::steps::taken() - before) as u32
             };
             let (batched, control) = (descents_of_rewrite(true), descents_of_rewrite(false));
             assert!(batched < keys / 6 && control > keys / 3, "{keys} keys: {batched} and {control} descents");

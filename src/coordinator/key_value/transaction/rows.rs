@@ -7,7 +7,7 @@
 //! Invariant: once there is a session, every unlocked key is in the distributed transaction's read set. SQL moves the snapshot by
 //! that set alone, and the commit would not notice a change that such a move has passed.
 
-use super::{Access, Accesses, RecordTransaction, SNAPSHOT_MOVES_MAX, TableAccesses};
+use super::{lock_wait, read_lock, Access, Accesses, RecordTransaction, SNAPSHOT_MOVES_MAX, TableAccesses};
 use crate::{
     base::{
         locking::{KeyLock, LockStrategy, TransactionOptions},
@@ -187,7 +187,7 @@ impl RecordTransaction {
         self.inner.kv().reads_mut().go_back(mark);
         let rows = rows?;
         let (keys, lock) = match call.operation {
-            RowOperation::List(_) => (bound.encoded_keys_of(&rows), self.options.read_lock(KeyLock::None)),
+            RowOperation::List(_) => (bound.encoded_keys_of(&rows), read_lock(&self.options, KeyLock::None)),
             _ => (Vec::from_iter(key), KeyLock::None),
         };
         self.touch(table, keys, lock).await.map(|()| rows)
@@ -213,7 +213,7 @@ impl RecordTransaction {
             // The writes have left the buffer, so a commit after a failure would lack them.
             self.is_broken = true;
             let tables = BTreeMap::from([(namespace.table.id, TableAccesses { namespace, keys })]);
-            let (catalog, wait) = (self.kv().router().catalog(), self.options.lock_wait());
+            let (catalog, wait) = (self.kv().router().catalog(), lock_wait(&self.options));
             let mut batch = self.batch(catalog, tables).await?;
             self.inner.kv().send_last(&mut batch, wait).await?;
             self.is_broken = false;

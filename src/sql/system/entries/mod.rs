@@ -11,28 +11,26 @@ use crate::{
     error::Result,
     sql::{
         deparse::Names,
-        expr::{Context, context::SystemCatalog, registry::Entry},
+        expr::{Context, system_catalog::SystemCatalog},
         resolve::reg::reg_oid,
     },
 };
 
-impl SystemCatalog for Context {
-    const MODULES: &'static [&'static [Entry]] =
-        &[catalog::ENTRIES, input::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES];
+/// The system catalog of every node.
+pub static SYSTEM_CATALOG: SystemCatalog = SystemCatalog {
+    modules: &[catalog::ENTRIES, input::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES],
+    object_oid,
+    object_name: describe::object_name,
+};
 
-    fn object_oid(&self, text: &str, kind: TypeKind) -> Result<u32> {
-        let session = &self.session;
-        let names = Names {
-            catalog: &session.catalog,
-            database: session.database_id,
-            search_path: &session.search_path,
-            style: &session.style,
-            role: session.current_role(),
-        };
-        reg_oid(names, session.login_name(), kind, text)
-    }
-
-    fn object_name(&self, oid: u32, kind: TypeKind) -> Option<String> {
-        describe::object_name(self, oid, kind)
-    }
+fn object_oid(context: &Context, text: &str, kind: TypeKind) -> Result<u32> {
+    let session = &context.session;
+    let names = Names {
+        catalog: &session.catalog,
+        database: session.database_id,
+        search_path: &session.search_path,
+        style: &session.style,
+        role: session.current_role(),
+    };
+    reg_oid(names, session.login_name(), kind, text)
 }

@@ -21,7 +21,6 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         Context,
-        context::SystemCatalog,
         registry::{self, Entry, ScalarKernel},
         resolve::Slot,
     },

@@ -12,7 +12,7 @@ use crate::{
     },
     catalog::trigger::{Trigger, TriggerEvent, TriggerTiming},
     error::{Error, Result},
-    sql::expr::{Context, context::SystemCatalog},
+    sql::expr::Context,
 };
 
 const BY_NAME: u32 = 3752;
